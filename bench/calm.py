@@ -29,9 +29,9 @@ from chaos.lab import ChaosLab
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.namespace_lab import NamespaceLab
-from flightmode.demo.lab.port import Lab
 from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, LedgerVerdict, WriteGap, check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.model.cluster_state import ClusterState, CommitMode

@@ -10,7 +10,7 @@ from chaos.delay_line import Distance
 from chaos.distant_lab import DistantLab
 from flightmode.demo.cluster.config_files import chown_to_node_user
 from flightmode.demo.cluster.host_names import NODES
-from flightmode.demo.lab.port import Lab
+from flightmode.demo.lab.lab_interface import Lab
 
 RoundTrip = Annotated[float, typer.Option(min=0, max=1000, help="Between any two hosts. Implies --namespaces.")]
 Jitter = Annotated[float, typer.Option(min=0, max=500, help="More or less, in each direction.")]

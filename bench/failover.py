@@ -53,8 +53,8 @@ from flightmode.demo.failure_scenarios import (
     ScenarioStage,
     run_scenario,
 )
+from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from flightmode.demo.lab.port import Lab
 from flightmode.demo.load.lost_commit_check import LedgerVerdict, check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 

@@ -28,11 +28,11 @@ from ports import free_port
 from chaos.ntfy_server import RealNtfy, real_ntfy
 from flightmode.alert.alert_book import AlertBook, apply_signals
 from flightmode.alert.due_messages import EscalationPlan
-from flightmode.alert.offline_merge import OfflineBook
+from flightmode.alert.merge_offline_alerts import OfflineBook
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.notify.ntfy import Ntfy
 from flightmode.steward.alerts.deliver import AlertDelivery
-from flightmode.steward.alerts.evaluate import AlertsDuty, AlertStatusSource
+from flightmode.steward.alerts.evaluate_and_send import AlertsDuty, AlertStatusSource
 from flightmode.steward.duty import DutyContext
 
 PEOPLE = ("jo", "anna")

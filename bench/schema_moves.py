@@ -17,15 +17,15 @@ from schema_servers import Servers
 from schema_values import NEW_OWNER
 from schema_verdict import Grade, Trial, Verdict
 
-from flightmode.config.databases import password_file_name
+from flightmode.config.database_owner_rules import password_file_name
 from flightmode.errors import FlightmodeError, NotFollowing, UpgradeBlocked, UpgradeFailed
 from flightmode.model.status import Status
-from flightmode.operations import database_access
+from flightmode.operations import database_url_and_shell
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.operations.local.progress import Caution, News, ignore_progress
+from flightmode.operations.local.progress_events import Caution, News, ignore_progress
 from flightmode.parts.exports.export import export_database
-from flightmode.parts.imports.operations.actions import perform_request
-from flightmode.parts.imports.postgres.facts import ImportRequest
+from flightmode.parts.imports.operations.dispatch_import_request import perform_request
+from flightmode.parts.imports.postgres.fact_types import ImportRequest
 from flightmode.pki import write_private
 from tests.integration import major_steps
 from tests.integration.import_bed import over_ssh
@@ -108,7 +108,7 @@ def _write_toml(servers: Servers) -> Path:
 
 async def try_exports(servers: Servers, cases: Sequence[Case]) -> AsyncIterator[Verdict]:
     toml, dump = _write_toml(servers), servers.machine.base / "export.sql"
-    with patch.object(database_access, "fetch_status", AsyncMock(return_value=Status(writes="ams"))):
+    with patch.object(database_url_and_shell, "fetch_status", AsyncMock(return_value=Status(writes="ams"))):
         async with over_ssh(toml):
             for case in cases:
                 trial = Trial("export", case.seed)

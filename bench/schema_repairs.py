@@ -16,10 +16,10 @@ from schema_verdict import Trial, Verdict
 
 from flightmode.errors import FlightmodeError, RequestWrong, UndoRefused
 from flightmode.model.lsn import Lsn
-from flightmode.model.transaction import TransactionId
-from flightmode.model.undo import row_states_to_undo
-from flightmode.operations.backups.restore import NodeRestore, RestoreTarget
-from flightmode.operations.local.progress import ignore_progress
+from flightmode.model.undo_row_states import row_states_to_undo
+from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
+from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.parts.undo.operations.undo import UndoOperation, UndoResult
 from flightmode.postgres.system.run_program import run_as_postgres
 

@@ -16,8 +16,8 @@ from schema_values import NEW_OWNER
 
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRole
-from flightmode.operations.backups.restore import NodeRestore
-from flightmode.operations.local.progress import Report
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
+from flightmode.operations.local.progress_events import Report
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.run_program import run_as_postgres

@@ -21,9 +21,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from flightmode.model import nginx
+from flightmode.model import nginx_paths
 from flightmode.model.entry import EntryMachine, EntrySite
-from flightmode.model.entry_settings import CERTIFICATE, PAGE, SETTINGS, EntrySettings
+from flightmode.model.entry_controller_settings import CERTIFICATE, PAGE, SETTINGS, EntrySettings
 from flightmode.parts.entry.haproxy.master_socket import SOCKET
 from flightmode.parts.entry.haproxy.validate import PROGRAM
 from flightmode.parts.entry.rules.nginx_config import render_nginx_config
@@ -94,8 +94,8 @@ class Entry:
             path.unlink()
         # Under root, its worker would become `nobody`, who can't enter our directories.
         user = ["-g", "user root;"] if os.geteuid() == 0 else []
-        self.nginx = started = self._start([nginx.PROGRAM, "-c", str(config), *user])
-        socket_path = run_dir / nginx.FILES_SOCKET
+        self.nginx = started = self._start([nginx_paths.PROGRAM, "-c", str(config), *user])
+        socket_path = run_dir / nginx_paths.FILES_SOCKET
         _wait(lambda: started.poll() is not None or socket_path.exists(), "nginx listens")
         if started.poll() is not None:
             raise RuntimeError(f"nginx did not start:\n{self.log.read_text()}")

@@ -20,10 +20,10 @@ from chaos.cpu_throttle import Slow
 from chaos.disks import Disks, thaw_all, unmount_all
 from flightmode.demo.lab import namespace_lab
 from flightmode.demo.lab.cgroup import LabCgroups, mount_point
+from flightmode.demo.lab.cleanup_record import LabRunRecord
 from flightmode.demo.lab.kill_processes import kill_until_none
 from flightmode.demo.lab.namespace_lab import NamespaceLab, namespaces_of, pids_in_namespace
 from flightmode.demo.lab.run_commands import run, run_in_thread
-from flightmode.demo.lab.run_record import LabRunRecord
 from flightmode.errors import RehearsalFailed
 
 ONE_WAY = """

@@ -23,7 +23,7 @@ from flightmode.demo.cluster.cluster import DemoCluster, DemoClusterState
 from flightmode.demo.cluster.host_names import DATABASES, NODES
 from flightmode.errors import FlightmodeError
 from flightmode.pki import client_context
-from flightmode.provision.rollout.etcd_members import promote_learners
+from flightmode.provision.rollout.reconcile_etcd_members import promote_learners
 
 TIMING = MappingProxyType({"stable_after_flap_s": 1.0})
 """The default timing, except that a standby that comes back is trusted sooner."""

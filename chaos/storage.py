@@ -23,7 +23,7 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.lab.kill_processes import send_signal
 from flightmode.errors import RehearsalFailed
 from flightmode.pki import CertificateAuthority, read_secret
-from flightmode.repository.settings import KEY, KEY_ID, PROGRAM
+from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, PROGRAM
 
 HOST: Final = "storage"
 BUCKET: Final = "backups"

@@ -15,8 +15,8 @@ from functools import partial
 from pathlib import Path
 
 from flightmode import version
-from flightmode.provision.release.binaries import FENCE
-from flightmode.provision.release.source import hash_files
+from flightmode.provision.release.binaries_and_platforms import FENCE
+from flightmode.provision.release.read_installed_source import hash_files
 from hosts.commands import HostsFailed, run
 from hosts.image import CACHE, made_once
 

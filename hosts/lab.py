@@ -15,9 +15,9 @@ from types import MappingProxyType, TracebackType
 from typing import Self
 
 from flightmode.demo.lab.cgroup import LabCgroups, remove_tree
+from flightmode.demo.lab.cleanup_record import LabRunRecord
 from flightmode.demo.lab.kill_processes import find_marked_pids, kill_until_none
 from flightmode.demo.lab.namespace_lab import LabNetwork, create_network, namespaces_of, pids_in_namespace, tear_down
-from flightmode.demo.lab.run_record import LabRunRecord
 from flightmode.demo.lab.sweep import remove_dead_runs
 from hosts.commands import HostsFailed, run
 from hosts.image import image

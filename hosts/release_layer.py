@@ -12,9 +12,9 @@ import sys
 import tempfile
 from pathlib import Path
 
+from flightmode.model.host_process_releases import RELEASES
 from flightmode.provision.desired_state import HostRole
-from flightmode.provision.host_facts import RELEASES
-from flightmode.provision.release.binaries import HostPlatform
+from flightmode.provision.release.binaries_and_platforms import HostPlatform
 from flightmode.provision.release.install import unpack_command
 from flightmode.provision.release.wheels import build_release
 from flightmode.provision.supported_distros import SYSTEMS

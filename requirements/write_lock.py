@@ -18,8 +18,8 @@ from urllib.parse import unquote
 from packaging.tags import Tag, compatible_tags, cpython_tags
 from packaging.utils import parse_wheel_filename
 
-from flightmode.provision.release.binaries import KINDS, HostPlatform
-from flightmode.provision.release.dependencies import list_platform_tags
+from flightmode.provision.release.binaries_and_platforms import KINDS, HostPlatform
+from flightmode.provision.release.download_dependency_wheels import list_platform_tags
 from flightmode.provision.release.package_lock import LOCK, LockedPackage
 
 ROOT = Path(__file__).parents[1]

@@ -6,7 +6,7 @@ from dataclasses import replace
 from random import Random
 
 from flightmode.agent.action_executor import ActionOutcome
-from flightmode.agent.adapters import AgentAdapters
+from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.journal import RepeatFilter
 from flightmode.agent.loop import Agent
 from flightmode.agent.observe import NodeIdentity

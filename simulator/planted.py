@@ -20,7 +20,8 @@ These rules have no mutant, because the harm that they prevent needs other bugs 
   term nor a deadline that is over.
 - The sync names are cleared before a promotion: following and detaching have cleared them already.
 - A claiming node gives no promise, and a node that has promised since its observation doesn't claim
-  (agent/lease.py, agent/action_executor.py): a promise needs a store that did not answer the last read, a claim
+  (agent/peer_lease_promises.py, agent/action_executor.py): a promise needs a store that did not answer
+  the last read, a claim
   needs one that did, and there is no read in between.
 - A node that takes back a term that it gave checks that its PostgreSQL stopped cleanly: it only
   gives the term after such a stop.
@@ -149,7 +150,7 @@ MUTANTS = (
         "a renewal that is read back counts from the reading",
         (
             (
-                "store/view_tracker.py",
+                "store/read_freshness_tracker.py",
                 "LastRenewal(ours.term, seen_s, ",
                 "LastRenewal(ours.term, self._now_s(), ",
             ),
@@ -158,9 +159,9 @@ MUTANTS = (
     Mutant(
         "whatever is read after a doubt counts as a renewal",
         (
-            ("store/view_tracker.py", "self._doubted[0] == state:", "state is not None:"),
+            ("store/read_freshness_tracker.py", "self._doubted[0] == state:", "state is not None:"),
             (
-                "store/view_tracker.py",
+                "store/read_freshness_tracker.py",
                 "LastRenewal(ours.term, seen_s, ",
                 "LastRenewal(state.term, sent_s, ",
             ),
@@ -339,7 +340,7 @@ MUTANTS = (
         "the silence counts from the first look, not from the last change",
         (
             (
-                "store/view_tracker.py",
+                "store/read_freshness_tracker.py",
                 "state_changed_s=self._view.state_changed_s if unchanged else now_s,",
                 "state_changed_s=self._view.state_changed_s if self._view.read_s >= 0 else now_s,",
             ),
@@ -369,12 +370,12 @@ MUTANTS = (
         "the long permission of a pause outlives it",
         (
             (
-                "decide/requests.py",
+                "decide/operator_requests.py",
                 '    actions = (*fence_actions(after), build_swap(view, "resume", without))\n',
                 '    actions = (build_swap(view, "resume", without),)\n',
             ),
             (
-                "decide/requests.py",
+                "decide/operator_requests.py",
                 "(end_s is None or end_s - view.now_s < _LEFT_S):\n",
                 "view.now_s < 0:\n",
             ),

@@ -3,7 +3,7 @@
 from simulator.planted import Mutant
 
 _LOST = "decide/election.py"
-_SUSPICION = "decide/host_loss.py"
+_SUSPICION = "decide/detect_leader_host_loss.py"
 _LEASE = "decide/lease.py"
 
 BY_PLAN = {
@@ -124,12 +124,12 @@ FAST = (
         "a promise counts from its answer",
         (
             (
-                "agent/lease.py",
+                "agent/peer_lease_promises.py",
                 "        newer = known is None or (known.term, known.sent_s) < (leased.term, leased.sent_s)\n",
                 "        newer = known is None or known is not leased\n",
             ),
             (
-                "agent/lease.py",
+                "agent/peer_lease_promises.py",
                 "            self.leased = leased\n",
                 "            self.leased = PeerLease(\n"
                 "                leased.by, leased.term, self._clock.now_s(), leased.for_s\n"

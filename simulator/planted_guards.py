@@ -66,7 +66,7 @@ GUARDS = (
         "a promise cuts a pause short",
         (
             (
-                "agent/lease.py",
+                "agent/peer_lease_promises.py",
                 "        if known_s is None or until_s - known_s >= _WORTH_S:\n",
                 "        if known_s is None or until_s != known_s:\n",
             ),
@@ -76,7 +76,7 @@ GUARDS = (
         "the fence hears late of a pause",
         (
             (
-                "decide/requests.py",
+                "decide/operator_requests.py",
                 "(*fence_actions(view), paused, *fence_actions(then))",
                 "(*fence_actions(view), paused)",
             ),
@@ -140,12 +140,12 @@ GUARDS = (
         "decisions rest on serializable reads",
         (
             (
-                "store/view_tracker.py",
+                "store/read_freshness_tracker.py",
                 "            snapshot = await self._store.read(self._prefix)\n",
                 "            snapshot = await self._store.read(self._prefix, serializable=True)\n",
             ),
             (
-                "store/view_tracker.py",
+                "store/read_freshness_tracker.py",
                 "            if snapshot.revision < self.revision:\n",
                 "            if snapshot.revision < 0:\n",
             ),

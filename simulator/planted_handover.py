@@ -17,7 +17,7 @@ GIVEN = (
         "a planned stop gives nobody the time to hear of it",
         (
             (
-                "decide/requests.py",
+                "decide/operator_requests.py",
                 "    if view.server.run is not PostgresRunState.PRIMARY:\n        return stop\n",
                 "    return stop\n",
             ),
@@ -27,7 +27,7 @@ GIVEN = (
         "who was restarted goes on saying that it is about to be stopped",
         (
             (
-                "decide/requests.py",
+                "decide/operator_requests.py",
                 '        memory = replace(view.memory, task=None, task_stage="")\n'
                 "        result = view.job_result(JobKind.STOP)\n",
                 "        memory = view.memory\n        result = view.job_result(JobKind.STOP)\n",
@@ -79,7 +79,7 @@ GIVEN = (
         "an agent that is new takes the term for one that it saw begin",
         (
             (
-                "store/view_tracker.py",
+                "store/read_freshness_tracker.py",
                 "before is None:\n            return False\n",
                 "before is None:\n            return state is not None\n",
             ),

@@ -63,7 +63,7 @@ CALM = (
         "a target is kept from the last of the WAL",
         (
             (
-                "agent/planned_stop.py",
+                "agent/stop_postgres_gracefully.py",
                 "    if action.sending is not None:\n",
                 "    if action.sending is not None and not action.fast:\n",
             ),

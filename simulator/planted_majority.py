@@ -30,7 +30,7 @@ MAJORITY = (
     ),
     Mutant(
         "an etcd that refuses writes counts as one that answers",
-        (("store/view_tracker.py", "sent_s - self._moved_s > self._still_s", "False"),),
+        (("store/read_freshness_tracker.py", "sent_s - self._moved_s > self._still_s", "False"),),
     ),
     Mutant(
         "a standby that somebody has pointed elsewhere stays there",

@@ -40,7 +40,7 @@ PEOPLE = (
         "a leader from a backup starts beside a newer one",
         (
             (
-                "decide/etcd_restored.py",
+                "decide/detect_restored_etcd.py",
                 "        if seen.member.name == view.me.name or not _is_member_fresh(view, seen):\n",
                 "        if view.now_s > 0:\n",
             ),
@@ -60,7 +60,7 @@ PEOPLE = (
         "a leader from a backup starts before it has heard the others",
         (
             (
-                "decide/etcd_restored.py",
+                "decide/detect_restored_etcd.py",
                 "    if store.saw_term_begin or since_s is None or",
                 "    if since_s is None or view.now_s > 0 or",
             ),
@@ -70,7 +70,7 @@ PEOPLE = (
         "a leader without data renews against a person's word",
         (
             (
-                "decide/forced_failover.py",
+                "decide/yield_to_forced_failover.py",
                 "    if view.job is not None:\n",
                 "    if view.now_s > 0:\n",
             ),
@@ -80,7 +80,7 @@ PEOPLE = (
         "a leader stands aside for who has no data",
         (
             (
-                "decide/forced_failover.py",
+                "decide/yield_to_forced_failover.py",
                 "    if not _can_target_claim(view, request.node):\n",
                 "    if view.now_s < 0:\n",
             ),
@@ -94,7 +94,7 @@ PEOPLE = (
         "nobody looks whether another machine has its name",
         (
             (
-                "decide/duplicate_name.py",
+                "decide/duplicate_node_name.py",
                 "    if memory.namesake_s is None and theirs is None:\n",
                 "    if view.now_s > 0:\n",
             ),
@@ -114,7 +114,7 @@ PEOPLE = (
         "a machine of the same name that led is not waited for",
         (
             (
-                "decide/duplicate_name.py",
+                "decide/duplicate_node_name.py",
                 "    return max(fresh_s, 2 * leader_ttl_s(view))\n",
                 "    return 0.0\n",
             ),

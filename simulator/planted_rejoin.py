@@ -113,7 +113,7 @@ RETURN = (
         (
             _OLDER_RELEASE,
             (
-                "decide/wal_from_backup.py",
+                "decide/needs_wal_from_backup.py",
                 "        and not cluster_state_of(view).passed_over\n",
                 "",
             ),

@@ -44,7 +44,7 @@ def wrapping(monkeypatch: pytest.MonkeyPatch) -> None:
 def no_drill_holds(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep a command in a unit test from calling the made-up addresses in its flightmode.toml."""
     if file_of(request.node.nodeid).startswith(("tests/unit/", "tests/house/")):
-        monkeypatch.setattr("flightmode.parts.drills.operations.hold.send_hold", lambda *_: None)
+        monkeypatch.setattr("flightmode.parts.drills.operations.hold_off_drills.send_hold", lambda *_: None)
 
 
 @pytest.hookimpl(tryfirst=True)

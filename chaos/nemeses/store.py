@@ -15,7 +15,7 @@ from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.kill_processes import send_signal
 from flightmode.errors import FlightmodeError, StoreError
 from flightmode.pki import client_context
-from flightmode.provision.rollout.etcd_members import add_member
+from flightmode.provision.rollout.reconcile_etcd_members import add_member
 
 _REJOIN_S = 30.0
 

@@ -11,11 +11,11 @@ from typing import assert_never
 
 import structlog
 
-from flightmode.agent.adapters import AgentAdapters
+from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.job_runner import JobRunner
-from flightmode.agent.lease import LeaseBook
 from flightmode.agent.major_upgrade_steps import MajorSteps
-from flightmode.agent.planned_stop import stop_postgres
+from flightmode.agent.peer_lease_promises import LeaseBook
+from flightmode.agent.stop_postgres_gracefully import stop_postgres
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.errors import AgentError, FenceError, FlightmodeError
 from flightmode.fence.port import Fence, FenceStartRequest
@@ -24,13 +24,13 @@ from flightmode.model.action import Action
 from flightmode.model.cluster_state import CommitMode, RequestOutcome
 from flightmode.model.decision import Decision
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.planned_stop import StopAnnouncement
 from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.proxy_stop_confirmations import StopAnnouncement
 from flightmode.model.view import JobKind, LastRenewal
 from flightmode.postgres.port import Postgres
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Delete, Put
-from flightmode.store.view_tracker import StoreViewTracker
+from flightmode.store.read_freshness_tracker import StoreViewTracker
 
 _log = structlog.get_logger("agent.act")
 

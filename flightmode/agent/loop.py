@@ -8,19 +8,19 @@ from functools import partial
 import structlog
 
 from flightmode.agent.action_executor import ActionExecutor, ActionOutcome
-from flightmode.agent.adapters import AgentAdapters
-from flightmode.agent.etcd_placement import keep_etcd_leader_placed
+from flightmode.agent.adapter_interfaces import AgentAdapters
+from flightmode.agent.etcd_leader_placement_task import keep_etcd_leader_placed
 from flightmode.agent.job_runner import JobRunner
 from flightmode.agent.journal import Journal
-from flightmode.agent.lease import LeaseBook
 from flightmode.agent.major_upgrade_steps import MajorSteps
 from flightmode.agent.observe import NodeIdentity, NodeObserver
+from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.primary_probe import PrimaryProber
 from flightmode.agent.task_restart import restart_on_failure
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.decide import decide
 from flightmode.decide.builders import SOON_S
-from flightmode.decide.duplicate_name import find_duplicate_machine
+from flightmode.decide.duplicate_node_name import find_duplicate_machine
 from flightmode.decide.member_record import differs_materially
 from flightmode.decide.sync_set import needs_disk_probe
 from flightmode.decide.update_memory import refresh_memory
@@ -34,7 +34,7 @@ from flightmode.model.policy import Policy
 from flightmode.model.view import JobKind, View
 from flightmode.store import codec, keys
 from flightmode.store.port import StoreChange
-from flightmode.store.view_tracker import StoreViewTracker
+from flightmode.store.read_freshness_tracker import StoreViewTracker
 
 _log = structlog.get_logger("agent.loop")
 

@@ -5,22 +5,22 @@ from dataclasses import dataclass
 
 import structlog
 
-from flightmode.agent.adapters import AgentAdapters
+from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.job_runner import JobRunner
-from flightmode.agent.lease import LeaseBook
 from flightmode.agent.major_upgrade_steps import MajorSteps
+from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.primary_probe import PrimaryProber
 from flightmode.errors import FenceError
 from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.etcd_space import NOT_MEASURED
+from flightmode.model.failover_readiness_results import NOT_SURVEYED
 from flightmode.model.heartbeat import ReceivedHeartbeats
+from flightmode.model.latency_timing_rules import NEAR_S, longest_round_trip_s
 from flightmode.model.member import ClusterNode
-from flightmode.model.network_latency import NEAR_S, longest_round_trip_s
 from flightmode.model.policy import Policy
 from flightmode.model.postgres_state import FenceView, PostgresRunState, PostgresView
-from flightmode.model.readiness_survey import NOT_SURVEYED
 from flightmode.model.view import StoreView, View
-from flightmode.store.view_tracker import StoreViewTracker
+from flightmode.store.read_freshness_tracker import StoreViewTracker
 
 _log = structlog.get_logger("agent.observe")
 

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
+from flightmode.alert.availability_periods import ServiceLevelPeriod
 from flightmode.alert.broken_ack_buttons import BrokenButton
-from flightmode.alert.message_budget import MessageUsage
-from flightmode.alert.service_periods import ServiceLevelPeriod
+from flightmode.alert.ntfy_message_budget import MessageUsage
 from flightmode.alert.signal import LOUDNESS, AlertLevel, AlertSignal
 from flightmode.alert.unreachable_people import DeliveryFailure
 

@@ -4,13 +4,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from flightmode.alert.signal import AlertLevel, AlertSignal
-from flightmode.backup.page_damage import describe_page_damage, is_page_check_pending
-from flightmode.backup.read_back import describe_unreadable
+from flightmode.backup.describe_page_damage import describe_page_damage, is_page_check_pending
+from flightmode.backup.verification_schedule import describe_unreadable
 from flightmode.backup.wal_gaps import describe_reported_damage
 from flightmode.errors import BackupsDamaged, BackupsLate, BackupsUnsound, PagesDamaged
 from flightmode.model.backup_archive import BackupReport, RehearsalReport, WalReport
 from flightmode.model.damaged_pages import PageReport
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.status import BACKUPS_FAILING_S
 
 _NOTHING: Final = "Your customers notice nothing."

@@ -6,7 +6,7 @@ from enum import StrEnum
 from typing import Final
 
 from flightmode.alert.alert_book import FLAP_S, Alert, AlertBook
-from flightmode.alert.message_budget import MessageUrgency
+from flightmode.alert.ntfy_message_budget import MessageUrgency
 from flightmode.alert.signal import AlertLevel
 from flightmode.alert.unreachable_people import CODE as UNREACHED
 from flightmode.alert.unreachable_people import surely_unreachable_people

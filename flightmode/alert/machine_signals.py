@@ -5,9 +5,9 @@ from typing import Final
 
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.errors import DiskFillsSoon, ServiceSilent, StewardSilent
-from flightmode.health.machine_load import MachineReadings
+from flightmode.health.machine_load_history import MachineReadings
 from flightmode.health.preflight import DISK_SPARE_S, DependenciesReport
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 
 _NOTHING: Final = "Your customers notice nothing."
 SILENT_S: Final = 1800.0

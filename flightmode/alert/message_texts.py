@@ -8,7 +8,7 @@ from flightmode.alert.alert_book import Alert
 from flightmode.alert.due_messages import AlertMessage, AlertMessageKind
 from flightmode.alert.signal import AlertLevel, AlertSignal, says_customers_are_fine
 from flightmode.alert.status_signals import HURT, PERHAPS, STOPPED
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.plural import format_count
 
 _LONGEST_CAUSE: Final = 300

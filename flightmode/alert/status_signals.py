@@ -4,15 +4,15 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from flightmode.alert.service_periods import ServiceLevel
+from flightmode.alert.availability_periods import ServiceLevel
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.errors import AgentsSilent, FailoverWorked
 from flightmode.errors.notify import UpgradeGivenUp
-from flightmode.health import entry_codes as entry_lacks
+from flightmode.health import entry_finding_codes as entry_lacks
 from flightmode.health import finding_codes as lacks
-from flightmode.health.cache_codes import CacheDown, CacheFull
-from flightmode.health.service_reachability import ServiceOutOfReach, ServiceUnproved
-from flightmode.health.worker_codes import WORK_STOPS, FilesOnOneMachine, WorkerNowhere
+from flightmode.health.cache_finding_codes import CacheDown, CacheFull
+from flightmode.health.external_service_checks import ServiceOutOfReach, ServiceUnproved
+from flightmode.health.worker_finding_codes import WORK_STOPS, FilesOnOneMachine, WorkerNowhere
 from flightmode.model.cluster_state import is_planned_change
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.entry import PLANNED_S

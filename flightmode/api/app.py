@@ -16,18 +16,18 @@ from flightmode.api.hooks import ApiContext
 from flightmode.api.openapi import build_openapi_document, render_index_page
 from flightmode.api.routes import bodies
 from flightmode.api.routes.ack_page import AckLinkRoutes
-from flightmode.api.routes.cluster_requests import ClusterRequestRoutes
-from flightmode.api.routes.cluster_state import ClusterStateRoutes
-from flightmode.api.routes.etcd_gateway import EtcdGatewayRoutes
 from flightmode.api.routes.legacy_proxy_reports import LegacyClientsRoutes
 from flightmode.api.routes.major_upgrade import MajorUpgradeRoutes
-from flightmode.api.routes.password_rotation import PasswordRoutes
+from flightmode.api.routes.password_rotation_status import PasswordRoutes
 from flightmode.api.routes.process_releases import ProcessRoutes
-from flightmode.api.routes.steward_duties import StewardRoutes
+from flightmode.api.routes.proxy_etcd_gateway import EtcdGatewayRoutes
+from flightmode.api.routes.status_health_metrics import ClusterStateRoutes
+from flightmode.api.routes.steward_reports_and_requests import StewardRoutes
+from flightmode.api.routes.switchover_pause_restart import ClusterRequestRoutes
 from flightmode.api.routes.traffic_reports import TrafficRoutes
 from flightmode.api.server.auth import ANYBODY, AccessControl, is_authenticated
 from flightmode.api.server.security_headers import add_security_headers
-from flightmode.api.state.agent_state import AgentStateReader
+from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.api.state.response_cache import ResponseCache
 from flightmode.errors import (
     AgentUnavailable,
@@ -41,7 +41,7 @@ from flightmode.errors import (
     RequestWrong,
     StoreUnknown,
 )
-from flightmode.store.proxy_relay import ClusterRecords
+from flightmode.store.relay_state_to_proxies import ClusterRecords
 
 _STATUS: dict[type[FlightmodeError], int] = {
     NotAllowed: 403,

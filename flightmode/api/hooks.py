@@ -10,11 +10,11 @@ from prometheus_client.core import Metric
 from flightmode.api.endpoint import Route
 from flightmode.api.routes import process_releases
 from flightmode.api.routes.alerts import AlertSources
+from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
 from flightmode.api.routes.first_aid import FirstAidRoutes
-from flightmode.api.routes.status import ClusterStatus, build_cluster_status
-from flightmode.api.routes.status_sections import StatusSections
-from flightmode.api.state.agent_state import AgentStateReader, DecisionSummary
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.routes.optional_status_models import StatusSections
+from flightmode.api.state.agent_state_interface import AgentStateReader, DecisionSummary
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import Config
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.model.view import View

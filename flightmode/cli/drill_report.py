@@ -20,7 +20,7 @@ from flightmode.model.drill import (
     DrillVerdict,
     RunningDrill,
 )
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 
 _STYLES: Final = {DrillVerdict.PASSED: "green", DrillVerdict.FAILED: "bold red", DrillVerdict.NOT_APPLICABLE: ""}
 _STEPS: Final = {

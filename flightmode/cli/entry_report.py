@@ -8,15 +8,15 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from flightmode.model.duration import humanize_duration
 from flightmode.model.entry_overview import EntryOverview
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.printable import escape_unprintable
 from flightmode.operations.local.formatting import format_time
 from flightmode.parts.entry.rules.address_health import health_by_address
 from flightmode.parts.entry.rules.drain_progress import find_app_state, find_drain, list_readiness_waits
 from flightmode.parts.entry.rules.drain_requests import is_app_up
 from flightmode.parts.entry.rules.floating_drain_progress import floating_address_holder
-from flightmode.parts.entry.rules.overview import (
+from flightmode.parts.entry.rules.overview_queries import (
     classify_entries,
     has_fresh_records,
     is_address_in_dns,

@@ -22,7 +22,7 @@ _MARGIN_S: Final = 3600.0
 
 
 async def write_incident_bundle(
-    here: ClusterDir,
+    cluster_dir: ClusterDir,
     tls: tuple[Path, str],
     file: Path | None,
     found: tuple[IncidentSummary | None, Sequence[str]],
@@ -36,7 +36,7 @@ async def write_incident_bundle(
     `found` has the story, or else the reasons why there is none.  Then it packs the time around
     `at_s` or now, because an expert is needed most when no node answers.
     """
-    (story, notes), name, now_s = found, here.config.cluster.name, time.time()
+    (story, notes), name, now_s = found, cluster_dir.config.cluster.name, time.time()
     if story is None:
         from_s = to_s = now_s if at_s is None else at_s
         texts, missing = {}, {"timeline.json": " ".join(notes)}
@@ -48,7 +48,7 @@ async def write_incident_bundle(
         }
     period = from_s - _MARGIN_S, min(to_s + _MARGIN_S, max(now_s, to_s))
     target = file or Path(f"{name}-bundle-{datetime.fromtimestamp(now_s, zone):%Y%m%d-%H%M%S}.tgz")
-    packed = await create_bundle(here, tls, target, period, texts, missing)
+    packed = await create_bundle(cluster_dir, tls, target, period, texts, missing)
     if in_json:
         print_json({"bundle": asdict(packed) | {"path": str(packed.path)}})
         return

@@ -10,7 +10,7 @@ from rich.table import Table
 from rich.text import Text
 
 from flightmode.cli.terminal import HangingText
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.printable import escape_unprintable
 from flightmode.parts.history.rules.availability import Availability
 from flightmode.parts.history.rules.customer_impact import CustomerImpact

@@ -9,16 +9,16 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from flightmode.cli.app_status import render_app_lines
+from flightmode.cli.app_status_lines import render_app_lines
 from flightmode.cli.terminal import err, out
 from flightmode.errors import BackupsDamaged, PagesDamaged
-from flightmode.model.duration import humanize_duration
-from flightmode.model.network_latency import NEAR_S, describe_commit_latency
-from flightmode.model.pending_updates import REMEDY
+from flightmode.model.describe_pending_updates import REMEDY
+from flightmode.model.format_duration import humanize_duration
+from flightmode.model.latency_timing_rules import NEAR_S, describe_commit_latency
 from flightmode.model.printable import escape_json_strings
 from flightmode.model.status import FullStatus, StatusEntryMachine, StatusFinding, StatusNode
+from flightmode.operations.checks.not_green_reasons import are_customers_affected, list_concerns
 from flightmode.operations.checks.outdated_processes import describe_outdated
-from flightmode.operations.checks.status_concerns import are_customers_affected, list_concerns
 from flightmode.operations.clients.api import decode_status
 from flightmode.operations.local.formatting import format_size, format_time
 

@@ -7,9 +7,9 @@ from flightmode.cli.output import err, out, print_json, render_status
 from flightmode.cli.terminal import HangingText
 from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.model.status import Status
-from flightmode.operations.checks.status_concerns import are_customers_affected
+from flightmode.operations.checks.not_green_reasons import are_customers_affected
 from flightmode.operations.clients.api import decode_status
-from flightmode.operations.local.progress import Caution, DecisionMade, News, Provisioned, Report
+from flightmode.operations.local.progress_events import Caution, DecisionMade, News, Provisioned, Report
 
 
 def make_progress_printer(*, json: bool, words: Console = out) -> Report:

@@ -10,7 +10,7 @@ from rich.text import Text
 
 from flightmode.model.printable import escape_unprintable
 from flightmode.model.provision_progress import ProvisionProgress
-from flightmode.operations.local.progress import News, Provisioned, Report
+from flightmode.operations.local.progress_events import News, Provisioned, Report
 
 _BAR_CELLS: Final = 16
 _PHASES: Final = {

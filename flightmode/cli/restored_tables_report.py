@@ -9,7 +9,7 @@ from flightmode.cli.line_wrap import wrap_line
 from flightmode.cli.terminal import is_wrapping_enabled, out
 from flightmode.model.plural import format_count
 from flightmode.model.printable import escape_unprintable
-from flightmode.postgres.restore.outcome import TableRestoreOutcome
+from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
 
 
 def tables_json(outcomes: Sequence[TableRestoreOutcome]) -> dict[str, object]:

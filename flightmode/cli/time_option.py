@@ -5,12 +5,12 @@ import time
 
 from flightmode.backup.time_parsing import format_full_time, parse_past_time
 from flightmode.cli.output import err
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.operations.backups.parse_time import local_zone, resolve_before_failover
 from flightmode.operations.local.cluster_dir import ClusterDir
 
 
-def parse_at_option(at: str | None, here: ClusterDir) -> float | None:
+def parse_at_option(at: str | None, cluster_dir: ClusterDir) -> float | None:
     """Parse `--at` into Unix time, or None for the newest moment.
 
     It prints the result, so that the user sees it before the restore starts.
@@ -20,7 +20,7 @@ def parse_at_option(at: str | None, here: ClusterDir) -> float | None:
         err.print("restoring the newest moment")
         return None
     zone, now_s = local_zone(), time.time()
-    wall_s = asyncio.run(resolve_before_failover(here, at))
+    wall_s = asyncio.run(resolve_before_failover(cluster_dir, at))
     if wall_s is None:
         wall_s = parse_past_time(at, now_s, zone)
     err.print(f"restoring {format_full_time(wall_s, zone)}, {humanize_duration(now_s - wall_s)} ago")

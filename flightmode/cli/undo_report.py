@@ -12,7 +12,7 @@ from flightmode.cli.output import out
 from flightmode.cli.restored_tables_report import show_tables, tables_json
 from flightmode.model.plural import format_count
 from flightmode.model.printable import escape_unprintable
-from flightmode.model.undo import TableRepair, UndoRowExample, Values, describe_undo_caveats
+from flightmode.model.undo_row_states import TableRepair, UndoRowExample, Values, describe_undo_caveats
 from flightmode.operations.backups.parse_time import local_zone
 from flightmode.parts.undo.operations.undo import UndoResult
 

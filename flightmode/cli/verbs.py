@@ -69,7 +69,7 @@ def _block_drills_while_running(command: Any, words: str) -> None:
         given = context.params
         if any(given.get(each) for each in ("plan", "dry_run", "status")):
             return invoke(context)
-        from flightmode.parts.drills.operations.hold import hold_drills
+        from flightmode.parts.drills.operations.hold_off_drills import hold_drills
 
         is_urgent = words in ("rollback", "destroy") or bool(given.get("during_flight"))
         with hold_drills(Path(given["config"]), words, is_urgent=is_urgent):

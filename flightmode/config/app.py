@@ -4,9 +4,9 @@ from typing import ClassVar
 
 from pydantic import Field
 
-from flightmode.config.patterns import LINE, URL, URL_PATH, Line
 from flightmode.config.section import Location, Section, seconds_field
 from flightmode.config.staging_site import StagingTable
+from flightmode.config.string_patterns import LINE, URL, URL_PATH, Line
 from flightmode.model.app_paths import PRODUCTION, AppInstance
 
 

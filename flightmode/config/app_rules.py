@@ -10,11 +10,11 @@ from packaging.requirements import InvalidRequirement, Requirement
 
 from flightmode.config.app import Application
 from flightmode.config.environment_rules import check_environment
-from flightmode.config.patterns import CALLED, NAME
 from flightmode.config.problem import ConfigProblem
 from flightmode.config.schema import Config
 from flightmode.config.staging_site_rules import find_staging_problems
 from flightmode.config.static_rules import check_static_settings
+from flightmode.config.string_patterns import CALLED, NAME
 from flightmode.model.app_report import remove_beat_schedule
 from flightmode.model.jobs import DATABASE
 

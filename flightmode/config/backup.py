@@ -6,9 +6,9 @@ from typing import Final, Literal
 
 from pydantic import Field
 
-from flightmode.config.backup_storage import BackupStorageKind
-from flightmode.config.patterns import ENDS, LINE
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.config.section import Location, Section, seconds_field
+from flightmode.config.string_patterns import ENDS, LINE
 
 
 class Backup(Section):

@@ -5,11 +5,11 @@ from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from flightmode.model.api_and_ssh_address import NodeContact, bracket_ipv6, canonical_host, ssh_login_arguments
 from flightmode.model.cache import CacheNode, CacheTopology
-from flightmode.model.extensions import add_preload_libraries
+from flightmode.model.extension_catalog import add_preload_libraries
 from flightmode.model.jobs import ScheduledJob
 from flightmode.model.member import ClusterNode, NodeKind
-from flightmode.model.node_contact import NodeContact, bracket_ipv6, canonical_host, ssh_login_arguments
 from flightmode.model.policy import Policy
 
 if TYPE_CHECKING:

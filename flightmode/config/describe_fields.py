@@ -10,8 +10,8 @@ import annotated_types
 from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 
-from flightmode.config.patterns import CALLED
 from flightmode.config.schema import Config
+from flightmode.config.string_patterns import CALLED
 
 
 def describe_allowed_values(field: FieldInfo | None) -> str:

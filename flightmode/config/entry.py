@@ -4,8 +4,8 @@ from typing import Literal
 
 from pydantic import Field
 
-from flightmode.config.patterns import LINE, URL, URL_PATH, Line, Machine, Network
 from flightmode.config.section import Location, Section, seconds_field
+from flightmode.config.string_patterns import LINE, URL, URL_PATH, Line, Machine, Network
 
 
 class Dns(Section):

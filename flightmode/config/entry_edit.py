@@ -6,8 +6,8 @@ from typing import cast
 import tomlkit
 from tomlkit.items import Table
 
-from flightmode.config.entry_site import entry_machines
-from flightmode.config.machines import app_machines
+from flightmode.config.app_machine_selection import app_machines
+from flightmode.config.derive_entry_site import entry_machines
 from flightmode.config.schema import Config
 from flightmode.errors import RequestWrong
 

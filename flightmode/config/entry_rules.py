@@ -7,8 +7,8 @@ from ipaddress import IPv6Address, ip_address, ip_network
 from typing import Final
 from urllib.parse import urlsplit
 
+from flightmode.config.derive_entry_site import candidate_app_machines, entry_machines, find_dns_zone, normalize_domain
 from flightmode.config.entry import Dns, Entry
-from flightmode.config.entry_site import candidate_app_machines, entry_machines, find_dns_zone, normalize_domain
 from flightmode.config.problem import ConfigProblem
 from flightmode.config.schema import Config
 from flightmode.config.validation_rules import is_ip_address

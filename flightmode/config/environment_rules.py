@@ -7,7 +7,7 @@ from typing import Final
 
 from flightmode.config.problem import ConfigProblem
 from flightmode.config.schema import Config
-from flightmode.model.placeholders import PARTS, PLACEHOLDER, SERVICES
+from flightmode.model.app_environment_placeholders import PARTS, PLACEHOLDER, SERVICES
 
 VARIABLE: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _OTHER_SCHEME: Final = re.compile(r"postgres(ql)?(\+\w+)?://\{database\.location\}")

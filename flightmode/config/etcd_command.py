@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config.schema import Config
-from flightmode.model.node_contact import bracket_ipv6
+from flightmode.model.api_and_ssh_address import bracket_ipv6
 
 _OF_A_NODE = "localhost"
 """The host name that etcd requires in a peer's certificate, so that only nodes can be peers.

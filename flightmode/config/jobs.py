@@ -2,8 +2,8 @@
 
 from pydantic import Field
 
-from flightmode.config.patterns import LINE, ZONE
 from flightmode.config.section import Section, seconds_field
+from flightmode.config.string_patterns import LINE, ZONE
 
 
 class JobSettings(Section):

@@ -4,8 +4,8 @@ from typing import Literal
 
 from pydantic import Field
 
-from flightmode.config.patterns import CLOCK, DATE, ENDS, LINE, URL, ZONE, Line
 from flightmode.config.section import Section, seconds_field
+from flightmode.config.string_patterns import CLOCK, DATE, ENDS, LINE, URL, ZONE, Line
 
 
 class Person(Section):

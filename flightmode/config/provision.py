@@ -2,9 +2,9 @@
 
 from pydantic import Field
 
-from flightmode.config.patterns import HOST, LOGIN, Machine, Network
 from flightmode.config.section import Location, Section, seconds_field
-from flightmode.model.node_contact import SSH_PORT, SSH_USER
+from flightmode.config.string_patterns import HOST, LOGIN, Machine, Network
+from flightmode.model.api_and_ssh_address import SSH_PORT, SSH_USER
 
 
 class App(Section):

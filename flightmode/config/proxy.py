@@ -5,8 +5,8 @@ from typing import Any, Final, Literal
 
 from pydantic import Field
 
-from flightmode.config.patterns import HBA_FROM, LINE, LISTEN, TEXT, Line, SettingName, Text
 from flightmode.config.section import Location, Section, seconds_field
+from flightmode.config.string_patterns import HBA_FROM, LINE, LISTEN, TEXT, Line, SettingName, Text
 
 PoolMode = Literal["transaction", "session", "statement"]
 ReplayMode = Literal["off", "outcome", "strict", "full"]

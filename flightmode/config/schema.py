@@ -16,17 +16,17 @@ from flightmode.config.cache import CacheTable
 from flightmode.config.drills import DrillSettings
 from flightmode.config.entry import Entry
 from flightmode.config.jobs import JobSettings
-from flightmode.config.patterns import ADDRESS, HBA_FROM, HBA_NAMES, LINE, NAME, SYSTEM_USER, Line
 from flightmode.config.people import Alerts, Dependency, Person, Website
 from flightmode.config.provision import Provision
 from flightmode.config.proxy import Proxy
 from flightmode.config.section import Location, Section, seconds_field
 from flightmode.config.status_page import StatusPage
+from flightmode.config.string_patterns import ADDRESS, HBA_FROM, HBA_NAMES, LINE, NAME, SYSTEM_USER, Line
 from flightmode.config.uptime import Uptime
+from flightmode.model.api_and_ssh_address import API_PORT, TLS_DIRECTORY
 from flightmode.model.member import NodeKind
-from flightmode.model.node_contact import API_PORT, TLS_DIRECTORY
 from flightmode.model.policy import Policy
-from flightmode.model.staging_copy import STAGING_USER
+from flightmode.model.staging_copy_record import STAGING_USER
 
 _POLICY = Policy(nodes=(), bootstrap="", pg_major=15)
 """The source of the defaults of [timing] and [guards]."""

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationInfo
 
-from flightmode.config.patterns import LINE
+from flightmode.config.string_patterns import LINE
 
 
 def _resolve_relative_path(path: Path, info: ValidationInfo) -> Path:

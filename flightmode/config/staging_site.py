@@ -2,8 +2,8 @@
 
 from pydantic import Field
 
-from flightmode.config.patterns import LINE, MACHINE, Line
 from flightmode.config.section import Location, Section
+from flightmode.config.string_patterns import LINE, MACHINE, Line
 
 
 class StagingTable(Section):

@@ -3,8 +3,8 @@
 import re
 from collections.abc import Collection, Iterator
 
+from flightmode.config.derive_entry_site import candidate_app_machines, find_dns_zone, normalize_domain
 from flightmode.config.entry_rules import is_domain
-from flightmode.config.entry_site import candidate_app_machines, find_dns_zone, normalize_domain
 from flightmode.config.problem import ConfigProblem
 from flightmode.config.schema import Config
 from flightmode.config.staging_site import StagingTable

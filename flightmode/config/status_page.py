@@ -4,8 +4,8 @@ from typing import Literal
 
 from pydantic import Field
 
-from flightmode.config.patterns import LINE
 from flightmode.config.section import Location, Section, seconds_field
+from flightmode.config.string_patterns import LINE
 
 
 class StatusPage(Section):

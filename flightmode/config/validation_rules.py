@@ -10,20 +10,20 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from flightmode.config.backup import Backup, find_backup_mistakes
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.config.cache_rules import check_cache_settings
-from flightmode.config.databases import check_database_settings
+from flightmode.config.database_owner_rules import check_database_settings
 from flightmode.config.extensions import check_extension_names
-from flightmode.config.floating_rules import check_floating_settings
-from flightmode.config.patterns import NAME
+from flightmode.config.floating_address_rules import check_floating_settings
+from flightmode.config.job_and_drill_rules import drill_problems, job_problems
 from flightmode.config.problem import ConfigProblem
 from flightmode.config.proxy import SOCKET_DIR
 from flightmode.config.reserved_parameters import RESERVED_PARAMETERS
-from flightmode.config.schedule_rules import drill_problems, job_problems
 from flightmode.config.schema import Config
-from flightmode.model.deputy_certificate import person_from_common_name
+from flightmode.config.string_patterns import NAME
+from flightmode.model.api_and_ssh_address import canonical_host
+from flightmode.model.deputy_certificate_names import person_from_common_name
 from flightmode.model.member import OPERATOR, NodeKind
-from flightmode.model.node_contact import canonical_host
 from flightmode.model.plural import format_count
 
 Rule = Callable[[Config], Iterable[ConfigProblem]]

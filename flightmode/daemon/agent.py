@@ -14,37 +14,37 @@ from typing import TypeVar
 import structlog
 
 from flightmode import __version__
-from flightmode.agent.adapters import AgentAdapters
+from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.clock import Clock, SystemClock
 from flightmode.agent.etcd_upkeep import EtcdSpaceKeeper
+from flightmode.agent.failover_readiness_survey import ReadinessSurveyor
 from flightmode.agent.journal import FileJournal
 from flightmode.agent.loop import Agent
 from flightmode.agent.observe import NodeIdentity
-from flightmode.agent.readiness_survey import ReadinessSurveyor
-from flightmode.agent.stop_notice import StopNotice
+from flightmode.agent.stop_notice_tracker import StopNotice
 from flightmode.api.server.socket import bind
 from flightmode.config import Config, etcd_endpoints, locations_of, policy_of
 from flightmode.config.derived_values import NodePaths, nodes_of
 from flightmode.config.etcd_command import QUOTA_BYTES
+from flightmode.daemon.adapters_by_major_version import CurrentDirectories, CurrentMajor
 from flightmode.daemon.agent_lock import AgentLock
-from flightmode.daemon.agent_stand_in import take_over_as_agent, take_over_as_stand_in
 from flightmode.daemon.api_supervisor import ApiSetup, ApiSupervisor, ForwardingJournal
+from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import ConfigReloader, build_key_reader, open_store, postgres_bin_dir
 from flightmode.daemon.json_logging import log_uncaught_error
-from flightmode.daemon.libpq_variables import drop_libpq_variables
-from flightmode.daemon.postgres_by_version import CurrentDirectories, CurrentMajor
+from flightmode.daemon.stand_in_handover import take_over_as_agent, take_over_as_stand_in
 from flightmode.errors import FileMissing
 from flightmode.fence.client import FenceClient
 from flightmode.heartbeat.network import NetworkHeartbeats
-from flightmode.machine.nat import listen_address
+from flightmode.machine.nat_listen_address import listen_address
 from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.pki import check_certificate, read_secret
 from flightmode.pki.private_files import write_public
 from flightmode.postgres.port import Postgres
-from flightmode.process.guarded_path import GuardedPath
+from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.store.etcd_leader_placement import EtcdPlacement
 from flightmode.store.etcd_maintenance import EtcdUpkeep
-from flightmode.store.request_guard import RequestGuard
+from flightmode.store.signed_request_guard import RequestGuard
 
 _log = structlog.get_logger("daemon")
 T = TypeVar("T")

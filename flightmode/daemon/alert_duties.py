@@ -11,33 +11,33 @@ from zoneinfo import ZoneInfo
 import structlog
 
 from flightmode.agent.clock import SystemClock
+from flightmode.alert.ack_and_flight_records import COPY, DUTY
 from flightmode.alert.ack_links import LASTS_S, PATH, AckLink, sign_link
 from flightmode.alert.acknowledgements import Counts, is_valid_acknowledgement, list_ack_audit_entries
 from flightmode.alert.alert_book import AlertBook
 from flightmode.alert.due_messages import EscalationPlan
-from flightmode.alert.user_requests import COPY, DUTY
 from flightmode.config import locations_of
 from flightmode.config.derived_values import api_url
 from flightmode.errors import AddressWrong, FileMissing, FileUnsafe
 from flightmode.health.preflight import ExpiringToken
 from flightmode.health.preflight_facts import FlightExpectations
 from flightmode.hooks import load_hooks
-from flightmode.model.deputy_certificate import deputy_common_name
+from flightmode.model.deputy_certificate_names import deputy_common_name
 from flightmode.model.member import OPERATOR
 from flightmode.notify.build_channels import HEARTBEAT_SECRET, addresses_secret_name, build_channel
 from flightmode.notify.port import NotificationChannel
 from flightmode.notify.token_expiry import list_expiring_tokens
 from flightmode.pki import read_secret
-from flightmode.pki.deputy_admissions import DeputyAdmission, read_admissions
+from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, read_admissions
 from flightmode.pki.passwords import HEARTBEAT_KEY
 from flightmode.pki.private_files import read_private_text
 from flightmode.pki.tls_contexts import fast_client_context
-from flightmode.process.guarded_path import GuardedPath
-from flightmode.steward.alerts import outside_heartbeat, weekly_report
+from flightmode.process.symlink_safe_path import GuardedPath
+from flightmode.steward.alerts import hourly_preflight_checks, outside_heartbeat
 from flightmode.steward.alerts.deliver import AlertDelivery
-from flightmode.steward.alerts.evaluate import AlertsDuty
+from flightmode.steward.alerts.evaluate_and_send import AlertsDuty
+from flightmode.steward.alerts.hourly_preflight_checks import WeeklyReportDuty
 from flightmode.steward.alerts.status_client import ApiStatusClient
-from flightmode.steward.alerts.weekly_report import WeeklyReportDuty
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.hooks import StewardHooks
 from flightmode.steward.monitors import external_services
@@ -102,7 +102,9 @@ def build_alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty,
 
         readers = [each.read_readiness for each in parts if each.read_readiness is not None]
         judge = WeeklyReportDuty(client, expected, tokens, delivery.zone, clock.wall_s, readers).work
-        duties.append(Duty(weekly_report.NAME, DutyPlacement.ANYWHERE, weekly_report.EVERY_S, judge))
+        duties.append(
+            Duty(hourly_preflight_checks.NAME, DutyPlacement.ANYWHERE, hourly_preflight_checks.EVERY_S, judge)
+        )
     duties += _build_monitor_duties(config, client, clock.now_s)
     if ping_url is not None:
         speaker, every_s = one if config.people else None, config.alerts.heartbeat_every_s
@@ -158,8 +160,8 @@ def _build_audit_duty(store: Store, cluster: str) -> Duty:
 
     async def work(context: DutyContext) -> None:
         book = await context.reports.read_report(AlertBook, DUTY)
-        if book is not None and (deeds := list_ack_audit_entries(book)):
-            await append_audit_entries(store, cluster, deeds)
+        if book is not None and (entries := list_ack_audit_entries(book)):
+            await append_audit_entries(store, cluster, entries)
 
     return Duty("acknowledgements", DutyPlacement.EVERYWHERE, 20.0, work)
 

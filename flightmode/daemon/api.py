@@ -19,23 +19,23 @@ from urllib.parse import urlsplit
 import structlog
 
 from flightmode.api.app import list_all_routes, make_app
+from flightmode.api.fetch_missing_proxy_reports import poll_proxy_reports
 from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode
-from flightmode.api.peer_reports import poll_proxy_reports
 from flightmode.api.routes.alerts import AlertSources
 from flightmode.api.routes.process_releases import ProcessRoutes
-from flightmode.api.server.admission import ConnectionGate
 from flightmode.api.server.auth import AccessControl
+from flightmode.api.server.connection_admission import ConnectionGate
 from flightmode.api.server.https import ApiServer
 from flightmode.api.state.agent_snapshot import AgentStateMirror, encode_frame, read_frame
-from flightmode.api.state.duty_reports import poll_origins_report
-from flightmode.api.state.report_inbox import ReportInbox
-from flightmode.api.state.service_proofs import poll_service_proofs
-from flightmode.api.state.steward_files import StewardFiles
+from flightmode.api.state.duty_report_cache import poll_origins_report
+from flightmode.api.state.offline_alert_files import StewardFiles
+from flightmode.api.state.service_proof_cache import poll_service_proofs
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import Config, locations_of
+from flightmode.config.app_machine_selection import app_machines
+from flightmode.config.derive_entry_site import entry_machines, normalize_domain, site_of
 from flightmode.config.derived_values import api_url, list_database_nodes
-from flightmode.config.entry_site import entry_machines, normalize_domain, site_of
-from flightmode.config.machines import app_machines
-from flightmode.config.replay_origins import needs_replication_origins
+from flightmode.config.needs_replication_origins import needs_replication_origins
 from flightmode.daemon.api_supervisor import ApiSetup
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
 from flightmode.errors import FileMissing, FileUnsafe
@@ -43,15 +43,15 @@ from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.health.hooks import HealthHooks
 from flightmode.hooks import load_all_hooks, load_hooks
 from flightmode.machine.processes import provisioned_wall_s
-from flightmode.model.deputy_certificate import deputy_common_name
+from flightmode.model.api_and_ssh_address import canonical_host
+from flightmode.model.deputy_certificate_names import deputy_common_name
 from flightmode.model.entry import entry_common_name, is_covered_by_certificate
 from flightmode.model.member import OPERATOR
-from flightmode.model.node_contact import canonical_host
 from flightmode.pki import read_secret, server_context
-from flightmode.pki.deputy_admissions import DeputyAdmission, read_admissions
+from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, read_admissions
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
 from flightmode.pki.tls_contexts import fast_client_context
-from flightmode.process.guarded_path import GuardedPath
+from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.signals import reset_signals
 from flightmode.store.signed_store import SignedStore
 

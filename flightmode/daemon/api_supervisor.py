@@ -18,10 +18,10 @@ import structlog
 from flightmode.agent.action_executor import ActionOutcome
 from flightmode.agent.journal import FileJournal
 from flightmode.api.state.agent_snapshot import TALES, AgentSnapshot, encode_frame, read_frame
-from flightmode.api.state.agent_state import DecisionSummary, append_decision, summarize_decision
+from flightmode.api.state.agent_state_interface import DecisionSummary, append_decision, summarize_decision
 from flightmode.config import Config
 from flightmode.model.decision import Decision
-from flightmode.model.planned_stop import ProxyRoster
+from flightmode.model.proxy_stop_confirmations import ProxyRoster
 from flightmode.model.view import View
 
 _log = structlog.get_logger("daemon.telling")

@@ -15,18 +15,18 @@ from typing import Final
 import structlog
 
 from flightmode.config import Config
-from flightmode.config.databases import database_owner, password_file_name
+from flightmode.config.database_owner_rules import database_owner, password_file_name
 from flightmode.errors import FlightmodeError
 from flightmode.model.app_report import LEASES, AppReport, WorkerState
 from flightmode.model.database_url import database_url
 from flightmode.model.jobs import DATABASE
 from flightmode.model.worker_lease import ROUND_S
-from flightmode.parts.app.workers.app_watcher import AppWatcher
-from flightmode.parts.app.workers.lease_file import LeaseFile
+from flightmode.parts.app.workers.lease_deadline_file import LeaseFile
 from flightmode.parts.app.workers.lease_keeper import LeaseKeeper
+from flightmode.parts.app.workers.local_app_state import AppWatcher
 from flightmode.pki import read_secret
-from flightmode.proxy.idle_probe import ANYWHERE
-from flightmode.proxy.settings import ProxyPaths
+from flightmode.proxy.probe_primary_when_idle import ANYWHERE
+from flightmode.proxy.rust_proxy_settings import ProxyPaths
 
 _log = structlog.get_logger("proxy.workers")
 

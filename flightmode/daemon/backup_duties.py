@@ -4,32 +4,32 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from flightmode.backup.schedule import BackupSchedule
-from flightmode.backup.stanzas import list_earlier_stanzas
+from flightmode.backup.stanza_naming import list_earlier_stanzas
 from flightmode.config import locations_of
 from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY
-from flightmode.model.backup_protection import PROTECTION_DUTY
-from flightmode.postgres.major_upgrade.old_wal import OldWal
+from flightmode.model.deletion_protection_report import PROTECTION_DUTY
+from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal
 from flightmode.postgres.restore.scratch_server import ScratchServer
-from flightmode.postgres.wal.idle_detection import IdleAwarePrimary
-from flightmode.postgres.wal.padding import pad_segment
-from flightmode.postgres.wal.retention import LocalWal
+from flightmode.postgres.wal.detect_idle_primary import IdleAwarePrimary
+from flightmode.postgres.wal.gradual_segment_padding import pad_segment
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
-from flightmode.repository import ancestry_file
-from flightmode.repository.inherited_wal import copy_wal_from_old_stanza
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.copy_previous_stanza_wal import copy_wal_from_old_stanza
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.steward.backups import (
     archive_from_standby,
+    archive_pre_upgrade_wal,
     archive_wal,
     base_backup,
-    deletion_protection,
-    highest_timeline,
     pad_wal,
-    pre_upgrade_backups,
+    probe_deletion_protection,
+    publish_highest_timeline,
     restore_rehearsal,
     retain_wal,
 )
-from flightmode.steward.backups.forced_failovers import read_forced_failovers
+from flightmode.steward.backups.find_legacy_forced_failovers import read_forced_failovers
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.store.port import Store
 
@@ -43,10 +43,10 @@ def build_backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty
     server, old_wal = LocalWal(own), OldWal(own)
     if config.backup.kind is None:
         release = retain_wal.ReleaseWalDuty(server)
-        delete = partial(pre_upgrade_backups.delete_old_wal, old_wal)
+        delete = partial(archive_pre_upgrade_wal.delete_old_wal, old_wal)
         return (
             Duty(retain_wal.NAME, DutyPlacement.EVERYWHERE, 60.0, release.work),
-            Duty(pre_upgrade_backups.NAME, DutyPlacement.EVERYWHERE, 60.0, delete),
+            Duty(archive_pre_upgrade_wal.NAME, DutyPlacement.EVERYWHERE, 60.0, delete),
         )
     storage = archive_config(config, node)
     archive = PgBackRest(storage)
@@ -71,26 +71,26 @@ def build_backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty
     lend = archive_from_standby.StandbyArchiveDuty(server, archive)
     every_s = config.backup.rehearse_every_days * 86400
     scratch = ScratchServer(own, room.with_name(f"{room.name}.rehearsal"))
-    highest = partial(highest_timeline.publish_highest_timeline, config.cluster.name, store)
-    ancestry = partial(ancestry_file.read_full_ancestry, storage)
+    highest = partial(publish_highest_timeline.publish_highest_timeline, config.cluster.name, store)
+    ancestry = partial(stanza_ancestry_file.read_full_ancestry, storage)
 
     def list_old_versions() -> list[PgBackRest]:
         return [archive.read_only_client(each, scratch.data_dir) for each in list_earlier_stanzas(ancestry())]
 
     rehearse = restore_rehearsal.RehearsalDuty(archive, scratch, every_s, list_old_versions)
-    old = pre_upgrade_backups.OldVersionDuty(old_wal, archive, archive.old_stanza_client, ancestry, plan)
+    old = archive_pre_upgrade_wal.OldVersionDuty(old_wal, archive, archive.old_stanza_client, ancestry, plan)
     alone = partial(old.run_if_upgrade_final, keep.work_without_etcd)
     padding = partial(pad_wal.pad_ending_segment, lambda: keep.ending, partial(pad_segment, own))
-    trial = deletion_protection.ProtectionCheckDuty(archive.check_delete_protection)
+    trial = probe_deletion_protection.ProtectionCheckDuty(archive.check_delete_protection)
     return (
         Duty(REHEARSAL_DUTY, DutyPlacement.STANDBY, 15.0, rehearse.work),
         Duty(ARCHIVE_DUTY, DutyPlacement.LEADER, 5.0, keep.work, alone=alone, urgent=back_up.is_awaiting_proof),
         Duty(pad_wal.NAME, DutyPlacement.EVERYWHERE, 5.0, padding),
-        Duty(pre_upgrade_backups.NAME, DutyPlacement.EVERYWHERE, 5.0, old.work),
+        Duty(archive_pre_upgrade_wal.NAME, DutyPlacement.EVERYWHERE, 5.0, old.work),
         Duty(BACKUP_DUTY, DutyPlacement.LEADER, 5.0, back_up.work, urgent=back_up.is_awaiting_proof),
-        Duty(highest_timeline.NAME, DutyPlacement.EVERYWHERE, highest_timeline.EVERY_S, highest),
+        Duty(publish_highest_timeline.NAME, DutyPlacement.EVERYWHERE, publish_highest_timeline.EVERY_S, highest),
         Duty(base_backup.HURRY, DutyPlacement.EVERYWHERE, 5.0, back_up.checkpoint_if_urgent),
         Duty(retain_wal.NAME, DutyPlacement.EVERYWHERE, 10.0, hold.work),
         Duty(archive_from_standby.NAME, DutyPlacement.EVERYWHERE, archive_from_standby.EVERY_S, lend.work),
-        Duty(PROTECTION_DUTY, DutyPlacement.LEADER, deletion_protection.EVERY_S, trial.work),
+        Duty(PROTECTION_DUTY, DutyPlacement.LEADER, probe_deletion_protection.EVERY_S, trial.work),
     )

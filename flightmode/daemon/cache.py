@@ -18,11 +18,11 @@ from typing import Final
 
 from flightmode.model import cache
 from flightmode.model.cache import GROUP, NODE, STEERER, WATCHER, CacheObservation, CacheSettings
-from flightmode.parts.cache.client import CacheAdminClient, CacheConnection
 from flightmode.parts.cache.eviction import keep_evicting
 from flightmode.parts.cache.flush_guard import guard_queues
-from flightmode.parts.cache.reload import digest_fixed_settings, reload_secrets
-from flightmode.parts.cache.rules import startup
+from flightmode.parts.cache.redis_admin_client import CacheAdminClient, CacheConnection
+from flightmode.parts.cache.reload_secrets import digest_fixed_settings, reload_secrets
+from flightmode.parts.cache.rules import startup_role
 from flightmode.pki.private_files import write_private
 from flightmode.signals import reset_signals
 from flightmode.store import codec
@@ -62,7 +62,7 @@ def run_sentinel(local: LocalCacheNode) -> None:
     """Become the Sentinel."""
     path = Path(local.settings.state_dir, cache.SENTINEL_CONF)
     before = path.read_text(errors="replace") if path.exists() else ""
-    lines = startup.render_sentinel_state(local.settings, before, asyncio.run(local.build_client().observe_all()))
+    lines = startup_role.render_sentinel_state(local.settings, before, asyncio.run(local.build_client().observe_all()))
     local.exec_with_config(cache.SENTINEL_CONF, local.settings.state_dir, lines, "--sentinel")
 
 
@@ -73,13 +73,13 @@ def run_server(local: LocalCacheNode) -> None:
     while True:
         seen, waited_s = asyncio.run(local.build_client().observe_all()), time.monotonic() - began_s
         has_data = local.complete.exists()
-        role = startup.decide_server_start(local.me, seen, has_data=has_data, waited_s=waited_s)
-        if isinstance(role, startup.StartCacheServer):
+        role = startup_role.decide_server_start(local.me, seen, has_data=has_data, waited_s=waited_s)
+        if isinstance(role, startup_role.StartCacheServer):
             break
         if role.why != told:
             print(f"waiting: {role.why}", file=sys.stderr)
         told = role.why
-        time.sleep(_POLL_S if waited_s < startup.YIELDS_S else 2.0)
+        time.sleep(_POLL_S if waited_s < startup_role.YIELDS_S else 2.0)
         # `provision` may have replaced a node meanwhile.
         local = LocalCacheNode(local.directory)
     local.data.mkdir(mode=0o700, exist_ok=True)
@@ -102,7 +102,7 @@ async def allow_promotion(local: LocalCacheNode) -> None:
     had_data, began_s, client = local.complete.exists(), time.monotonic(), local.build_client(NODE)
     while True:
         server, waited_s = await client.observe_server(local.me), time.monotonic() - began_s
-        if server and startup.may_be_promoted(server, had_data=had_data, waited_s=waited_s):
+        if server and startup_role.may_be_promoted(server, had_data=had_data, waited_s=waited_s):
             try:
                 write_private(local.complete, "")
                 await client.send_commands(local.me, local.cache.server_port, "CONFIG SET replica-priority 100")
@@ -110,7 +110,7 @@ async def allow_promotion(local: LocalCacheNode) -> None:
                 print(f"can't make this server promotable yet: {failure!r}", file=sys.stderr)
             else:
                 return
-        await asyncio.sleep(_POLL_S if waited_s < startup.YIELDS_S else 2.0)
+        await asyncio.sleep(_POLL_S if waited_s < startup_role.YIELDS_S else 2.0)
 
 
 async def evict_when_full(local: LocalCacheNode) -> None:
@@ -177,7 +177,7 @@ async def restart_unit(local: LocalCacheNode, unit: str, *, only_replica: bool =
     process = await asyncio.create_subprocess_exec("systemctl", "restart", unit)
     if await process.wait() != 0:
         raise OSError(f"{unit} does not restart: see `journalctl -u {unit}`")
-    await _wait_until_healthy(local, _BACK_S, lambda now: startup.list_unrecovered_members(before, now))
+    await _wait_until_healthy(local, _BACK_S, lambda now: startup_role.list_unrecovered_members(before, now))
 
 
 async def check_local_cache(local: LocalCacheNode) -> None:

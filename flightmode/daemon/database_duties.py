@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 import structlog
 
 from flightmode.agent.clock import SystemClock
-from flightmode.alert.user_requests import FLIGHT, OwnerFlight
+from flightmode.alert.ack_and_flight_records import FLIGHT, OwnerFlight
 from flightmode.config import locations_of
 from flightmode.config.derived_values import api_url, list_database_nodes
-from flightmode.config.replay_origins import needs_replication_origins
+from flightmode.config.needs_replication_origins import needs_replication_origins
 from flightmode.daemon.backup_duties import build_backup_duties
 from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.errors import FlightmodeError
@@ -18,21 +18,21 @@ from flightmode.model.damaged_pages import PAGES_DUTY
 from flightmode.model.replication_origins import ORIGINS_DUTY
 from flightmode.model.resource_limits import LIMITS_DUTY
 from flightmode.pki.tls_contexts import fast_client_context
-from flightmode.postgres.health.activity import PrimarySessions
 from flightmode.postgres.health.page_checksums import PageChecksums
 from flightmode.postgres.health.reindex_advisories import record_outdated_indexes
-from flightmode.postgres.health.vacuum_freeze import freeze_oldest_tables
-from flightmode.postgres.limits.database import DatabaseLimits
-from flightmode.postgres.limits.server import measure_server_limits
-from flightmode.postgres.major_upgrade.search_indexes import rebuild_marked_indexes
+from flightmode.postgres.health.run_wraparound_vacuum import freeze_oldest_tables
+from flightmode.postgres.health.sessions_and_locks import PrimarySessions
+from flightmode.postgres.limits.measure_per_database_usage import DatabaseLimits
+from flightmode.postgres.limits.measure_server_wide_usage import measure_server_limits
+from flightmode.postgres.major_upgrade.rebuild_text_search_indexes import rebuild_marked_indexes
 from flightmode.postgres.replication_origins import ReplicationOrigins
-from flightmode.postgres.wal.logical_slots import LogicalSlots
-from flightmode.postgres.wal.user_archive import UserArchive
-from flightmode.process.guarded_path import GuardedPath
+from flightmode.postgres.wal.sync_standby_logical_slots import LogicalSlots
+from flightmode.postgres.wal.user_archive_command import UserArchive
+from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.steward import logical_slots, reindex_after_upgrade, replication_origins
+from flightmode.steward import create_replication_origins, reindex_after_upgrade, sync_logical_slots
 from flightmode.steward.alerts.status_client import ApiStatusClient
-from flightmode.steward.backups import user_wal_archive
+from flightmode.steward.backups import complete_user_wal_archive
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.first_aid import EVERY_S, NAME, FirstAidDependencies, FirstAidDuty
 from flightmode.steward.monitors import damaged_pages, resource_limits
@@ -54,10 +54,12 @@ def build_database_duties(config: "Config", node: str, store: Store) -> Iterator
         backups = ()
     yield from backups
     server, cluster = postgres_config(config, node), config.cluster.name
-    slots = logical_slots.LogicalSlotsDuty(cluster, store, LogicalSlots(server))
-    yield Duty(logical_slots.NAME, DutyPlacement.EVERYWHERE, logical_slots.EVERY_S, slots.work)
-    foreign = user_wal_archive.UserArchiveDuty(cluster, store, UserArchive(server))
-    yield Duty(user_wal_archive.NAME, DutyPlacement.EVERYWHERE, user_wal_archive.EVERY_S, foreign.work)
+    slots = sync_logical_slots.LogicalSlotsDuty(cluster, store, LogicalSlots(server))
+    yield Duty(sync_logical_slots.NAME, DutyPlacement.EVERYWHERE, sync_logical_slots.EVERY_S, slots.work)
+    foreign = complete_user_wal_archive.UserArchiveDuty(cluster, store, UserArchive(server))
+    yield Duty(
+        complete_user_wal_archive.NAME, DutyPlacement.EVERYWHERE, complete_user_wal_archive.EVERY_S, foreign.work
+    )
     measure, open_database = partial(measure_server_limits, server), partial(DatabaseLimits, server)
     limits = resource_limits.DatabaseLimitsDuty(measure, open_database, SystemClock().now_s)
     yield Duty(LIMITS_DUTY, DutyPlacement.LEADER, resource_limits.EVERY_S, limits.work)
@@ -68,8 +70,8 @@ def build_database_duties(config: "Config", node: str, store: Store) -> Iterator
     yield Duty(PAGES_DUTY, DutyPlacement.EVERYWHERE, damaged_pages.EVERY_S, pages.work)
     yield _build_first_aid_duty(config, node, store)
     if needs_replication_origins(config):
-        origins = replication_origins.OriginsDuty(ReplicationOrigins(server))
-        yield Duty(ORIGINS_DUTY, DutyPlacement.LEADER, replication_origins.EVERY_S, origins.work)
+        origins = create_replication_origins.OriginsDuty(ReplicationOrigins(server))
+        yield Duty(ORIGINS_DUTY, DutyPlacement.LEADER, create_replication_origins.EVERY_S, origins.work)
     rebuild, record = partial(rebuild_marked_indexes, server), partial(record_outdated_indexes, server)
     reindex = reindex_after_upgrade.ReindexDuty(rebuild, record)
     yield Duty(reindex_after_upgrade.NAME, DutyPlacement.LEADER, reindex_after_upgrade.EVERY_S, reindex.work)

@@ -16,18 +16,18 @@ from flightmode.agent.clock import SystemClock
 from flightmode.daemon.json_logging import configure_json_logging, log_uncaught_error
 from flightmode.errors import EntryError, EntryFilesUnusable, HaproxyRefuses, HaproxySilent
 from flightmode.model.entry import EntrySite
-from flightmode.model.entry_settings import DIRECTORY, EntrySettings
+from flightmode.model.entry_controller_settings import DIRECTORY, EntrySettings
 from flightmode.parts.drills.fault.runner_client import local_fault_client
 from flightmode.parts.entry.controller.controller import EntryController
-from flightmode.parts.entry.controller.drill_fault import DrillFaultRelay
-from flightmode.parts.entry.controller.planner import SITE, HaproxyPlanner
+from flightmode.parts.entry.controller.drill_fault_relay import DrillFaultRelay
+from flightmode.parts.entry.controller.haproxy_config_planner import SITE, HaproxyPlanner
+from flightmode.parts.entry.controller.last_accepted_config import EntryStateDir
 from flightmode.parts.entry.controller.provisioned_files import (
     hashed_file_name,
     read_certificate,
     read_provisioned_files,
     read_settings,
 )
-from flightmode.parts.entry.controller.state_dir import EntryStateDir
 from flightmode.parts.entry.floating.anycast_announcer import AnycastAnnouncer, load_anycast_hook
 from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
 from flightmode.parts.entry.haproxy.validate import PROGRAM

@@ -13,10 +13,10 @@ from flightmode.agent.clock import SystemClock
 from flightmode.config import etcd_endpoints, locations_of
 from flightmode.config.derived_values import client_hba_lines, postgres_parameters
 from flightmode.errors import FlightmodeError, NoBackups
-from flightmode.machine.memory import memory_mb
-from flightmode.machine.nat import listen_address
+from flightmode.machine.nat_listen_address import listen_address
+from flightmode.machine.total_memory import memory_mb
+from flightmode.model.api_and_ssh_address import bracket_ipv6
 from flightmode.model.member import NodeKind
-from flightmode.model.node_contact import bracket_ipv6
 from flightmode.model.node_users import POSTGRES_TLS
 from flightmode.model.signing_keys import OrderKeys
 from flightmode.pki import client_context, read_secret
@@ -26,10 +26,10 @@ from flightmode.postgres.datadir.offline_state import read_major_version
 from flightmode.postgres.settings import PostgresConfig, PostgresPeer
 from flightmode.postgres.system.bin_dir import expected_bin_dir, find_bin_dir
 from flightmode.postgres.system.os_user import look_up_system_user
-from flightmode.process.guarded_path import GuardedPath
-from flightmode.repository.ancestry_file import read_passphrase_stanzas
+from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig, required_secret_names
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig, required_secret_names
+from flightmode.repository.stanza_ancestry_file import read_passphrase_stanzas
 from flightmode.store.etcd import EtcdStore
 
 if TYPE_CHECKING:

@@ -16,13 +16,13 @@ CGROUPS = Path("/sys/fs/cgroup")
 _TABLE_LETTERS = 31
 
 
-def exec_fence(here: ClusterDir, node: str, *, watchdog: Path | None) -> None:
+def exec_fence(cluster_dir: ClusterDir, node: str, *, watchdog: Path | None) -> None:
     """Exec the fence.  Does not return.  Raises RequestWrong, ConfigInvalid, ProgramMissing."""
     root = os.geteuid() == 0
-    uid = look_up_system_user(here.config.postgres.user).pw_uid if root else None
-    argv = fence_argv(here, node, root=root, postgres_uid=uid, cgroups=cgroup_root(), watchdog=watchdog)
+    uid = look_up_system_user(cluster_dir.config.postgres.user).pw_uid if root else None
+    argv = fence_argv(cluster_dir, node, root=root, postgres_uid=uid, cgroups=cgroup_root(), watchdog=watchdog)
     program = find_fence_binary()
-    _make_run_dir(here.node_locations(node).run_dir, uid)
+    _make_run_dir(cluster_dir.node_locations(node).run_dir, uid)
     os.execv(program, [str(program), *argv[1:]])
 
 

@@ -14,13 +14,13 @@ import threading
 from contextlib import suppress
 from pathlib import Path
 
+from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import postgres_config
-from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.errors import FlightmodeError, ImportFailed
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.operations.local.progress import Caution, News
-from flightmode.parts.imports.operations.actions import perform_request
-from flightmode.parts.imports.postgres.facts import ImportRequest
+from flightmode.operations.local.progress_events import Caution, News
+from flightmode.parts.imports.operations.dispatch_import_request import perform_request
+from flightmode.parts.imports.postgres.fact_types import ImportRequest
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.signals import reset_signals
 

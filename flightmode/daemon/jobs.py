@@ -26,7 +26,7 @@ from flightmode.model.jobs import JobRunnerSettings, ScheduledJob
 from flightmode.parts.jobs.postgres.claims import PostgresJobClaims
 from flightmode.parts.jobs.runner.command import start_job_command
 from flightmode.parts.jobs.runner.runner import ScheduledJobRunner
-from flightmode.parts.jobs.runner.supervisor import JobSupervisor
+from flightmode.parts.jobs.runner.single_run_supervisor import JobSupervisor
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 

@@ -13,54 +13,54 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import postgres_config
-from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.daemon.restore_factories import build_restore_into
 from flightmode.errors import FlightmodeError, RequestOpen
 from flightmode.model.upgrade_disk_state import UpgradeObstacle
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
-from flightmode.operations.local.progress import News
+from flightmode.operations.local.progress_events import News
 from flightmode.postgres.major_upgrade.rehearsal import upgrade_copy
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.system.bin_dir import expected_bin_dir
-from flightmode.postgres.wal.user_archive import has_user_archive
+from flightmode.postgres.wal.user_archive_command import has_user_archive
 from flightmode.signals import reset_signals
 
 _POLL_S: Final = 1.0
 
 
-async def find_upgrade_blockers(here: ClusterDir, node: str, major: int) -> dict[str, Any]:
+async def find_upgrade_blockers(cluster_dir: ClusterDir, node: str, major: int) -> dict[str, Any]:
     """Ask this node's running server what prevents the upgrade.  Raises PostgresError."""
-    own = postgres_config(here.config, node)
-    found = await LocalMajorUpgrade(own, _bin_dir_resolver(here)).find_obstacles(major)
-    if here.node_locations(node).staging_dir.exists():
+    own = postgres_config(cluster_dir.config, node)
+    found = await LocalMajorUpgrade(own, _bin_dir_resolver(cluster_dir)).find_obstacles(major)
+    if cluster_dir.node_locations(node).staging_dir.exists():
         problem = f"{node} has a staging copy, which the new version could not start"
         found += (UpgradeObstacle("staging", problem, f"flightmode staging down --on {node}"),)
     return {"obstacles": [asdict(each) for each in found], "archives": await has_user_archive(own)}
 
 
-async def rehearse_upgrade(here: ClusterDir, node: str, major: int) -> dict[str, Any]:
+async def rehearse_upgrade(cluster_dir: ClusterDir, node: str, major: int) -> dict[str, Any]:
     """Restore the present moment, upgrade that copy, and delete it.  Raises like a restore."""
-    own = postgres_config(here.config, node)
+    own = postgres_config(cluster_dir.config, node)
     copy = ScratchServer(own, own.data_dir.with_name(f"{own.data_dir.name}.upgrade-trial"))
     await _lock_scratch_dir(copy)
     warnings: list[str] = []
     try:
-        restoring = build_restore_into(copy, here, node, _print_progress)
+        restoring = build_restore_into(copy, cluster_dir, node, _print_progress)
         if restoring.mark is not None:
             # The copy must have what the operator has just repaired.
             await restoring.mark(restoring.stored_s)
         restored = await restoring.start_scratch_server(None)
-        upgrading = upgrade_copy(copy, own, major, _bin_dir_resolver(here), warnings.append)
+        upgrading = upgrade_copy(copy, own, major, _bin_dir_resolver(cluster_dir), warnings.append)
         took_s = await copy.run_with_disk_guard(upgrading)
     finally:
         await copy.remove()
     return {"took_s": took_s, "database_bytes": restored.backup.database_bytes, "warnings": warnings}
 
 
-def _bin_dir_resolver(here: ClusterDir) -> Callable[[int], Path]:
-    return partial(expected_bin_dir, here.config.postgres.bin_dir)
+def _bin_dir_resolver(cluster_dir: ClusterDir) -> Callable[[int], Path]:
+    return partial(expected_bin_dir, cluster_dir.config.postgres.bin_dir)
 
 
 async def _lock_scratch_dir(scratch: ScratchServer) -> None:

@@ -10,13 +10,13 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import archive_config, postgres_config
-from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.errors import FlightmodeError
 from flightmode.operations.backups.new_passphrase import StanzaRekeying
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.postgres.wal.retention import LocalWal
-from flightmode.repository import ancestry_file
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
+from flightmode.repository import stanza_ancestry_file
 from flightmode.signals import reset_signals
 
 
@@ -24,7 +24,7 @@ async def run_rotation_step(renewal: StanzaRekeying, request: dict[str, Any]) ->
     """Take one step.  Any other request only shows that this release knows the steps."""
     if request["step"] == "prepare":
         ancestry = await renewal.fill_new_stanza(request["passphrase"], request["began_wall_s"])
-        return ancestry_file.dump(ancestry)
+        return stanza_ancestry_file.dump(ancestry)
     if request["step"] == "finish":
         await renewal.finish(request["stanza"])
     return ""

@@ -16,12 +16,12 @@ from prometheus_client import start_http_server
 
 from flightmode import __version__, _native
 from flightmode.config import Config, policy_of
-from flightmode.config.databases import app_login_roles, password_file_name
+from flightmode.config.database_owner_rules import app_login_roles, password_file_name
 from flightmode.config.derived_values import api_url
 from flightmode.config.proxy import unix_socket_path
 from flightmode.daemon.app_worker_monitor import LocalWorkers
-from flightmode.daemon.drill_writer import build_drill_writer
-from flightmode.daemon.libpq_variables import drop_libpq_variables
+from flightmode.daemon.drill_writer_factory import build_drill_writer
+from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.proxy_takeover import (
     TakeoverServer,
     build_store_factory,
@@ -30,21 +30,21 @@ from flightmode.daemon.proxy_takeover import (
     wait_for_topology,
 )
 from flightmode.errors import FlightmodeError, PortTaken, ProxySettingsWrong
-from flightmode.model.planned_stop import StopConfirmation
-from flightmode.parts.app.workers.app_watcher import AppWatcher
-from flightmode.parts.drills.proxy.writer import DrillWriter
+from flightmode.model.proxy_stop_confirmations import StopConfirmation
+from flightmode.parts.app.workers.local_app_state import AppWatcher
+from flightmode.parts.drills.proxy.probe_row_writer import DrillWriter
 from flightmode.parts.drills.proxy.writer_supervisor import WriterOrdersClient, WriterSupervisor
 from flightmode.pki import client_context, expiry_wall_s, read_secret
 from flightmode.pki.passwords import read_valid_passwords
 from flightmode.pki.private_files import check_private, make_private_directory, write_private
 from flightmode.proxy.cluster_watch import ClusterWatcher
 from flightmode.proxy.confirm_planned_stop import StopConfirmer
-from flightmode.proxy.idle_probe import IdleProber, find_default_login, probe_own_port, wrap_native_probe
 from flightmode.proxy.log_rate_limit import LogRateLimiter
 from flightmode.proxy.metrics import build_registry
-from flightmode.proxy.settings import ProxyPaths, Settings, build_data_path_settings
+from flightmode.proxy.probe_primary_when_idle import IdleProber, find_default_login, probe_own_port, wrap_native_probe
+from flightmode.proxy.process_takeover_protocol import TakeoverReceiver, is_systemd_service
+from flightmode.proxy.rust_proxy_settings import ProxyPaths, Settings, build_data_path_settings
 from flightmode.proxy.socket_dir import drop_deleted_socket, make_socket_dir
-from flightmode.proxy.takeover import TakeoverReceiver, is_systemd_service
 from flightmode.proxy.topology import TopologyUpdate
 from flightmode.proxy.traffic_reporter import NodeReportClient, TrafficReporter
 

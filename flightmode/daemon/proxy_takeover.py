@@ -1,4 +1,4 @@
-"""Hands the clients from one proxy process to its successor.  See `flightmode.proxy.takeover`."""
+"""Hands the clients from one proxy process to its successor.  See `flightmode.proxy.process_takeover_protocol`."""
 
 import asyncio
 import contextlib
@@ -18,8 +18,7 @@ from flightmode.config.derived_values import primary_lookup_urls
 from flightmode.errors import TakeOverFailed
 from flightmode.pki import client_context
 from flightmode.proxy.cluster_watch import ClusterWatcher
-from flightmode.proxy.settings import ProxyPaths
-from flightmode.proxy.takeover import (
+from flightmode.proxy.process_takeover_protocol import (
     TakeoverReceiver,
     TakeoverSender,
     is_trusted_peer,
@@ -27,6 +26,7 @@ from flightmode.proxy.takeover import (
     notify_systemd,
     peer_pid_and_uid,
 )
+from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.proxy.topology import TopologyUpdate
 from flightmode.store.etcd import EtcdStore
 

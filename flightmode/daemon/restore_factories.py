@@ -11,133 +11,137 @@ from flightmode.config.derived_values import ssh_login_for_host
 from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.errors import RequestWrong
 from flightmode.model.backup_archive import Lineage
-from flightmode.model.staging_copy import SETTINGS
+from flightmode.model.staging_copy_record import SETTINGS
 from flightmode.operations.backups.choose_stanza import StanzaChooser
-from flightmode.operations.backups.marker_commit import is_storage_taken, read_reported_lineage, request_marker_commit
-from flightmode.operations.backups.restore import NodeRestore
+from flightmode.operations.backups.commit_after_restore_target import (
+    is_storage_taken,
+    read_reported_lineage,
+    request_marker_commit,
+)
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.backups.restore_into_empty_node import (
     RestoredDatabase,
     read_cluster_state,
     restore_into_empty_node,
 )
-from flightmode.operations.clients.requests import operator_tls_context
+from flightmode.operations.clients.submit_and_await_request import operator_tls_context
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Report
-from flightmode.parts.staging.operations import copy as copies
-from flightmode.parts.staging.operations.copy import StagingCopyManager
-from flightmode.parts.staging.postgres.copy import ReadyStagingCopy, StagingCopyBuilder
+from flightmode.operations.local.progress_events import Report
+from flightmode.parts.staging.operations import manage_copies
+from flightmode.parts.staging.operations.manage_copies import StagingCopyManager
+from flightmode.parts.staging.postgres.build_copy import ReadyStagingCopy, StagingCopyBuilder
 from flightmode.parts.staging.proxy.settings import USERS, build_proxy_settings, pool_users, render_user_list
-from flightmode.parts.staging.steward.staging_duty import StagingRecordFile
+from flightmode.parts.staging.steward.copy_lifetime_duty import StagingRecordFile
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.system.os_user import look_up_system_user
-from flightmode.postgres.wal.retention import LocalWal
-from flightmode.process.file_rights import limit_writes_to_user
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
+from flightmode.process.drop_root_file_rights import limit_writes_to_user
 from flightmode.provision.systemd_units import PROGRAM
+from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.stanzas import StanzaFinder
 from flightmode.store.etcd import EtcdStore
 
 
-def act_as_postgres_user(here: ClusterDir) -> AbstractContextManager[None]:
+def act_as_postgres_user(cluster_dir: ClusterDir) -> AbstractContextManager[None]:
     """Let root's command change only what PostgreSQL's user can.  Raises ConfigInvalid."""
-    user = look_up_system_user(here.config.postgres.user)
+    user = look_up_system_user(cluster_dir.config.postgres.user)
     return limit_writes_to_user(user.pw_uid, user.pw_gid)
 
 
-def build_locked_restore(here: ClusterDir, name: str, report: Report) -> NodeRestore:
+def build_locked_restore(cluster_dir: ClusterDir, name: str, report: Report) -> NodeRestore:
     """Build a restore on this node, and lock its directory until this process ends.
 
     Raises RequestOpen if another restore is running there.
     """
-    scratch = ScratchServer(postgres_config(here.config, name), here.node_locations(name).restored_dir)
-    restoring = build_restore_into(scratch, here, name, report)
+    scratch = ScratchServer(postgres_config(cluster_dir.config, name), cluster_dir.node_locations(name).restored_dir)
+    restoring = build_restore_into(scratch, cluster_dir, name, report)
     scratch.lock_directory()
     return restoring
 
 
-def build_read_only_restore(here: ClusterDir, name: str, report: Report) -> NodeRestore:
+def build_read_only_restore(cluster_dir: ClusterDir, name: str, report: Report) -> NodeRestore:
     """Like `build_locked_restore`, but without the lock, for a command that only reads the backups."""
-    scratch = ScratchServer(postgres_config(here.config, name), here.node_locations(name).restored_dir)
-    return build_restore_into(scratch, here, name, report)
+    scratch = ScratchServer(postgres_config(cluster_dir.config, name), cluster_dir.node_locations(name).restored_dir)
+    return build_restore_into(scratch, cluster_dir, name, report)
 
 
-def build_restore_into(scratch: ScratchServer, here: ClusterDir, name: str, report: Report) -> NodeRestore:
-    archive = PgBackRest(archive_config(here.config, name))
-    server = LocalWal(postgres_config(here.config, name))
+def build_restore_into(scratch: ScratchServer, cluster_dir: ClusterDir, name: str, report: Report) -> NodeRestore:
+    archive = PgBackRest(archive_config(cluster_dir.config, name))
+    server = LocalWal(postgres_config(cluster_dir.config, name))
 
     async def mark(within_s: float) -> None:
-        async with _open_store(here, name) as store:
-            await request_marker_commit(store, here.config.cluster.name, within_s)
+        async with _open_store(cluster_dir, name) as store:
+            await request_marker_commit(store, cluster_dir.config.cluster.name, within_s)
 
     async def reported() -> Lineage | None:
-        async with _open_store(here, name) as store:
-            return await read_reported_lineage(store, here.config.cluster.name)
+        async with _open_store(cluster_dir, name) as store:
+            return await read_reported_lineage(store, cluster_dir.config.cluster.name)
 
     async def is_taken() -> bool:
-        async with _open_store(here, name) as store:
-            return await is_storage_taken(store, here.config.cluster.name)
+        async with _open_store(cluster_dir, name) as store:
+            return await is_storage_taken(store, cluster_dir.config.cluster.name)
 
-    elsewhere = build_backup_chooser(here, name, scratch, report).find_other_archive
+    elsewhere = build_backup_chooser(cluster_dir, name, scratch, report).find_other_archive
     return NodeRestore(
         archive, server, scratch, report, mark=mark, reported=reported, elsewhere=elsewhere, is_taken=is_taken
     )
 
 
 def build_backup_chooser(
-    here: ClusterDir, name: str, scratch: ScratchServer, report: Report, named: str | None = None
+    cluster_dir: ClusterDir, name: str, scratch: ScratchServer, report: Report, named: str | None = None
 ) -> StanzaChooser:
     """Build the choice of the cluster whose backups are restored into `scratch`."""
-    return StanzaChooser(StanzaFinder(archive_config(here.config, name), scratch.data_dir), report, named)
+    return StanzaChooser(StanzaFinder(archive_config(cluster_dir.config, name), scratch.data_dir), report, named)
 
 
 async def restore_node(
-    here: ClusterDir, name: str, doing: NodeRestore, choosing: StanzaChooser, wall_s: float | None
+    cluster_dir: ClusterDir, name: str, doing: NodeRestore, choosing: StanzaChooser, wall_s: float | None
 ) -> RestoredDatabase:
     """Restore into this node's empty data directory.  Raises like `restore_into_empty_node`."""
-    async with _open_store(here, name) as store:
-        known = await read_cluster_state(store, here.config.cluster.name)
+    async with _open_store(cluster_dir, name) as store:
+        known = await read_cluster_state(store, cluster_dir.config.cluster.name)
     return await restore_into_empty_node(doing, choosing, wall_s, known)
 
 
 @asynccontextmanager
-async def _open_store(here: ClusterDir, name: str) -> AsyncIterator[EtcdStore]:
-    tls = operator_tls_context(here, here.find_operator_cert(None, name))
-    store = EtcdStore(etcd_endpoints(here.config), tls, clock=SystemClock().now_s)
+async def _open_store(cluster_dir: ClusterDir, name: str) -> AsyncIterator[EtcdStore]:
+    tls = operator_tls_context(cluster_dir, cluster_dir.find_operator_cert(None, name))
+    store = EtcdStore(etcd_endpoints(cluster_dir.config), tls, clock=SystemClock().now_s)
     try:
         yield store
     finally:
         await store.close()
 
 
-def local_node_name(here: ClusterDir, node: str | None, verb: str) -> str:
+def local_node_name(cluster_dir: ClusterDir, node: str | None, verb: str) -> str:
     """Return the local database node's name.
 
     Raises RequestWrong, with an ssh hint, if there is none.
     """
-    databases = [n for n, each in here.config.nodes.items() if each.kind == "database"]
-    name = here.require_node(node) if node is not None else here.find_own_node()
-    if name in databases and here.node_locations(name).data_dir.parent.exists():
+    databases = [n for n, each in cluster_dir.config.nodes.items() if each.kind == "database"]
+    name = cluster_dir.require_node(node) if node is not None else cluster_dir.find_own_node()
+    if name in databases and cluster_dir.node_locations(name).data_dir.parent.exists():
         return name
-    login = ssh_login_for_host(here.config, here.config.nodes[databases[0]].host)
+    login = ssh_login_for_host(cluster_dir.config, cluster_dir.config.nodes[databases[0]].host)
     text = f"`{verb}` needs PostgreSQL and a disk: run this on {' or '.join(databases)}"
     raise RequestWrong(text, hint=f"ssh {login} {PROGRAM} {verb} --help")
 
 
-def build_staging_factory(here: ClusterDir, report: Report) -> copies.Here:
+def build_staging_factory(cluster_dir: ClusterDir, report: Report) -> manage_copies.Here:
     """Return a factory for the staging commands of a node whose files are on this machine."""
 
     def of(name: str) -> StagingCopyManager:
-        server, room = postgres_config(here.config, name), here.node_locations(name).staging_dir
-        copy = StagingCopyBuilder(server, room, here.config.postgres.staging_user)
-        restoring = partial(build_restore_into, copy.scratch, here, name, report)
+        server, room = postgres_config(cluster_dir.config, name), cluster_dir.node_locations(name).staging_dir
+        copy = StagingCopyBuilder(server, room, cluster_dir.config.postgres.staging_user)
+        restoring = partial(build_restore_into, copy.scratch, cluster_dir, name, report)
         book = StagingRecordFile(room, (server.uid, server.gid))
 
         def proxy(ready: ReadyStagingCopy, port: int, at: int) -> Mapping[str, str]:
-            settings = build_proxy_settings(here.config, server.host, port, at, copy.home)
+            settings = build_proxy_settings(cluster_dir.config, server.host, port, at, copy.home)
             return {USERS: render_user_list(ready.logins.secrets), SETTINGS: json.dumps(settings)}
 
-        ports = (server.port + 1, here.config.proxy.port + 1)
-        pooled = pool_users(here.config)
+        ports = (server.port + 1, cluster_dir.config.proxy.port + 1)
+        pooled = pool_users(cluster_dir.config)
         return StagingCopyManager(server.host, *ports, proxy, pooled, restoring, copy, book, report)
 
     return of

@@ -14,13 +14,13 @@ from flightmode.errors import ArchiveError, FlightmodeError, NotDelivered, Store
 from flightmode.hooks import load_hooks
 from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport, RepositoryContents
 from flightmode.model.member import NodeKind
-from flightmode.notify.connection_check import try_connection
 from flightmode.notify.port import NotificationChannel
+from flightmode.notify.smtp_connection_check import try_connection
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.steward.duty import Duty, DutyContext
 from flightmode.steward.hooks import StewardHooks
 from flightmode.steward.loop import StewardClocks
-from flightmode.steward.service_proofs import Prove, RequiredService, ServiceProver
+from flightmode.steward.probe_service_reachability import Prove, RequiredService, ServiceProver
 from flightmode.store.port import Store
 
 if TYPE_CHECKING:

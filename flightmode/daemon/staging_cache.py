@@ -7,8 +7,8 @@ import asyncio
 import sys
 from contextlib import closing
 
-from flightmode.parts.cache.client import CacheConnection
 from flightmode.parts.cache.eviction import keep_evicting
+from flightmode.parts.cache.redis_admin_client import CacheConnection
 from flightmode.signals import reset_signals
 
 

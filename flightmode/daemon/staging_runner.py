@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Final
 
 from flightmode import _native
-from flightmode.model.staging_copy import EMPTY, RUN, SETTINGS
-from flightmode.parts.staging.postgres import directory
+from flightmode.model.staging_copy_record import EMPTY, RUN, SETTINGS
+from flightmode.parts.staging.postgres import chown_and_empty_directory
 from flightmode.postgres.system.bin_dir import expected_bin_dir
 from flightmode.proxy.staging_main import log_refused_logins, start_staging_proxy
 from flightmode.signals import reset_signals
@@ -38,12 +38,12 @@ def main() -> None:
     if order == RUN:
         _run_copy_with_proxy(home, bin_dir)
     elif order == EMPTY:
-        directory.empty_directory(home)
+        chown_and_empty_directory.empty_directory(home)
 
 
 def _run_copy_with_proxy(home: Path, bin_dir: Path) -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    directory.stop_server(home)
+    chown_and_empty_directory.stop_server(home)
     proxy = start_staging_proxy((home / SETTINGS).read_text())
     try:
         _run_postgres(home, bin_dir, proxy)

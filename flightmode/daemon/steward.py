@@ -14,19 +14,19 @@ from flightmode import __version__
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
 from flightmode.daemon.alert_duties import build_alert_duties
+from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
-from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.daemon.service_proof_duty import build_proof_duty
 from flightmode.hooks import load_hooks
-from flightmode.machine.debian import DebianMachine
+from flightmode.machine.debian_load_and_updates import DebianMachine
 from flightmode.model.resource_limits import FILES_DUTY
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.limits.inodes_and_temp_files import measure_file_limits
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.hooks import StewardHooks, StewardSetup
 from flightmode.steward.loop import Steward, StewardClocks
-from flightmode.steward.major_version_watch import read_data_major, run_until_upgraded
 from flightmode.steward.monitors import machine_load, resource_limits
+from flightmode.steward.stop_on_major_change import read_data_major, run_until_upgraded
 from flightmode.store.port import Store
 from flightmode.store.signed_store import SignedStore
 

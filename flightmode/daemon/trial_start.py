@@ -16,7 +16,7 @@ from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster
 from flightmode.postgres import settings
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
-from flightmode.postgres.system import commands, files
+from flightmode.postgres.system import build_program_argv, durable_file_operations
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.signals import reset_signals
 
@@ -34,12 +34,12 @@ async def try_starting_postgres(config: PostgresConfig) -> None:
     await scratch.reset_directories()
     try:
         password = scratch.room / "password"
-        files.write_durably(config, password, "of nobody")
-        await run_as_postgres(config, commands.initdb_argv(config, scratch.data_dir, password))
+        durable_file_operations.write_durably(config, password, "of nobody")
+        await run_as_postgres(config, build_program_argv.initdb_argv(config, scratch.data_dir, password))
         text = settings.render_conf(
             replace(config, parameters=parameters), ReplicationSettings(None, ()), settings.SLOT_KEEP_LEAST_MB
         )
-        files.write_durably(config, scratch.data_dir / "postgresql.conf", text)
+        durable_file_operations.write_durably(config, scratch.data_dir / "postgresql.conf", text)
         await scratch.start()
     finally:
         await scratch.remove()

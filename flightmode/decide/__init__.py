@@ -11,13 +11,13 @@ docs/development/invariants.md defines the numbered rules (S1-S12, I1-I10).
 from typing import assert_never
 
 from flightmode.decide.bootstrap import decide_bootstrap
-from flightmode.decide.duplicate_name import decide_to_stay_idle, report_duplicate_name
+from flightmode.decide.detect_restored_etcd import report_outdated_state
+from flightmode.decide.duplicate_node_name import decide_to_stay_idle, report_duplicate_name
 from flightmode.decide.etcd_outage import decide_without_etcd
-from flightmode.decide.etcd_restored import report_outdated_state
 from flightmode.decide.follower import decide_as_follower
 from flightmode.decide.invariants import check_invariants
 from flightmode.decide.leader import decide_as_leader
-from flightmode.decide.major_upgrade.background import add_background_step
+from flightmode.decide.major_upgrade.background_steps import add_background_step
 from flightmode.decide.member_record import add_publish_if_due
 from flightmode.decide.situation import NodeSituation, classify_situation
 from flightmode.decide.update_memory import refresh_memory

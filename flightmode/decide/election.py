@@ -9,12 +9,12 @@ term, or another node changed the state first and nothing was lost.
 from dataclasses import replace
 
 from flightmode.decide.builders import AT_ONCE_S, SOON_S, make_decision
-from flightmode.decide.duplicate_name import find_duplicate_machine
-from flightmode.decide.etcd_restored import evidence_of_newer_state
-from flightmode.decide.host_loss import find_second_observer, leader_silence_s, term_if_leader_lost
+from flightmode.decide.detect_leader_host_loss import find_second_observer, leader_silence_s, term_if_leader_lost
+from flightmode.decide.detect_restored_etcd import evidence_of_newer_state
+from flightmode.decide.duplicate_node_name import find_duplicate_machine
 from flightmode.decide.next_timeline import timeline_for_claim
+from flightmode.decide.operator_requests import request_for_this_node
 from flightmode.decide.primary_permission import build_swap, cluster_state_of, leader_ttl_s, state_unchanged_s
-from flightmode.decide.requests import request_for_this_node
 from flightmode.decide.unusable_data import unusable_data_reason
 from flightmode.model.action import Detach, FinishRequest, SwapState
 from flightmode.model.cluster_state import FORCED, ClusterRequest, CommitMode, LeaderChange, RequestKind

@@ -9,7 +9,7 @@ etcd can't wait for an absent member or for a primary.
 from dataclasses import dataclass
 from enum import StrEnum
 
-from flightmode.decide.etcd_placement import is_cluster_busy
+from flightmode.decide.etcd_leader_placement import is_cluster_busy
 from flightmode.model.etcd_space import EtcdMemberSpace, EtcdSpace
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View

@@ -3,15 +3,15 @@
 from dataclasses import replace
 
 from flightmode.decide.builders import IDLE_S, SOON_S, early_exit_error, make_decision, recent_job_error
+from flightmode.decide.detect_leader_host_loss import delay_until_suspicion_s
 from flightmode.decide.election import decide_election, forced_claim_reason, is_paused
-from flightmode.decide.host_loss import delay_until_suspicion_s
 from flightmode.decide.major_upgrade.follower import decide_follower_upgrade
 from flightmode.decide.member_freshness import is_member_fresh
+from flightmode.decide.needs_wal_from_backup import has_refill_failed, lacks_only_wal
+from flightmode.decide.operator_requests import build_planned_stop, handle_reload_or_restart, request_for_this_node
 from flightmode.decide.primary_permission import cluster_state_of, leader_ttl_s, state_unchanged_s
-from flightmode.decide.requests import build_planned_stop, handle_reload_or_restart, request_for_this_node
 from flightmode.decide.switchover import take_back_term
 from flightmode.decide.unusable_data import is_pre_upgrade_data, unusable_data_reason
-from flightmode.decide.wal_from_backup import has_refill_failed, lacks_only_wal
 from flightmode.errors import SourceNotReady
 from flightmode.model.action import (
     Clone,

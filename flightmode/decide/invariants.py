@@ -7,7 +7,7 @@ actions.
 
 from dataclasses import replace
 
-from flightmode.decide.duplicate_name import find_duplicate_machine, holds_term_here
+from flightmode.decide.duplicate_node_name import find_duplicate_machine, holds_term_here
 from flightmode.model.action import (
     Admit,
     ExtendFence,

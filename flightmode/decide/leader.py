@@ -16,12 +16,12 @@ from flightmode.decide.builders import (
     prepend_actions,
     recent_job_error,
 )
-from flightmode.decide.etcd_restored import hold_if_state_outdated
+from flightmode.decide.detect_restored_etcd import hold_if_state_outdated
 from flightmode.decide.fence_stop_reason import build_stop_record, explain_fence_stop
-from flightmode.decide.forced_failover import yield_to_forced_failover
-from flightmode.decide.full_disk import switch_over_if_disk_full
+from flightmode.decide.full_disk_switchover import switch_over_if_disk_full
 from flightmode.decide.hung_primary import is_starting_or_stopping, kill_hung_primary
 from flightmode.decide.major_upgrade.leader import decide_leader_upgrade, yield_if_stranded
+from flightmode.decide.operator_requests import handle_leader_requests, handle_reload_or_restart, request_for_this_node
 from flightmode.decide.primary_permission import (
     build_renewal,
     build_swap,
@@ -38,10 +38,10 @@ from flightmode.decide.promotion import (
     hand_back_unused_term,
     handle_crash_in_promotion,
 )
-from flightmode.decide.requests import handle_leader_requests, handle_reload_or_restart, request_for_this_node
 from flightmode.decide.successor import crash_loop_guard_message, find_successor, is_crash_looping
 from flightmode.decide.sync_set import catch_up_check_delay_s, loss_check_delay_s, next_sync_set_step
 from flightmode.decide.unusable_data import unusable_data_reason
+from flightmode.decide.yield_to_forced_failover import yield_to_forced_failover
 from flightmode.model.action import (
     Action,
     Admit,

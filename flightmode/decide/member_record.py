@@ -3,17 +3,21 @@
 from dataclasses import fields, replace
 from operator import attrgetter
 
-from flightmode.decide.duplicate_name import must_not_publish
+from flightmode.decide.detect_leader_host_loss import (
+    missing_heartbeat_warning,
+    missing_promise_warning,
+    term_if_leader_lost,
+)
+from flightmode.decide.duplicate_node_name import must_not_publish
 from flightmode.decide.etcd_upkeep import etcd_quota_warnings
-from flightmode.decide.host_loss import missing_heartbeat_warning, missing_promise_warning, term_if_leader_lost
 from flightmode.decide.major_upgrade.shared_rules import local_upgrade_report
 from flightmode.model.action import Detach, Publish, SwapState
 from flightmode.model.cluster_state import RequestKind
 from flightmode.model.decision import Decision
 from flightmode.model.decision_memory import DecisionMemory
+from flightmode.model.latency_timing_rules import NEAR_S, longest_round_trip_s
 from flightmode.model.major_upgrade import UpgradePhase
 from flightmode.model.member import NO_FENCE, MemberRecord
-from flightmode.model.network_latency import NEAR_S, longest_round_trip_s
 from flightmode.model.postgres_state import PhysicalSlot, PostgresRunState
 from flightmode.model.view import View
 

@@ -8,7 +8,7 @@ S7).
 from dataclasses import replace
 
 from flightmode.decide.builders import AT_ONCE_S, SOON_S, backoff_delay_s, make_decision
-from flightmode.decide.etcd_restored import hold_if_state_outdated
+from flightmode.decide.detect_restored_etcd import hold_if_state_outdated
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.next_timeline import timeline_for_promotion, timelines_to_skip
 from flightmode.decide.primary_permission import (

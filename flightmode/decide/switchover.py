@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.member_freshness import is_member_fresh
+from flightmode.decide.operator_requests import build_planned_stop, find_request
 from flightmode.decide.primary_permission import (
     build_swap,
     cluster_state_of,
@@ -21,7 +22,6 @@ from flightmode.decide.primary_permission import (
     permission_deadline_s,
     state_unchanged_s,
 )
-from flightmode.decide.requests import build_planned_stop, find_request
 from flightmode.decide.switchover_lag import describe_target_lag, measure_target_speed
 from flightmode.decide.sync_set import is_standby_alive, next_sync_set_step
 from flightmode.model.action import Checkpoint, FinishRequest, Sending, StartPostgres

@@ -12,7 +12,7 @@ The *holder* in this module is the standby in `state.sync`.
 from dataclasses import replace
 
 from flightmode.decide.builders import IDLE_S, SOON_S
-from flightmode.decide.host_loss import host_silence_s
+from flightmode.decide.detect_leader_host_loss import host_silence_s
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.primary_permission import (
     build_swap,

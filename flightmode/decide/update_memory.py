@@ -7,8 +7,8 @@ from dataclasses import replace
 from operator import attrgetter
 from typing import Any, Final
 
-from flightmode.decide.duplicate_name import find_duplicate_machine, record_by_other_machine
-from flightmode.decide.requests import request_for_this_node
+from flightmode.decide.duplicate_node_name import find_duplicate_machine, record_by_other_machine
+from flightmode.decide.operator_requests import request_for_this_node
 from flightmode.decide.successor import find_successor
 from flightmode.errors import SyncNamesUnproven
 from flightmode.model.cluster_state import CommitMode, RequestKind

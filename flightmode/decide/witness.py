@@ -1,7 +1,7 @@
 """A witness has no database: it only publishes that it is alive, and observes."""
 
 from flightmode.decide.builders import make_decision
-from flightmode.decide.host_loss import delay_until_suspicion_s, term_if_leader_lost
+from flightmode.decide.detect_leader_host_loss import delay_until_suspicion_s, term_if_leader_lost
 from flightmode.model.decision import Decision
 from flightmode.model.view import View
 

@@ -23,10 +23,10 @@ from flightmode.demo.failure_scenarios import (
     run_scenario,
 )
 from flightmode.demo.final_report import print_client_errors, print_report
+from flightmode.demo.lab.cleanup_record import record_for_directory
+from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.namespace_lab import NamespaceLab
-from flightmode.demo.lab.port import Lab
-from flightmode.demo.lab.run_record import record_for_directory
 from flightmode.demo.lab.sweep import remove_dead_runs
 from flightmode.demo.live_view import LiveDisplay, print_unwrapped
 from flightmode.demo.load.lost_commit_check import check_ledger

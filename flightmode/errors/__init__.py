@@ -424,12 +424,12 @@ __all__ = [
 
 _MORE_MODULES = (
     "flightmode.health.finding_codes",
-    "flightmode.health.service_reachability",
-    "flightmode.health.entry_codes",
-    "flightmode.health.worker_codes",
-    "flightmode.health.cache_codes",
+    "flightmode.health.external_service_checks",
+    "flightmode.health.entry_finding_codes",
+    "flightmode.health.worker_finding_codes",
+    "flightmode.health.cache_finding_codes",
     "flightmode.agent.job_runner",
-    "flightmode.agent.planned_stop",
+    "flightmode.agent.stop_postgres_gracefully",
     "flightmode.agent.action_executor",
 )
 """The modules that define codes outside this package."""

@@ -4,12 +4,12 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from flightmode.health import client_errors
+from flightmode.health import classify_client_errors
 from flightmode.health import finding_codes as lacks
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.health.finding import Finding
 from flightmode.model.customer_verdict import HarmCause, HarmCauses
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.plural import format_count
 from flightmode.model.printable import escape_unprintable
 from flightmode.model.proxy_traffic import GAVE_UP, NO_ROOM, SLOW_S, STALLED_S, PoolTraffic, ProxyTraffic, RecentErrors
@@ -46,7 +46,7 @@ def check_proxy_reports(evidence: CustomerEvidence) -> Iterator[Finding]:
 
 def _check_failed_logins(name: str, traffic: ProxyTraffic, causes: HarmCauses) -> Iterator[Finding]:
     for one in traffic.refused:
-        if client_errors.is_server_fault(one) or client_errors.is_app_locked_out(one, traffic):
+        if classify_client_errors.is_server_fault(one) or classify_client_errors.is_app_locked_out(one, traffic):
             yield _build_error_finding(name, one, f"{format_count(one.total, 'login')} on {name} failed", causes)
 
 
@@ -54,9 +54,9 @@ def _check_statement_errors(
     name: str, pool: PoolTraffic, causes: HarmCauses, *, is_background: bool
 ) -> Iterator[Finding]:
     for one in pool.failures:
-        if client_errors.is_server_fault(one):
+        if classify_client_errors.is_server_fault(one):
             what = f"{format_count(one.total, 'statement')} {_describe_pool(name, pool)} failed"
-        elif not is_background and client_errors.is_hurting_clients(one, pool):
+        elif not is_background and classify_client_errors.is_hurting_clients(one, pool):
             # The successes before the first error would make a total outage look partial.
             first = next((index for index, some in enumerate(one.timeline) if some), 0)
             tried = one.count + sum(pool.successes[first:])
@@ -110,20 +110,20 @@ def _describe_waits(pool: PoolTraffic, causes: HarmCauses) -> str | None:
     if queue.oldest_wait_s >= STALLED_S:
         clients = format_count(max(queue.waiting, 1), "client has", "clients have")
         return f"{clients} waited up to {humanize_duration(queue.oldest_wait_s)} for a connection"
-    is_dead = pool.usual >= _STEADY and client_errors.has_no_recent_success(pool)
+    is_dead = pool.usual >= _STEADY and classify_client_errors.has_no_recent_success(pool)
     locked = min(queue.stalled, causes.lock_waiters)
     hangs = (queue.stalled >= 2 and is_dead) or (locked >= 2 and pool.usual >= _STEADY)
     if queue.stalled >= _CROWD or locked >= _FEW or hangs:
         clients = format_count(queue.stalled, "client has", "clients have")
         return f"{clients} waited up to {humanize_duration(queue.oldest_statement_s)} for an answer"
-    if client_errors.is_failure_sustained(pool.slow_waits, pool.successes, 0.5):
+    if classify_client_errors.is_failure_sustained(pool.slow_waits, pool.successes, 0.5):
         return f"{format_count(sum(pool.slow_waits), 'client')} waited for seconds to get a connection"
     collapsed = pool.usual >= max(_STEADY, 2 * pool.succeeded)
-    if collapsed and client_errors.is_failure_sustained(pool.slow, pool.successes, 0.5):
+    if collapsed and classify_client_errors.is_failure_sustained(pool.slow, pool.successes, 0.5):
         return f"most transactions take over {SLOW_S:g} s, and traffic has collapsed"
     # One slow page is enough to occupy all workers, though most transactions stay fast.
     slow = sum(pool.slow[-6:])
-    if pool.usual >= _STEADY and slow >= _MANY_SLOW and client_errors.is_failure_sustained(pool.slow, (), 0):
+    if pool.usual >= _STEADY and slow >= _MANY_SLOW and classify_client_errors.is_failure_sustained(pool.slow, (), 0):
         return f"{slow} transactions took over {SLOW_S:g} s each, and traffic has collapsed"
     return None
 

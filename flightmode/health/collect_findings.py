@@ -10,19 +10,19 @@ from flightmode.health import (
     cluster_checks,
     collation_checks,
     customer_impact,
+    external_service_checks,
     latency_checks,
     node_checks,
-    replication_origins,
-    service_reachability,
+    replication_origins_check,
     standby_checks,
 )
 from flightmode.health.customer_impact import judge_customer_impact
-from flightmode.health.entry_codes import EXPIRIES
+from flightmode.health.entry_finding_codes import EXPIRIES
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
 from flightmode.health.hooks import CheckStage, HealthCheck, HealthHooks
 from flightmode.health.major_upgrade_status import describe_upgrade_phase, is_planned_wait
-from flightmode.health.worker_codes import WORK_STOPS
+from flightmode.health.worker_finding_codes import WORK_STOPS
 from flightmode.model.customer_verdict import CustomerVerdict
 
 _CHECKS: Final[tuple[HealthCheck | CheckStage, ...]] = (
@@ -52,8 +52,8 @@ _CHECKS: Final[tuple[HealthCheck | CheckStage, ...]] = (
     node_checks.check_clock_skew,
     latency_checks.check_node_latency,
     node_checks.check_pending_restarts,
-    replication_origins.check_replication_origins,
-    service_reachability.check_services_reachable,
+    replication_origins_check.check_replication_origins,
+    external_service_checks.check_services_reachable,
     node_checks.check_for_unknown_facts,
     CheckStage.RESERVES,
     CheckStage.ADVICE,

@@ -7,9 +7,9 @@ from flightmode.health.hooks import HealthHooks
 from flightmode.model.cache import CacheReport
 from flightmode.model.customer_verdict import HarmCauses, WebsiteChecks
 from flightmode.model.entry_overview import EntryOverview
+from flightmode.model.external_service_probes import NodeProofs
 from flightmode.model.proxy_traffic import ProxyTraffic
 from flightmode.model.replication_origins import OriginsReport
-from flightmode.model.service_proofs import NodeProofs
 
 SILENT_S: Final = 20.0
 """A proxy that has missed three reports is silent.  A restart takes less."""

@@ -10,7 +10,7 @@ from flightmode.health.customer_evidence import SILENT_S, Heard
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.proxy_traffic import WRAPAROUND
 
 _UNSEEN_S: Final = 30.0

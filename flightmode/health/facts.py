@@ -5,9 +5,9 @@ from dataclasses import dataclass
 
 from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
 from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.failover_readiness_results import SEEN_FOR_S, EtcdMemberHealth
 from flightmode.model.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
 from flightmode.model.policy import Policy
-from flightmode.model.readiness_survey import SEEN_FOR_S, EtcdMemberHealth
 from flightmode.model.view import StoreView
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from flightmode.health import finding_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.model.network_latency import FARTHEST_S, find_too_short_timings
+from flightmode.model.latency_timing_rules import FARTHEST_S, find_too_short_timings
 from flightmode.model.policy import Policy
 
 

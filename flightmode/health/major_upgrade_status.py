@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final, assert_never
 
 from flightmode.health import finding_codes as lacks
-from flightmode.health.write_pause import OF_A_PAUSE, REPORTED_S
+from flightmode.health.write_pause_findings import OF_A_PAUSE, REPORTED_S
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.major_upgrade import HOLDING, STANDBY_STARTS_S, MajorUpgradeRecord, UpgradePhase
 from flightmode.model.status import Status

@@ -6,7 +6,7 @@ from flightmode.errors import hint_for_message
 from flightmode.health import finding_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.member import NO_FENCE, MemberRecord, NodeKind
 from flightmode.model.plural import format_count
 from flightmode.model.postgres_state import PostgresRunState

@@ -8,12 +8,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.health import outside_heartbeat
+from flightmode.health import outside_heartbeat_rules
 from flightmode.health.hooks import PartReadiness
-from flightmode.health.machine_load import HOUR_S, TREND_HOURS, MachineReadings
+from flightmode.health.machine_load_history import HOUR_S, TREND_HOURS, MachineReadings
 from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.duration import humanize_duration
-from flightmode.model.pending_updates import REMEDY, describe_pending_update
+from flightmode.model.describe_pending_updates import REMEDY, describe_pending_update
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.plural import format_count
 
 DAY_S: Final = 86400.0
@@ -137,7 +137,7 @@ class FlightFacts:
     """People whom the last message did not reach, and why."""
     deputies: Collection[str] = ()
     """People who are called first during a flight."""
-    heartbeat: outside_heartbeat.HeartbeatPing | None = None
+    heartbeat: outside_heartbeat_rules.HeartbeatPing | None = None
     expects_heartbeat: bool = False
     """Whether this machine has an address for the outside heartbeat."""
     broken_buttons: Sequence[str] = ()
@@ -387,7 +387,7 @@ def _check_ack_buttons(facts: FlightFacts) -> Iterator[FlightCheck]:
 
 def _check_outside_heartbeat(facts: FlightFacts) -> Iterator[FlightCheck]:
     """Check the outside heartbeat.  Without an address for it there is no line."""
-    ping = outside_heartbeat.ping_if_fresh(facts.heartbeat, facts.wall_s)
+    ping = outside_heartbeat_rules.ping_if_fresh(facts.heartbeat, facts.wall_s)
     if ping is not None:
         remedy = "" if ping.has_arrived else "flightmode explain FM964"
         yield FlightCheck("heartbeat", ping.has_arrived, ping.describe(facts.wall_s), remedy)

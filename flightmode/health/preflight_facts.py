@@ -7,8 +7,8 @@ from typing import Any, Final
 from flightmode.errors import ReachTested
 from flightmode.health import finding_codes as lacks
 from flightmode.health.hooks import PartReadiness
-from flightmode.health.machine_load import HourlyPeak, MachineReadings
-from flightmode.health.outside_heartbeat import HeartbeatPing
+from flightmode.health.machine_load_history import HourlyPeak, MachineReadings
+from flightmode.health.outside_heartbeat_rules import HeartbeatPing
 from flightmode.health.preflight import CALM_S, BackupFacts, DependencyState, ExpiringToken, FlightFacts
 from flightmode.health.resource_limit_checks import check_resource_limits
 from flightmode.health.stolen_key_check import check_stolen_key_risk

@@ -12,7 +12,7 @@ from typing import Final
 
 from flightmode.errors import limits as codes
 from flightmode.health.resource_trends import DAY_S, HOUR_S, long_term_rate, recent_rate, seconds_until_exhausted
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.resource_limits import LimitDeadline, LimitGauge, LimitKind, LimitsReport
 
 NOTICE_S: Final = 14 * DAY_S

@@ -6,9 +6,9 @@ from typing import Final
 from flightmode.health import finding_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
+from flightmode.model.failover_readiness_results import CHOSEN_PER_MACHINE
 from flightmode.model.plural import format_count
 from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.readiness_survey import CHOSEN_PER_MACHINE
 from flightmode.model.view import JobKind
 
 _REPLAY_BYTES = 128 << 20

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from flightmode.health.preflight import FlightCheck
-from flightmode.model.backup_protection import BackupsDestroyable, describe_verdict
+from flightmode.model.deletion_protection_report import BackupsDestroyable, describe_verdict
 
 
 def check_stolen_key_risk(backups: Mapping[str, Any] | None) -> tuple[FlightCheck, ...]:

@@ -16,9 +16,9 @@ import structlog
 
 from flightmode.heartbeat.datagram import HeartbeatMessage, ReplayGuard, decode_heartbeat, encode_heartbeat
 from flightmode.heartbeat.last_heard import HeartbeatChannel, HeartbeatTracker
+from flightmode.heartbeat.polling_receiver import HeartbeatSockets
 from flightmode.heartbeat.port import PeerLeases
 from flightmode.heartbeat.promise_exchange import PromiseExchange
-from flightmode.heartbeat.sockets import HeartbeatSockets
 from flightmode.heartbeat.tcp_connection import STUCK_S, HeartbeatConnection
 from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
 from flightmode.model.member import ClusterNode, NodeKind

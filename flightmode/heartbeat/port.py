@@ -2,7 +2,7 @@
 
 A heartbeat shows that its sender lived a moment ago.  A missing one proves nothing by itself: the
 cause may be the network, a firewall, or a stall of this node.  Decisions by silence need more
-evidence (decide/host_loss.py), and safety never depends on it (S3).
+evidence (decide/detect_leader_host_loss.py), and safety never depends on it (S3).
 
 Peer leases travel the same way, but do matter for safety.  An answer counts only if it has the
 random nonce of a question from this process, and it counts from when that question was sent.

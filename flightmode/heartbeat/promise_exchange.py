@@ -50,10 +50,10 @@ class PromiseExchange:
 
     def due_requests(self, leases: PeerLeases, now_s: float) -> dict[str, bytes]:
         """Return the questions to send now, by recipient."""
-        wish = leases.promises_needed()
-        if wish is None:
+        request = leases.promises_needed()
+        if request is None:
             return {}
-        term, nodes = wish
+        term, nodes = request
         return {to: self._build_request(to, term, now_s) for to in nodes}
 
     def _build_request(self, to: str, term: int, now_s: float) -> bytes:

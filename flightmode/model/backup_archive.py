@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
-from flightmode.model.backup_protection import StorageProtection
+from flightmode.model.deletion_protection_report import StorageProtection
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.stanza import Ancestry
 from flightmode.model.timeline import TimelineHistory

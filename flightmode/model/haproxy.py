@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from flightmode.model.entry import EntryRequests
-from flightmode.model.entry_settings import EntrySettings
+from flightmode.model.entry_controller_settings import EntrySettings
 
 ROUTER_SOCKET: Final = "router.sock"
 """The socket in the run directory on which the current worker listens."""

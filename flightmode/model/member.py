@@ -4,11 +4,11 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from flightmode.model.failover_readiness_results import NodeReadiness
 from flightmode.model.heartbeat import RoundTrip
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.major_upgrade import UpgradeReport
 from flightmode.model.postgres_state import PhysicalSlot, PostgresRunState
-from flightmode.model.readiness_survey import NodeReadiness
 from flightmode.model.timeline import TimelineHistory
 
 OPERATOR: Final = "operator"

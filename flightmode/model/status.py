@@ -1,4 +1,4 @@
-"""A node's answer to GET /status, as its readers see it.  api/routes/status.py builds it, and describes each key.
+"""A node's answer to GET /status, as its readers see it.  api/routes/build_status_response.py describes each key.
 
 The node may run an older or a newer version, so unknown keys are ignored.  The alert rules accept any part of
 an answer.  A command must not act on a default, so it accepts only an answer with all but the `OPTIONAL_KEYS`.

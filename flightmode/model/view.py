@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from flightmode.model.cluster_state import ClusterRequest, ClusterState
 from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.etcd_space import NOT_MEASURED, EtcdSpace
+from flightmode.model.failover_readiness_results import NOT_SURVEYED, ReadinessSurvey
 from flightmode.model.heartbeat import NOT_LISTENING, ReceivedHeartbeats
 from flightmode.model.lease import PeerLease
 from flightmode.model.member import ClusterNode, MemberRecord, ObservedMember
 from flightmode.model.policy import Policy
 from flightmode.model.postgres_state import NOT_PROBED, FenceView, PostgresView, PrimaryProbe
-from flightmode.model.readiness_survey import NOT_SURVEYED, ReadinessSurvey
 from flightmode.model.timeline import StoredTimeline
 from flightmode.model.upgrade_disk_state import UpgradeDiskState
 

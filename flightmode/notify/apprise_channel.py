@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from flightmode.errors import NotDelivered
-from flightmode.notify.connection_check import probe_smtp_server, try_connection
 from flightmode.notify.port import Notification
+from flightmode.notify.smtp_connection_check import probe_smtp_server, try_connection
 from flightmode.process import run_program
 
 WITHIN_S: Final = 45.0

@@ -12,16 +12,16 @@ from flightmode.config import parse_config
 from flightmode.config.cli_options import section_from_cli_options
 from flightmode.config.derived_values import api_url
 from flightmode.config.edit import remove_person_table, set_person_table
-from flightmode.config.patterns import NAME
 from flightmode.config.people import Person
+from flightmode.config.string_patterns import NAME
 from flightmode.errors import AddressWrong, ButtonBroken, FlightmodeError, NodeUnreachable, NotDelivered, RequestWrong
 from flightmode.notify.build_channels import addresses_secret_name, build_channel, build_target_channels
 from flightmode.notify.port import Notification
 from flightmode.notify.telegram import Telegram
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.clients.best_answer import fetch_alerts
+from flightmode.operations.clients.choose_best_status import fetch_alerts
 from flightmode.operations.local.cluster_dir import ClusterDir, read_config_text
-from flightmode.pki.deputy_admissions import DeputyAdmission, read_admissions, write_admissions
+from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, read_admissions, write_admissions
 from flightmode.pki.deputy_certificates import issue_deputy_certificate
 from flightmode.pki.private_files import make_private_directory, read_private_text, replace_file_text, write_private
 
@@ -56,7 +56,7 @@ def build_person(name: str, *, deputy: bool) -> Person:
     return section_from_cli_options(Person, "flightmode people add --help", name=name, deputy=deputy)
 
 
-def add_person(here: ClusterDir, key: str, person: Person, addresses: Sequence[str]) -> None:
+def add_person(cluster_dir: ClusterDir, key: str, person: Person, addresses: Sequence[str]) -> None:
     """Add a person, or change how they are reached.  `flightmode provision` brings it to the nodes.
 
     Nothing is written unless all of it is right.  Raises AddressWrong, RequestWrong, ConfigInvalid.
@@ -72,9 +72,9 @@ def add_person(here: ClusterDir, key: str, person: Person, addresses: Sequence[s
             text = f"address {number} contains a line break or another unprintable character"
             raise AddressWrong(f"{text}: give each address with its own --address")
         build_channel(address)
-    changed = set_person_table(read_config_text(here.path), key, person)
-    parse_config(changed, base=here.path.absolute().parent, name=str(here.path))
-    secrets, before = _secrets_dir(here), here.config.people.get(key, Person())
+    changed = set_person_table(read_config_text(cluster_dir.path), key, person)
+    parse_config(changed, base=cluster_dir.path.absolute().parent, name=str(cluster_dir.path))
+    secrets, before = _secrets_dir(cluster_dir), cluster_dir.config.people.get(key, Person())
     if person.deputy and not before.deputy:
         # Start with an empty list, so that no file from an earlier time as deputy counts again.
         admitted = read_admissions(secrets)
@@ -82,63 +82,66 @@ def add_person(here: ClusterDir, key: str, person: Person, addresses: Sequence[s
         write_admissions(secrets, admitted | {key: fresh})
     make_private_directory(secrets)
     write_private(secrets / addresses_secret_name(key), "".join(f"{each.strip()}\n" for each in addresses))
-    replace_file_text(here.path, changed)
+    replace_file_text(cluster_dir.path, changed)
 
 
-def hand_over_to_deputy(here: ClusterDir, key: str) -> tuple[Path, str]:
+def hand_over_to_deputy(cluster_dir: ClusterDir, key: str) -> tuple[Path, str]:
     """Issue a browser certificate for a deputy, and return its file and its password.
 
     Their earlier files stay valid.  Raises FileMissing if the cluster's CAs are not here.
     """
-    given, admitted = (issue_deputy_certificate(here.path.absolute().parent, key), read_admissions(_secrets_dir(here)))
+    given, admitted = (
+        issue_deputy_certificate(cluster_dir.path.absolute().parent, key),
+        read_admissions(_secrets_dir(cluster_dir)),
+    )
     # A deputy from release 0.1 has no entry.  One would shut out the file that they already use.
     if key in admitted:
         more = (*admitted[key].fingerprints, given.fingerprint)
         admitted[key] = replace(admitted[key], fingerprints=more)
-        write_admissions(_secrets_dir(here), admitted)
-    path = _certificate_path(here, key)
+        write_admissions(_secrets_dir(cluster_dir), admitted)
+    path = _certificate_path(cluster_dir, key)
     make_private_directory(path.parent)
     write_private(path, given.content)
     return path, given.password
 
 
-def _secrets_dir(here: ClusterDir) -> Path:
-    return here.path.absolute().parent / "secrets"
+def _secrets_dir(cluster_dir: ClusterDir) -> Path:
+    return cluster_dir.path.absolute().parent / "secrets"
 
 
-def _certificate_path(here: ClusterDir, key: str) -> Path:
-    return here.path.absolute().parent / "people" / f"{key}.p12"
+def _certificate_path(cluster_dir: ClusterDir, key: str) -> Path:
+    return cluster_dir.path.absolute().parent / "people" / f"{key}.p12"
 
 
-def render_deputy_guide(here: ClusterDir, name: str, path: Path, password: str) -> str:
+def render_deputy_guide(cluster_dir: ClusterDir, name: str, path: Path, password: str) -> str:
     """Return the short instructions for a deputy who is no expert."""
-    nodes = here.config.nodes
+    nodes = cluster_dir.config.nodes
     notes = {name: _AT_THE_WITNESS * (node.kind == "witness") for name, node in nodes.items()}
     witness_last = sorted(nodes, key=notes.__getitem__)
-    url, *rest = (f"{api_url(here.config, node)}/desk{notes[node]}" for node in witness_last)
+    url, *rest = (f"{api_url(cluster_dir.config, node)}/desk{notes[node]}" for node in witness_last)
     others = "\n".join(f"     {each}" for each in rest)
     return _HALF_PAGE.format(name=name, path=path, password=password, url=url, others=others)
 
 
-def remove_person(here: ClusterDir, key: str) -> None:
+def remove_person(cluster_dir: ClusterDir, key: str) -> None:
     """Remove a person and their addresses, and void their certificates and links for good.
 
     A node shuts them out once `flightmode provision` has reached it.
     Raises RequestWrong if there is no such person.
     """
-    if key not in here.config.people:
-        names = ", ".join(here.config.people) or "nobody"
+    if key not in cluster_dir.config.people:
+        names = ", ".join(cluster_dir.config.people) or "nobody"
         raise RequestWrong(f"there is no {key!r} in [people]; it lists {names}")
-    secrets, changed = _secrets_dir(here), remove_person_table(read_config_text(here.path), key)
+    secrets, changed = _secrets_dir(cluster_dir), remove_person_table(read_config_text(cluster_dir.path), key)
     write_admissions(secrets, read_admissions(secrets) | {key: DeputyAdmission((), time.time())})
-    replace_file_text(here.path, changed)
+    replace_file_text(cluster_dir.path, changed)
     (secrets / addresses_secret_name(key)).unlink(missing_ok=True)
-    _certificate_path(here, key).unlink(missing_ok=True)
+    _certificate_path(cluster_dir, key).unlink(missing_ok=True)
 
 
-def addresses_of(here: ClusterDir, key: str) -> Sequence[str]:
+def addresses_of(cluster_dir: ClusterDir, key: str) -> Sequence[str]:
     """Return a person's addresses as written, or none if this machine doesn't have them."""
-    path = _secrets_dir(here) / addresses_secret_name(key)
+    path = _secrets_dir(cluster_dir) / addresses_secret_name(key)
     return read_private_text(path).splitlines() if path.exists() else ()
 
 
@@ -158,7 +161,7 @@ async def send_test_message(cluster: str, addresses: Sequence[str]) -> Sequence[
     return reached
 
 
-async def find_broken_bot_buttons(here: ClusterDir, people: Iterable[str]) -> dict[str, str]:
+async def find_broken_bot_buttons(cluster_dir: ClusterDir, people: Iterable[str]) -> dict[str, str]:
     """Ask each person's Telegram bot whether presses can reach the cluster.  Return why not.
 
     A person whose addresses can't be read here is left out.  The nodes notice a webhook too.
@@ -166,7 +169,7 @@ async def find_broken_bot_buttons(here: ClusterDir, people: Iterable[str]) -> di
     found = {}
     for key in people:
         try:
-            addresses = [each for each in addresses_of(here, key) if "tgram:" in each.lower()]
+            addresses = [each for each in addresses_of(cluster_dir, key) if "tgram:" in each.lower()]
             bots = [build_target_channels(each)[0] for each in addresses if not each.lstrip().startswith("#")]
         except (FlightmodeError, PermissionError):
             continue
@@ -178,7 +181,7 @@ async def find_broken_bot_buttons(here: ClusterDir, people: Iterable[str]) -> di
             finally:
                 await bot.close()
             if problem:
-                name = here.config.people[key].name or key
+                name = cluster_dir.config.people[key].name or key
                 found[key] = f"the button of {name} may not work: {problem}"
     return found
 
@@ -216,10 +219,10 @@ async def send_test_alert(
     return [{"who": who, "answered": who in answered} for who in before]
 
 
-def redacted_addresses(here: ClusterDir, key: str) -> list[str]:
+def redacted_addresses(cluster_dir: ClusterDir, key: str) -> list[str]:
     """Return a person's addresses without their secret parts."""
     labels = []
-    for address in addresses_of(here, key):
+    for address in addresses_of(cluster_dir, key):
         try:
             labels.append(build_channel(address).label)
         except AddressWrong as wrong:

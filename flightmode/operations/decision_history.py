@@ -9,41 +9,41 @@ from typing import Any
 
 from flightmode.agent.journal_replay import ReplayedDecision, read_journal_records, replay_journal
 from flightmode.api.state.agent_snapshot import TALES
-from flightmode.api.state.agent_state import DecisionSummary, summarize_decision
+from flightmode.api.state.agent_state_interface import DecisionSummary, summarize_decision
 from flightmode.decide.describe_actions import PUBLISHED, describe_action
 from flightmode.errors import FileMissing, FlightmodeError
 from flightmode.hooks import load_hooks
 from flightmode.model.entry_overview import AddressChange
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.hooks import ReportHooks
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.process.guarded_path import OwnerPath
+from flightmode.process.symlink_safe_path import OwnerPath
 
 
 async def fetch_last_decisions(
-    here: ClusterDir, tls: Path | None, node: str | None, count: int, *, every: bool
+    cluster_dir: ClusterDir, tls: Path | None, node: str | None, count: int, *, every: bool
 ) -> tuple[list[dict[str, Any]], list[FlightmodeError]]:
     """Return the last decisions, oldest first, and the errors of nodes that didn't answer.
 
     `every` includes routine decisions.  On a node, and without `node`, they come from the local
     journal.  Otherwise they come from the nodes' APIs.
     """
-    local = here.find_own_node() if node is None else None
-    journal = None if local is None else here.node_locations(local).state_dir / "journal.jsonl"
+    local = cluster_dir.find_own_node() if node is None else None
+    journal = None if local is None else cluster_dir.node_locations(local).state_dir / "journal.jsonl"
     silent: list[FlightmodeError] = []
     if journal is not None and os.access(journal, os.R_OK):
         tales = read_journal_decisions(OwnerPath(journal), str(local))
     else:
-        only = None if node is None else here.require_node(node)
+        only = None if node is None else cluster_dir.require_node(node)
         most = count if every else TALES
-        found, silent = await fetch_node_decisions(here, here.find_operator_cert(tls, node), only, most)
+        found, silent = await fetch_node_decisions(cluster_dir, cluster_dir.find_operator_cert(tls, node), only, most)
         tales = iter(found)
     shown = list(deque(tales, maxlen=count)) if every else filter_notable_decisions(tales, count)
-    sources = [part.fetch_changes for part in load_hooks(ReportHooks, here.config) if part.fetch_changes]
+    sources = [part.fetch_changes for part in load_hooks(ReportHooks, cluster_dir.config) if part.fetch_changes]
     if not sources:
         return shown, silent
     try:
-        async with operator_client(here, here.find_operator_cert(tls, node)) as cluster:
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, node)) as cluster:
             changes = [each for fetch in sources for each in await fetch(cluster) if node in (None, each.node)]
     except FlightmodeError as failure:
         failure.message = f"the changes of DNS: {failure.message}"
@@ -59,10 +59,10 @@ def _dns_change_to_decision(change: AddressChange) -> dict[str, Any]:
 
 
 async def fetch_node_decisions(
-    here: ClusterDir, tls: tuple[Path, str], only: str | None, count: int
+    cluster_dir: ClusterDir, tls: tuple[Path, str], only: str | None, count: int
 ) -> tuple[list[dict[str, Any]], list[FlightmodeError]]:
     """Fetch decisions from all nodes or `only` one, oldest first, with the errors of the others."""
-    async with operator_client(here, tls, only) as cluster:
+    async with operator_client(cluster_dir, tls, only) as cluster:
         answers, missing = await cluster.get_from_all(f"/why?count={count}")
     tales = [{"node": each.node, **tale} for each in answers for tale in each.body]
     ordered = sorted(tales, key=lambda tale: float(tale["wall_s"]))

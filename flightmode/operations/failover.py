@@ -1,10 +1,10 @@
 """Manual failover: when it is refused, which node to promote, and which commits are lost."""
 
 from flightmode.errors import NotNeeded, RequestWrong
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.lsn import Lsn
 from flightmode.model.status import Status, StatusNode, StatusTerm
-from flightmode.operations.checks.status_concerns import find_silent_leader
+from flightmode.operations.checks.not_green_reasons import find_silent_leader
 
 
 def require_term(status: Status) -> StatusTerm:

@@ -8,7 +8,7 @@ from flightmode.config import Config
 from flightmode.health.hooks import PartReadiness
 from flightmode.model.entry_overview import AddressChange
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.local.progress import Report
+from flightmode.operations.local.progress_events import Report
 
 
 async def _do_nothing(*_: object) -> None:

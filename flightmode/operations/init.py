@@ -16,20 +16,20 @@ from flightmode.config.reference_docs import render_sample_config
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import ConfigInvalid, DirectoryUnwritable, FilesAlreadyExist, RequestWrong, shell_quote
 from flightmode.hooks import load_hooks
-from flightmode.model.extensions import installed_extensions
+from flightmode.model.api_and_ssh_address import SSH_PORT, SSH_USER
+from flightmode.model.extension_catalog import installed_extensions
 from flightmode.model.member import OPERATOR, NodeKind
-from flightmode.model.node_contact import SSH_PORT, SSH_USER
 from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.gitignore import ignore_secrets
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.pki import CertificateAuthority, app_certificates, create_missing_secrets
 from flightmode.pki.private_files import APPS, CLIENTS, write_private, write_public
 from flightmode.postgres.adopt.obstacles import AdoptableServer, inspect_for_adoption
 from flightmode.postgres.system.environment import ENVIRONMENT, render_environment_file
 from flightmode.provision.adopt_inspect import inspect_remote_postgres
-from flightmode.provision.node_secrets import copy_secrets_to_node_dir
+from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
 from flightmode.remote.ssh import SshLogin
 
 _TOML: Final = "flightmode.toml"

@@ -9,14 +9,14 @@ from flightmode.errors import FlightmodeError
 from flightmode.health.finding import Finding
 from flightmode.hooks import load_table_hooks
 from flightmode.model.status import FullStatus, Status
-from flightmode.operations.backups.backup import fetch_backups
+from flightmode.operations.backups.list_and_request import fetch_backups
+from flightmode.operations.checks.not_green_reasons import are_customers_affected, list_concerns
 from flightmode.operations.checks.outdated_processes import fetch_process_releases
 from flightmode.operations.checks.pending_updates import fetch_pending_updates
 from flightmode.operations.checks.resource_limits import fetch_limit_findings
-from flightmode.operations.checks.status_concerns import are_customers_affected, list_concerns
-from flightmode.operations.checks.unfinished_passwords import fetch_password_findings
+from flightmode.operations.checks.unfinished_password_changes import fetch_password_findings
 from flightmode.operations.clients.api import ClusterClient, decode_status, fetch_statuses
-from flightmode.operations.clients.best_answer import choose_best_status
+from flightmode.operations.clients.choose_best_status import choose_best_status
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.store import codec
 
@@ -31,7 +31,7 @@ class StatusHooks:
     """Return the findings that no agent sees."""
 
 
-async def fetch_full_status(here: QuickConfig, cluster: ClusterClient) -> dict[str, Any]:
+async def fetch_full_status(cluster_dir: QuickConfig, cluster: ClusterClient) -> dict[str, Any]:
     """Return the best informed node's status as the JSON of a `FullStatus`.  Raises like `fetch_statuses`.
 
     If backups are configured, adds `backups`, or `backups_unknown` with the reason why no node
@@ -49,15 +49,15 @@ async def fetch_full_status(here: QuickConfig, cluster: ClusterClient) -> dict[s
     if status.findings is not None:
         added = [*await fetch_limit_findings(cluster, status), *await fetch_password_findings(cluster, nodes)]
         seen |= await fetch_pending_updates(cluster, status)
-        for part in load_table_hooks(StatusHooks, here.tables):
-            added += await part.fetch_findings(cluster, status, here)
+        for part in load_table_hooks(StatusHooks, cluster_dir.tables):
+            added += await part.fetch_findings(cluster, status, cluster_dir)
         seen["findings"] = [*seen["findings"], *map(codec.to_data, added)]
-    if here.makes_backups:
+    if cluster_dir.makes_backups:
         try:
             seen["backups"] = await fetch_backups(cluster)
         except FlightmodeError as failure:
             seen["backups_unknown"] = failure.message
-    if here.calls_people:
+    if cluster_dir.calls_people:
         found = await asyncio.gather(*(_cannot_send_alerts(cluster, node) for node in nodes))
         seen["mute"] = [node for node, mute in zip(nodes, found, strict=True) if mute]
     # Only "all is well" is corrected: any other headline says something more urgent.

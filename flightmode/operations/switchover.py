@@ -5,7 +5,7 @@ from typing import Any, Final
 from flightmode.errors import InterfaceError, RequestRefused
 from flightmode.model.status import Status
 from flightmode.operations.clients.api import ClusterClient, NodeResponse, fetch_freshest_status
-from flightmode.operations.clients.requests import OperatorRequest
+from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 
 USUAL_S: Final = 60
 """The default time limit for the part of a switchover before writes stop."""

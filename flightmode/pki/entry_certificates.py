@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.model.entry import entry_common_name
-from flightmode.model.entry_settings import PEER_NAME
+from flightmode.model.entry_controller_settings import PEER_NAME
 from flightmode.pki.authority import CertificateAuthority
 from flightmode.pki.private_files import APPS, write_public
 

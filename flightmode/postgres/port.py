@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
+from flightmode.model.failover_readiness_results import NodeReadiness
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresView
-from flightmode.model.readiness_survey import NodeReadiness
 
 PROBE_S: Final = 1.5
 """How long a probe may take."""

@@ -5,11 +5,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.model.replication_origins import NAMES, TABLE_LOCKS, OriginCapacity, origin_limit_setting
-from flightmode.postgres.datadir.create import connect_to_peer
-from flightmode.postgres.limits.session import open_short_session, query_rows
+from flightmode.postgres.datadir.initdb_clone_rewind import connect_to_peer
+from flightmode.postgres.limits.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.settings import MONITOR, PostgresConfig, member_slot_name
 from flightmode.postgres.sql.connection import Connection, fetch_rows, local_connection
-from flightmode.postgres.wal import retention, user_archive
+from flightmode.postgres.wal import position_and_retention_slot, user_archive_command
 
 _ANSWER_S: Final = 10.0
 
@@ -170,7 +170,7 @@ class ReplicationOrigins:
 
     async def _query_capacity(self, link: Connection) -> OriginCapacity:
         ours = [member_slot_name(node) for node in self.nodes]
-        slots = [*ours, retention.HOLD, user_archive.SLOT]
+        slots = [*ours, position_and_retention_slot.HOLD, user_archive_command.SLOT]
         values = (origin_limit_setting(self.pg_major), list(NAMES), slots, ours)
         ((places, tracks, others, strangers),) = await fetch_rows(link, _ROOM, values, within_s=_ANSWER_S)
         return OriginCapacity(places, tracks, others, tuple(strangers))

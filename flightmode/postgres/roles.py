@@ -27,7 +27,7 @@ from flightmode.postgres.sql.connection import (
     fetch_rows,
     run_idempotent_ddl,
 )
-from flightmode.postgres.sql.role_password import build_forced_alter_role
+from flightmode.postgres.sql.force_password_change import build_forced_alter_role
 from flightmode.postgres.system.password_files import OWN, read_password
 
 _log = structlog.get_logger("postgres.roles")

@@ -20,22 +20,27 @@ from flightmode.errors import (
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView
 from flightmode.polling import Poll
-from flightmode.postgres import new_primary, roles, settings
+from flightmode.postgres import post_promotion_steps, roles, settings
 from flightmode.postgres.conf import standby_minimums
-from flightmode.postgres.conf.conf_file import ConfFile, ConfigRereader
 from flightmode.postgres.conf.hba import HbaFile
 from flightmode.postgres.conf.login_repair import LoginRepair
-from flightmode.postgres.datadir import create as copying
-from flightmode.postgres.datadir import rewind_wal, timeline_history
+from flightmode.postgres.conf.write_conf_with_fallback import ConfFile, ConfigRereader
+from flightmode.postgres.datadir import initdb_clone_rewind as copying
+from flightmode.postgres.datadir import preserve_wal_across_rewind, timeline_history
 from flightmode.postgres.datadir.free_space import FreeSpaceCache, is_wal_limit_outdated
 from flightmode.postgres.datadir.offline_state import DataDirReader
 from flightmode.postgres.health import parse_status
-from flightmode.postgres.health.settings_audit import EVERY_S, SettingsAudit, audit_settings, query_conf_file_errors
-from flightmode.postgres.health.without_fence import observe_unfenced_server
+from flightmode.postgres.health.detect_overridden_settings import (
+    EVERY_S,
+    SettingsAudit,
+    audit_settings,
+    query_conf_file_errors,
+)
+from flightmode.postgres.health.state_when_fence_silent import observe_unfenced_server
 from flightmode.postgres.health.write_probe import DeepProbe
 from flightmode.postgres.port import AT_ONCE_S, StartCommand
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
-from flightmode.postgres.sql import drain, queries
+from flightmode.postgres.sql import queries, wait_for_open_transactions
 from flightmode.postgres.sql.connection import (
     Connection,
     abort,
@@ -44,17 +49,17 @@ from flightmode.postgres.sql.connection import (
     local_connection,
     login_refusal_reason,
 )
-from flightmode.postgres.sql.end_blocking_queries import PromotionUnblocker
+from flightmode.postgres.sql.end_queries_blocking_promotion import PromotionUnblocker
 from flightmode.postgres.sql.login_sqlstate import is_out_of_connections
 from flightmode.postgres.sql.observer_session import PendingConnection
-from flightmode.postgres.system import commands, files, password_files, postmaster
+from flightmode.postgres.system import build_program_argv, durable_file_operations, password_files, postmaster
 from flightmode.postgres.system.environment import server_environment
 from flightmode.postgres.system.nonblocking_reads import WITHIN_S, NonblockingReader
 from flightmode.postgres.system.nonblocking_writes import NonblockingWriter
 from flightmode.postgres.system.port_check import check_port_free
-from flightmode.postgres.system.threads import run_in_thread
-from flightmode.postgres.wal.copy_logical_slots import copy_missing_slots
-from flightmode.postgres.wal.logical_slots import drop_slots_ahead_of_wal
+from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
+from flightmode.postgres.wal.copy_logical_slot_files import copy_missing_slots
+from flightmode.postgres.wal.sync_standby_logical_slots import drop_slots_ahead_of_wal
 
 _LOOK_S = 0.4
 _ACT_S = 5.0
@@ -265,7 +270,7 @@ class PostgresServer:
             await run_in_thread(self._write_config_files, role, following, admit)
         self._admitted = admit
         if role is PostgresRole.STANDBY:
-            await run_in_thread(rewind_wal.remove_saved_segments, self._config.data_dir)
+            await run_in_thread(preserve_wal_across_rewind.remove_saved_segments, self._config.data_dir)
             if following is not None:
                 await copy_missing_slots(self._config, following)
             self._conf.floors = await standby_minimums.read_unmet_minimums(self._config)
@@ -274,7 +279,7 @@ class PostgresServer:
         await run_in_thread(self._conf.note_server_starting)
         config = self._config
         return StartCommand(
-            argv=commands.postgres_argv(config),
+            argv=build_program_argv.postgres_argv(config),
             environment=await run_in_thread(server_environment, config),
             uid=config.uid,
             gid=config.gid,
@@ -291,9 +296,9 @@ class PostgresServer:
         names = self._conf.read_replication_settings().sync_names if role is PostgresRole.PRIMARY else ()
         self._conf.write(ReplicationSettings(following if role is PostgresRole.STANDBY else None, names))
         if role is PostgresRole.STANDBY:
-            files.write_durably(config, data_dir / settings.SIGNAL, "")
+            durable_file_operations.write_durably(config, data_dir / settings.SIGNAL, "")
         else:
-            files.remove(data_dir / settings.SIGNAL)
+            durable_file_operations.remove(data_dir / settings.SIGNAL)
 
     async def _rewrite_conf_and_reload(
         self, change: Callable[[ReplicationSettings], ReplicationSettings], within_s: float = AT_ONCE_S
@@ -427,7 +432,7 @@ class PostgresServer:
             # Do this after a timeout too: the promotion may have begun, and may wait for readers.
             self._readers.start()
         if self._looking is not None:
-            await new_primary.await_promotion(self._looking, _LOOK_S)
+            await post_promotion_steps.await_promotion(self._looking, _LOOK_S)
 
     async def _query_on_open_connection(self, query: LiteralString) -> list[tuple[Any, ...]]:
         """Run a query on the open connection, if any: in a failover every millisecond counts.
@@ -444,12 +449,12 @@ class PostgresServer:
             await fetch_rows(connection, queries.CHECKPOINT, within_s=None)
 
     async def prepare_primary(self, slots: tuple[str, ...]) -> None:
-        started = await new_primary.create_roles_and_slots(self._config, slots)
+        started = await post_promotion_steps.create_roles_and_slots(self._config, slots)
         self._prepared = f"{started} {PostgresRunState.PRIMARY}"
 
     async def wait_for_transactions(self, within_s: float, held: Callable[[], bool] = lambda: False) -> None:
         async with local_connection(self._config) as connection:
-            await drain.wait_for_transactions(connection, within_s, held)
+            await wait_for_open_transactions.wait_for_transactions(connection, within_s, held)
 
     async def end_walsenders(self, keep: tuple[int, ...]) -> bool:
         return await run_in_thread(postmaster.end_walsenders, self._config, keep)

@@ -16,7 +16,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flightmode.config.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.model.postgres_state import NOT_OURS
-from flightmode.postgres import origin_limit
+from flightmode.postgres import replication_origin_limit
 from flightmode.postgres.memory_settings import settings_for_memory
 
 CONF: Final = "flightmode.conf"
@@ -159,7 +159,7 @@ def render_conf(
     settings["primary_slot_name"] = "" if following is None else member_slot_name(config.name)
     lines = [f"{name} = {quote_conf_value(value)}" for name, value in settings.items()]
     head = "# Written by Flightmode at each change; edit flightmode.toml instead."
-    return "\n".join([head, origin_limit.marker_comment(config.pg_major), *lines, ""])
+    return "\n".join([head, replication_origin_limit.marker_comment(config.pg_major), *lines, ""])
 
 
 def _managed_settings(config: PostgresConfig, slot_keep_mb: int) -> dict[str, str]:
@@ -191,7 +191,7 @@ def _managed_settings(config: PostgresConfig, slot_keep_mb: int) -> dict[str, st
         "synchronous_commit": "on",
         "max_wal_senders": user.get("max_wal_senders", "10"),
         "max_replication_slots": user.get("max_replication_slots", "10"),
-        **origin_limit.raise_origin_limit(user, config.pg_major),
+        **replication_origin_limit.raise_origin_limit(user, config.pg_major),
         # After a failover, a proxy finds its commits by their timestamps and origins.
         "track_commit_timestamp": user.get("track_commit_timestamp", "on"),
         "wal_keep_size": user.get("wal_keep_size", "256MB"),
@@ -337,8 +337,8 @@ def parse_conf_settings(conf_text: str) -> tuple[tuple[str, str], ...]:
 def parse_user_parameters(conf_text: str, pg_major: int) -> tuple[tuple[str, str], ...]:
     """Return parameters from which `render_conf` renders the settings of this flightmode.conf again."""
     found = dict(parse_conf_settings(conf_text))
-    if origin_limit.marker_comment(pg_major) in conf_text.splitlines():
-        found |= origin_limit.restore_origin_limit(found, pg_major)
+    if replication_origin_limit.marker_comment(pg_major) in conf_text.splitlines():
+        found |= replication_origin_limit.restore_origin_limit(found, pg_major)
     return tuple(found.items())
 
 

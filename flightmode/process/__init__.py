@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.process.node_group import hide_secrets
+from flightmode.process.secrets_unix_group import hide_secrets
 
 _PIECE_BYTES: Final = 1 << 20
 

@@ -1,7 +1,7 @@
 """Prints the files that flightmode.toml names for a node's proxy, as JSON.
 
 systemd runs it with the agent's rights, and connects its output to the proxy.  Its unit names the
-files, so the proxy can ask for no other.  `proxy/config_file_copies.py` is the other side.
+files, so the proxy can ask for no other.  `proxy/fetch_unreadable_referenced_files.py` is the other side.
 """
 
 import json

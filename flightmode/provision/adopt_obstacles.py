@@ -9,7 +9,7 @@ from shlex import quote
 
 from flightmode.config import Config
 from flightmode.model.member import NodeKind
-from flightmode.provision.adopt_cutover import start_conf_path
+from flightmode.provision.adopt_cutover_script import start_conf_path
 from flightmode.provision.desired_state import FENCE, DesiredHost
 from flightmode.provision.host_facts import DebianCluster, HostFacts
 

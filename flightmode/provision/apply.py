@@ -20,10 +20,10 @@ from flightmode.provision.clock_check import (
     describe_wrong_local_clock,
 )
 from flightmode.provision.desired_state import DesiredFile, DesiredHost
+from flightmode.provision.detect_stale_local_passwords import refuse_outdated_files
 from flightmode.provision.forbidden_config_edits import ANOTHER_S, WHOSE, trusts_only_foreign_cas
-from flightmode.provision.host_checks import refuse_shared_proxy
 from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
-from flightmode.provision.outdated_directory import refuse_outdated_files
+from flightmode.provision.host_prerequisite_checks import refuse_shared_proxy
 from flightmode.provision.plan import HostPlan, ProvisionStep, plan_host_steps
 from flightmode.provision.postgres_package_check import (
     add_apt_simulation,
@@ -31,7 +31,7 @@ from flightmode.provision.postgres_package_check import (
     find_overridden_preloads,
 )
 from flightmode.provision.postgres_settings_check import find_rejected_settings
-from flightmode.provision.release.host_build import inspect_build_host
+from flightmode.provision.release.compile_on_host import inspect_build_host
 from flightmode.provision.release.install import COMES_WITHIN_S, unpack_command
 from flightmode.provision.release.prepare import prepare_release_wheels
 from flightmode.provision.release.wheels import FlightmodeRelease

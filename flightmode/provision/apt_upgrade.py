@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from flightmode.config import Config
 from flightmode.errors import StepFailed
-from flightmode.machine.updates import NEWER_KERNEL, REPLACED_FILE, UPGRADE, count_security_updates
+from flightmode.machine.pending_update_queries import NEWER_KERNEL, REPLACED_FILE, UPGRADE, count_security_updates
 from flightmode.provision.apt_install import UPDATE, locked_apt_command
 from flightmode.provision.desired_state import AGENT, FENCE, PROXY, DesiredHost, HostRole
 from flightmode.provision.plan import (
@@ -22,7 +22,7 @@ from flightmode.provision.plan import (
     fence_restart_step,
     proxy_takeover_step,
 )
-from flightmode.provision.process_releases import PIDS_OF
+from flightmode.provision.probe_process_releases import PIDS_OF
 from flightmode.remote.port import RemoteHost
 
 LOOK_WITHIN_S = 600.0

@@ -5,9 +5,9 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from flightmode.config import Config
-from flightmode.config.databases import password_file_name
+from flightmode.config.database_owner_rules import password_file_name
 from flightmode.config.schema import APP
-from flightmode.model.extensions import KNOWN, OWN_PACKAGE, look_up_extension
+from flightmode.model.extension_catalog import KNOWN, OWN_PACKAGE, look_up_extension
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.sql.connection import HOME
 from flightmode.provision import database_sql

@@ -8,7 +8,7 @@ from psycopg import sql
 
 from flightmode.postgres.roles import REMARK
 from flightmode.postgres.sql import scram_verifier
-from flightmode.postgres.sql.role_password import build_forced_alter_role
+from flightmode.postgres.sql.force_password_change import build_forced_alter_role
 
 INSTALLED: Final = "SELECT coalesce(json_agg(extname), '[]') FROM pg_extension"
 OFFERED: Final = """

@@ -7,27 +7,27 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from flightmode.config import Config, locations_of
-from flightmode.config.databases import OWNER_SECRET
+from flightmode.config.app_machine_selection import app_machines
+from flightmode.config.database_owner_rules import OWNER_SECRET
+from flightmode.config.derive_entry_site import entry_machines
 from flightmode.config.derived_values import bootstrap_node_name
-from flightmode.config.entry_site import entry_machines
-from flightmode.config.machines import app_machines
-from flightmode.config.proxy_shared_user import list_nodes_with_proxy, shares_postgres_user
-from flightmode.model import entry_settings
+from flightmode.config.detect_shared_proxy_user import list_nodes_with_proxy, shares_postgres_user
+from flightmode.model import entry_controller_settings
 from flightmode.model.app_paths import STAGING as STAGING_SITE
-from flightmode.model.configured_file import NamedFile
-from flightmode.model.entry_settings import HAPROXY
+from flightmode.model.config_referenced_file import NamedFile
+from flightmode.model.entry_controller_settings import HAPROXY
 from flightmode.model.floating_address import OWN_HOOK, SECRET
 from flightmode.model.member import NodeKind
 from flightmode.model.node_users import PROXY_USER
 from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.model.staging_site import StagingSite
-from flightmode.pki.password_changes import CHANGES
+from flightmode.pki.password_change_log import CHANGES
 from flightmode.pki.passwords import API_TOKEN, BOTH
 from flightmode.pki.private_files import APPS, CLIENTS
 from flightmode.postgres.system.password_files import OWN
+from flightmode.provision.distribute_node_secrets import OF_THE_ENTRY, list_withheld_secrets
 from flightmode.provision.logrotate import render_logrotate_config
 from flightmode.provision.nftables import render_node_firewall
-from flightmode.provision.node_secrets import OF_THE_ENTRY, list_withheld_secrets
 from flightmode.provision.systemd_units import (
     RETIRED,
     agent_unit,
@@ -42,7 +42,7 @@ from flightmode.provision.systemd_units import (
     stand_in_unit,
     steward_unit,
 )
-from flightmode.repository.settings import PASSPHRASE, PROGRAM, RENEWALS
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, PROGRAM, RENEWALS
 
 OWN_USER = "flightmode"
 """Runs etcd, the witness' agent and the proxy: a system user that owns nothing else."""
@@ -187,7 +187,7 @@ class HostBundle:
     staging: StagingSite | None = None
     """What its web entry must know of the staging site."""
     parts: Mapping[str, bytes] = field(default_factory=dict, repr=False)
-    """The certificates of a database node's PostgreSQL and proxy (`pki/service_certificates.py`)."""
+    """The certificates of a database node's PostgreSQL and proxy (`pki/postgres_and_proxy_certificates.py`)."""
 
 
 def build_base_host(config: Config, name: str, bundle: HostBundle) -> DesiredHost:
@@ -336,8 +336,8 @@ def choose_ownership(path: str, own: Ownership) -> Ownership:
 
 def list_unwanted_files(host: DesiredHost) -> tuple[str, ...]:
     """The optional files that this host must not have."""
-    optional = (entry_settings.PAGE, entry_settings.CERTIFICATE, OWN_HOOK, SECRET)
-    paths = [f"{entry_settings.DIRECTORY}/{name}" for name in optional if host.has_entry]
+    optional = (entry_controller_settings.PAGE, entry_controller_settings.CERTIFICATE, OWN_HOOK, SECRET)
+    paths = [f"{entry_controller_settings.DIRECTORY}/{name}" for name in optional if host.has_entry]
     paths += [f"{ETC}/secrets/{name}" for name in (*OF_THE_ENTRY, API_TOKEN)]
     paths.append(f"{ETC}/{OWN_HOOK}")
     kept = {file.path for file in host.files}

@@ -4,8 +4,8 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model.extensions import extension_packages
-from flightmode.provision.automatic_updates import add_auto_update_guards
+from flightmode.model.extension_catalog import extension_packages
+from flightmode.provision.block_automatic_restarts import add_auto_update_guards
 from flightmode.provision.desired_state import DesiredHost, HostBundle, HostRole, build_base_host
 from flightmode.provision.hooks import AddToState, StateStage, load_host_hooks
 from flightmode.provision.proxy_files_units import add_proxy_file_units

@@ -8,13 +8,13 @@ import hashlib
 from collections.abc import Iterator
 
 from flightmode.config import Config
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.pki import extract_public_keys
 from flightmode.provision.desired_state import AGENT, AGENT_S, AUTHORITY, OWN_USER, DesiredHost, HostRole
 from flightmode.provision.host_facts import HostFacts
-from flightmode.repository import ancestry_file
-from flightmode.repository.passphrases import find_older_passphrases
-from flightmode.repository.settings import PASSPHRASE, PROGRAM, RENEWALS
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.old_passphrase_chain import find_older_passphrases
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, PROGRAM, RENEWALS
 
 _ENDS = ("", "\n")
 
@@ -100,7 +100,7 @@ def _refuse_other_passphrase(wanted: DesiredHost, facts: HostFacts) -> Iterator[
     A renewed passphrase may replace those that it leads to.
     """
     renewals = (e.content for e in wanted.files if e.path.endswith(f"/secrets/{RENEWALS}"))
-    births = ancestry_file.load(next(renewals, b"").decode(errors="replace")) or ()
+    births = stanza_ancestry_file.load(next(renewals, b"").decode(errors="replace")) or ()
     for file in (each for each in wanted.files if each.path.endswith(f"/secrets/{PASSPHRASE}")):
         held = facts.held.get(file.path)
         ours = file.content.decode().strip()

@@ -10,14 +10,17 @@ from functools import partial
 
 from flightmode.config.schema import Postgres
 from flightmode.model.app_paths import JOB_SETTINGS
-from flightmode.model.part_facts import AppFacts, CacheFacts, EntryHostFacts
-from flightmode.model.processes import AGAIN as AGAIN
-from flightmode.model.processes import CURRENT as CURRENT
-from flightmode.model.processes import RELEASES as RELEASES
-from flightmode.model.processes import release_from_path
+from flightmode.model.host_process_releases import AGAIN, CURRENT, release_from_path
+from flightmode.model.optional_part_host_facts import AppFacts, CacheFacts, EntryHostFacts
 from flightmode.process.landlock import CREATE_RULESET, LEAST_VERSION
-from flightmode.provision import memory_requirements, nat, process_releases, referenced_files_plan, ufw_and_firewalld
-from flightmode.provision.automatic_updates import REBOOT_SCRIPT, REBOOTS
+from flightmode.provision import (
+    memory_requirements,
+    nat,
+    probe_process_releases,
+    referenced_files_plan,
+    ufw_and_firewalld,
+)
+from flightmode.provision.block_automatic_restarts import REBOOT_SCRIPT, REBOOTS
 from flightmode.provision.desired_state import (
     AGENT_S,
     AUTHORITY,
@@ -29,10 +32,10 @@ from flightmode.provision.desired_state import (
     HostRole,
     list_unwanted_files,
 )
+from flightmode.provision.detect_stale_local_passwords import LAST_CHANGE
 from flightmode.provision.hooks import load_host_hooks
-from flightmode.provision.outdated_directory import LAST_CHANGE
-from flightmode.provision.postgres_packages import AptSimulation
-from flightmode.provision.process_releases import HostProcesses
+from flightmode.provision.install_postgres_packages import AptSimulation
+from flightmode.provision.probe_process_releases import HostProcesses
 from flightmode.provision.symlink_safe_commands import render_probe_functions
 from flightmode.provision.ufw_and_firewalld import HostFirewalls
 
@@ -242,7 +245,7 @@ python3 -c 'import sys; print("python %d.%d" % sys.version_info[:2])' 2>/dev/nul
 [ ! -e {CURRENT}/{COMPLETE} ] || echo "release $(readlink {CURRENT})"
 pid=$(systemctl show --property=MainPID --value flightmode-fence.service 2>/dev/null)
 echo "fence $(head -zn1 "/proc/${{pid:-0}}/cmdline" 2>/dev/null | tr -d '\\0')"
-{process_releases.render_process_probe(wanted)}
+{probe_process_releases.render_process_probe(wanted)}
 {_render_disk_probe(wanted)}
 ! /usr/sbin/sshd -T -C "user=${{SUDO_USER:-root}},host=x,addr=127.0.0.1" 2>/dev/null |
     grep -qixE 'allowtcpforwarding (no|remote)|disableforwarding yes' || echo "forwards no"
@@ -421,7 +424,7 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
         clock_s=float(one("clock", "0")),
         release=one("release", "").rpartition("/")[2].removesuffix(AGAIN),
         fence=release_from_path(one("fence", "")),
-        running=process_releases.parse_process_probe(answer),
+        running=probe_process_releases.parse_process_probe(answer),
         packages=frozenset(found.get("package", [])),
         backrest=one("backrest", ""),
         extensions=tuple(" ".join(found.get("extensions", [])).split()),

@@ -6,9 +6,9 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.entry_site import CERTIFICATE_SECRET
+from flightmode.config.derive_entry_site import CERTIFICATE_SECRET
 from flightmode.errors import BundleMissing, CertificateInvalid, shell_quote
-from flightmode.model import status_page
+from flightmode.model import status_page_push_report
 from flightmode.model.member import NodeKind
 from flightmode.model.plural import format_count
 from flightmode.model.signing_keys import ORDER_KEY
@@ -22,18 +22,18 @@ from flightmode.pki import (
     create_missing_secrets,
     read_private_text,
 )
-from flightmode.pki.deputy_admissions import ADMISSIONS, read_admissions
+from flightmode.pki.deputy_certificate_allowlist import ADMISSIONS, read_admissions
 from flightmode.pki.passwords import API_TOKEN, read_secret
+from flightmode.pki.postgres_and_proxy_certificates import read_service_certificates
 from flightmode.pki.private_files import APPS, CLIENTS
 from flightmode.pki.renewal_hint import add_renewal_hint
-from flightmode.pki.service_certificates import read_service_certificates
 from flightmode.pki.signing_keys import read_or_create_order_keys
-from flightmode.provision.app_logins import login_password_files
+from flightmode.provision.app_login_passwords import login_password_files
 from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.distribute_node_secrets import OF_THE_ENTRY
 from flightmode.provision.hooks import load_host_hooks
-from flightmode.provision.node_secrets import OF_THE_ENTRY
-from flightmode.provision.referenced_files import read_named_files
-from flightmode.repository.settings import PASSPHRASE, RENEWALS, all_secret_names
+from flightmode.provision.read_config_referenced_files import read_named_files
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, RENEWALS, all_secret_names
 from flightmode.repository.status_page_bucket import read_access_key
 
 APP_SECRET = "app"
@@ -128,7 +128,7 @@ def _read_status_page_key(config: Config, secrets: Path) -> dict[str, bytes]:
     """Return the key of the page's bucket, which every node gets.  Raises as `read_access_key` does."""
     if not config.status_page.bucket:
         return {}
-    names = (status_page.KEY_ID, status_page.KEY)
+    names = (status_page_push_report.KEY_ID, status_page_push_report.KEY)
     pairs = zip(names, read_access_key(secrets, read_secret), strict=True)
     return {f"secrets/{name}": f"{value}\n".encode() for name, value in pairs}
 

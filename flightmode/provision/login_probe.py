@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from typing import Final
 
-from flightmode.provision.service_check import PYTHON
+from flightmode.provision.service_health_scripts import PYTHON
 
 PROGRAM: Final = """
 import json, os, socket, ssl, sys

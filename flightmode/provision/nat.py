@@ -9,9 +9,9 @@ from ipaddress import ip_address
 from shlex import quote
 from typing import Final
 
-from flightmode.machine.nat import MARK, wildcard_address
+from flightmode.machine.nat_listen_address import MARK, wildcard_address
 from flightmode.model import cache
-from flightmode.model.node_contact import bracket_ipv6
+from flightmode.model.api_and_ssh_address import bracket_ipv6
 from flightmode.provision.desired_state import (
     AGENT,
     ETCD,

@@ -9,12 +9,13 @@ from flightmode.config.derived_values import postgres_parameters
 from flightmode.model import cache
 from flightmode.model.app_paths import STAGING
 from flightmode.model.app_paths import USER as APP_USER
-from flightmode.model.entry_settings import CONTROLLER
-from flightmode.model.entry_settings import USER as ENTRY_USER
+from flightmode.model.entry_controller_settings import CONTROLLER
+from flightmode.model.entry_controller_settings import USER as ENTRY_USER
+from flightmode.model.host_process_releases import CURRENT
 from flightmode.model.node_users import PROXY_USER
 from flightmode.pki.passwords import HEARTBEAT_KEY
 from flightmode.provision import memory_requirements, nat, symlink_safe_commands, ufw_and_firewalld, user_separation
-from flightmode.provision.adopt_cutover import cutover_steps, start_guard_step
+from flightmode.provision.adopt_cutover_script import cutover_steps, start_guard_step
 from flightmode.provision.adopt_obstacles import find_cluster_to_adopt
 from flightmode.provision.apt_install import install_command
 from flightmode.provision.desired_state import (
@@ -35,27 +36,32 @@ from flightmode.provision.desired_state import (
     HostRole,
     Ownership,
 )
-from flightmode.provision.enforce_signed_orders import keep_refusing_unsigned
 from flightmode.provision.hooks import load_host_hooks
-from flightmode.provision.host_checks import POSTGRESQL, has_custom_data_dir, list_host_problems, list_units_to_mask
-from flightmode.provision.host_facts import CLOCKS, CURRENT, HostFacts, ParentDirState
-from flightmode.provision.locales import USUAL_LOCALE
+from flightmode.provision.host_facts import CLOCKS, HostFacts, ParentDirState
+from flightmode.provision.host_prerequisite_checks import (
+    POSTGRESQL,
+    has_custom_data_dir,
+    list_host_problems,
+    list_units_to_mask,
+)
+from flightmode.provision.install_postgres_packages import NO_DEFAULT_CLUSTER, install_step
+from flightmode.provision.locale_generation import USUAL_LOCALE
+from flightmode.provision.plan_file_removals import list_removed_files, list_units_using_removed
 from flightmode.provision.postgres_package_check import find_uncertain_packages
-from flightmode.provision.postgres_packages import NO_DEFAULT_CLUSTER, install_step
 from flightmode.provision.postgres_settings_check import dry_run_command, encode_dry_run_input, is_db_config_changing
 from flightmode.provision.postpone_user_separation import postpone_separation
+from flightmode.provision.prevent_unsigned_order_downgrade import keep_refusing_unsigned
 from flightmode.provision.referenced_files_plan import Present, add_file_copies, list_missing_files
-from flightmode.provision.removed_files import list_removed_files, list_units_using_removed
 from flightmode.provision.restart_commands import (
     proxy_takeover_command,
     render_postgres_reload,
     restart_agent_command,
     takeover_or_restart_command,
 )
+from flightmode.provision.settings_old_release_refuses import list_unknown_settings
 from flightmode.provision.step import HostPlan as HostPlan
 from flightmode.provision.step import ProvisionStep as ProvisionStep
-from flightmode.provision.unknown_settings import list_unknown_settings
-from flightmode.repository.settings import PROGRAM
+from flightmode.repository.pgbackrest_settings import PROGRAM
 
 TAKEOVER = f"{PROXY}: hand the clients over to a new process"
 FENCE_RESTART = "restart PostgreSQL under a new fence"

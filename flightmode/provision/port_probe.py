@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.model.node_contact import canonical_host
+from flightmode.model.api_and_ssh_address import canonical_host
 from flightmode.provision.desired_state import TOML
 
 BLOCK: Final = 64

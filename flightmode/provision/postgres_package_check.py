@@ -8,17 +8,17 @@ from dataclasses import replace
 
 from flightmode.config import Config
 from flightmode.config.derived_values import postgres_parameters
-from flightmode.model.extensions import KNOWN, PRELOAD, extension_packages, look_up_extension, parse_library_list
+from flightmode.model.extension_catalog import KNOWN, PRELOAD, extension_packages, look_up_extension, parse_library_list
 from flightmode.postgres.conf.dry_run import AUTO
 from flightmode.provision.database_sql import INSTALLED
 from flightmode.provision.desired_state import DesiredHost, HostRole
 from flightmode.provision.host_facts import HostFacts
-from flightmode.provision.postgres_packages import RequiredPackages, required_packages, simulate_install
+from flightmode.provision.install_postgres_packages import RequiredPackages, required_packages, simulate_install
 from flightmode.provision.psql_commands import sql_script_command
 from flightmode.provision.supported_distros import find_distro_release
 from flightmode.provision.symlink_safe_commands import render_as_user
 from flightmode.remote.port import RemoteHost
-from flightmode.repository.settings import PROGRAM
+from flightmode.repository.pgbackrest_settings import PROGRAM
 
 DATABASES = """
 SELECT json_agg(datname ORDER BY datname) FROM pg_database WHERE datallowconn AND datconnlimit <> -2

@@ -8,9 +8,9 @@ from hashlib import sha256
 
 from flightmode.config import Config
 from flightmode.config.derived_values import postgres_parameters
-from flightmode.model.extensions import PRELOAD, extension_packages, look_up_extension, parse_library_list
+from flightmode.model.extension_catalog import PRELOAD, extension_packages, look_up_extension, parse_library_list
 from flightmode.model.member import NodeKind
-from flightmode.postgres import origin_limit
+from flightmode.postgres import replication_origin_limit
 from flightmode.postgres.conf import dry_run
 from flightmode.postgres.settings import minimum_settings, quote_conf_value
 from flightmode.provision.desired_state import TOML, DesiredHost, HostRole
@@ -59,7 +59,7 @@ def build_dry_run(config: Config, data_dir: str, absent: Collection[str] = ()) -
         if absent and name.lower() == PRELOAD:
             there = (entry for each, entry in parse_library_list(value).items() if each not in absent)
             parameters[name] = ", ".join(there)
-    parameters |= origin_limit.raise_origin_limit(parameters, major)
+    parameters |= replication_origin_limit.raise_origin_limit(parameters, major)
     lines = (f"{name} = {quote_conf_value(value)}\n" for name, value in parameters.items())
     databases = [each for each in config.nodes.values() if each.kind is NodeKind.DATABASE]
     return dry_run.Question(

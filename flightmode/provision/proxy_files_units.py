@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model.configured_file import FileReader
+from flightmode.model.config_referenced_file import FileReader
+from flightmode.model.host_process_releases import CURRENT
 from flightmode.model.node_users import PROXY_FILES_SOCKET, PROXY_FILES_UNIT, PROXY_USER
-from flightmode.model.processes import CURRENT
 from flightmode.provision.desired_state import (
     ETC,
     PUBLIC,

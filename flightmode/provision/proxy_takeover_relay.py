@@ -1,6 +1,6 @@
 """Lets a proxy of one user take over from a proxy of another.  It runs as root, on the host.
 
-A proxy gives its clients only to its own user or root (`proxy/takeover.py`).  So this stands
+A proxy gives its clients only to its own user or root (`proxy/process_takeover_protocol.py`).  So this stands
 between the two, and passes each message on.  It needs only the standard library.
 """
 

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Sequence
 
 from flightmode.config import Config, locations_of
-from flightmode.config.databases import password_file_name
+from flightmode.config.database_owner_rules import password_file_name
 from flightmode.postgres.settings import SUPERUSER
 from flightmode.postgres.sql.connection import session_options_for_major
 from flightmode.postgres.sql.login import FOR_OPERATOR

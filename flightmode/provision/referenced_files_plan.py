@@ -15,7 +15,7 @@ from typing import Any, Final
 import tomlkit
 
 from flightmode.config import Config
-from flightmode.model.configured_file import FileReader, NamedFile
+from flightmode.model.config_referenced_file import FileReader, NamedFile
 from flightmode.model.node_users import POSTGRES_TLS, PROXY_USER
 from flightmode.provision.desired_state import (
     ETC,

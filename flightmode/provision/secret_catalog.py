@@ -9,19 +9,19 @@ from enum import StrEnum
 from fnmatch import fnmatchcase
 from typing import Final
 
-from flightmode.config.databases import OWNER_SECRET
-from flightmode.config.entry_site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET
+from flightmode.config.database_owner_rules import OWNER_SECRET
+from flightmode.config.derive_entry_site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET
 from flightmode.config.schema import APP
-from flightmode.model import cache, floating_address, staging_site, status_page
+from flightmode.model import cache, floating_address, staging_site, status_page_push_report
 from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.notify.build_channels import HEARTBEAT_SECRET, addresses_secret_name
-from flightmode.pki.deputy_admissions import ADMISSIONS
+from flightmode.pki.deputy_certificate_allowlist import ADMISSIONS
 from flightmode.pki.metrics_token import METRICS_TOKEN
-from flightmode.pki.password_changes import CHANGES
+from flightmode.pki.password_change_log import CHANGES
 from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.postgres.system.password_files import OWN
-from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, RENEWALS, SSH_KEY
+from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, PASSPHRASE, RENEWALS, SSH_KEY
 
 RENEWAL_RECORD: Final = "ca/renewal.json"
 NOT_SECRET: Final = (ADMISSIONS, CHANGES, CA_SECRET, RENEWALS)
@@ -160,7 +160,7 @@ ALL_SECRETS: Final = (
         "the key of the status page's bucket",
         _NODES,
         "writing your status page",
-        names=(status_page.KEY_ID, status_page.KEY),
+        names=(status_page_push_report.KEY_ID, status_page_push_report.KEY),
         by_hand=f"Make a new key at the provider, save it, {_PROVISION}. Then revoke the old one",
     ),
     SecretKind(

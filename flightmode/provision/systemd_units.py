@@ -8,9 +8,9 @@ from pathlib import Path
 
 from flightmode.config import Config, locations_of
 from flightmode.config.etcd_command import etcd_argv, etcd_initial_cluster
+from flightmode.model.api_and_ssh_address import bracket_ipv6
 from flightmode.model.drill_fault import NODE_RUNNER, SOCKET_VARIABLE, fault_runner_socket
 from flightmode.model.member import NodeKind
-from flightmode.model.node_contact import bracket_ipv6
 from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
 
 PROXY_HOME = "/etc/flightmode/pooler"

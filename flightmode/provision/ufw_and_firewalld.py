@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from ipaddress import ip_network
 from typing import Final
 
-from flightmode.model.entry_settings import HAPROXY
-from flightmode.model.entry_settings import RULES as ENTRY_RULES
+from flightmode.model.entry_controller_settings import HAPROXY
+from flightmode.model.entry_controller_settings import RULES as ENTRY_RULES
 from flightmode.provision.desired_state import DesiredHost, HostRole
 from flightmode.provision.nftables import parse_allow_rules
 from flightmode.provision.step import ProvisionStep

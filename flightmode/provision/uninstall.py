@@ -8,13 +8,14 @@ nobody would expire it any more.
 from collections.abc import Collection
 from shlex import quote
 
-from flightmode.machine.updates import STALE
+from flightmode.machine.pending_update_queries import STALE
 from flightmode.model import app_paths, cache
 from flightmode.model.drill_fault import ENTRY_RUNNER, NODE_RUNNER
+from flightmode.model.host_process_releases import RELEASES
 from flightmode.model.node_users import PROXY_USER
 from flightmode.provision import nat, ufw_and_firewalld
-from flightmode.provision.adopt_cutover import OF_OLD
-from flightmode.provision.automatic_updates import APT, NEEDRESTART
+from flightmode.provision.adopt_cutover_script import OF_OLD
+from flightmode.provision.block_automatic_restarts import APT, NEEDRESTART
 from flightmode.provision.desired_state import (
     AGENT,
     AGENT_S,
@@ -31,7 +32,6 @@ from flightmode.provision.desired_state import (
     HostRole,
 )
 from flightmode.provision.hooks import UninstallStage, load_host_hooks
-from flightmode.provision.host_facts import RELEASES
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.proxy_files_units import FILES_SERVICE
 from flightmode.provision.proxy_socket_dir import AT_BOOT

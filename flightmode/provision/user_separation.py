@@ -12,7 +12,7 @@ from shlex import join, quote
 from typing import Final
 
 from flightmode.config import Config, locations_of
-from flightmode.config.databases import app_login_roles, password_file_name
+from flightmode.config.database_owner_rules import app_login_roles, password_file_name
 from flightmode.model import app_report
 from flightmode.model.node_users import CLOSED, NODE_GROUP, POSTGRES_TLS, PROXY_USER, SHIELD
 from flightmode.pki.passwords import BOTH
@@ -35,7 +35,7 @@ from flightmode.provision.restart_commands import proxy_takeover_command
 from flightmode.provision.step import ProvisionStep
 from flightmode.provision.symlink_safe_commands import render_as_user
 from flightmode.provision.systemd_units import PROGRAM, PROXY_HOME, PROXY_RUN_DIR
-from flightmode.proxy.takeover import takeover_socket_path
+from flightmode.proxy.process_takeover_protocol import takeover_socket_path
 
 CLOSING: Final = "close the node's secrets to PostgreSQL"
 OF_POSTGRES: Final = f"{ETC}/{POSTGRES_TLS}"

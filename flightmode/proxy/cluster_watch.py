@@ -18,7 +18,7 @@ from flightmode.proxy.detect_new_cluster import AFTER_S, NewClusterProbe
 from flightmode.proxy.topology import ProxyOutlook, TopologyUpdate, build_topology_update, update_caught_up_times
 from flightmode.store import keys
 from flightmode.store.port import Store
-from flightmode.store.view_tracker import StoreViewTracker
+from flightmode.store.read_freshness_tracker import StoreViewTracker
 
 _log = structlog.get_logger("proxy.watching")
 

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from flightmode.model import drill_rows, jobs
+from flightmode.model import drill_database_name, jobs
 from flightmode.model.traffic_totals import ProxyPause, TrafficTotals
 
 _MOST_ERRORS: Final = 40
@@ -67,7 +67,7 @@ def _iter_counters(stats: Mapping[str, Any]) -> Iterator[tuple[tuple[object, ...
     Drills, jobs' claims and leases are no customers.
     """
     errors: list[tuple[object, Any]] = [((), each) for each in stats["logins"]["failed"]]
-    ours = (drill_rows.DATABASE, jobs.DATABASE)
+    ours = (drill_database_name.DATABASE, jobs.DATABASE)
     for pool in (each for each in stats["pools"] if each["database"] not in ours):
         name = pool["database"], pool["user"]
         yield ("succeeded", "", name), pool["succeeded"]

@@ -13,7 +13,7 @@ from flightmode.decide.client_routing import obstacle_to_writes
 from flightmode.model.policy import Policy
 from flightmode.proxy.topology import ProxyOutlook
 from flightmode.store.port import Store
-from flightmode.store.view_tracker import StoreViewTracker
+from flightmode.store.read_freshness_tracker import StoreViewTracker
 
 AFTER_S: Final = 10.0
 """How long the store must be silent before the proxy tries a new client."""

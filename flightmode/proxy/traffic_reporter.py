@@ -14,15 +14,15 @@ from typing import Final
 
 import structlog
 
-from flightmode.health.traffic_window import TrafficWindow, add_sample, build_traffic_report
-from flightmode.model import planned_stop
+from flightmode.health.proxy_traffic_window import TrafficWindow, add_sample, build_traffic_report
+from flightmode.model import proxy_stop_confirmations
 from flightmode.model.app_report import AppReport
 from flightmode.model.proxy_traffic import EVERY_S, PATH, IdleProbeResult, PoolQueue, ProxySample, ProxyTraffic
 from flightmode.model.traffic_totals import TrafficTotals
 from flightmode.node_client import NodeApiClient
 from flightmode.pki.tls_contexts import ReloadingClientTls
 from flightmode.proxy.cumulative_stats import TotalsAccumulator
-from flightmode.proxy.traffic_report import encode_report, sample_from_stats
+from flightmode.proxy.traffic_report_encoding import encode_report, sample_from_stats
 
 _log = structlog.get_logger("proxy.reporter")
 
@@ -53,9 +53,9 @@ class NodeReportClient:
             _log.info("a node takes this proxy's reports again")
         return self._is_heard
 
-    async def confirm_planned_stop(self, url: str, said: planned_stop.StopConfirmation) -> None:
+    async def confirm_planned_stop(self, url: str, said: proxy_stop_confirmations.StopConfirmation) -> None:
         """Confirm a planned stop to one node.  A failure is only logged."""
-        url += planned_stop.PATH
+        url += proxy_stop_confirmations.PATH
         reply = await self._client.post(url, json.dumps(asdict(said)).encode(), _CONFIRMS_WITHIN_S)
         if reply.problem:
             _log.info("the leader did not take the confirmation of its stop", why=f"{url}: {reply.problem}")

@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
 from flightmode.model.backup_archive import (
     BackupKind,
@@ -22,16 +22,16 @@ from flightmode.model.backup_archive import (
     StoredFile,
     WalSegment,
 )
-from flightmode.model.backup_protection import StorageProtection
+from flightmode.model.deletion_protection_report import StorageProtection
 from flightmode.model.lsn import Lsn
 from flightmode.model.stanza import Ancestry
 from flightmode.model.timeline import history_file_name
-from flightmode.repository import ancestry_file, lineage_file, pgbackrest_commands
-from flightmode.repository.bucket_protection import BucketProtectionTest
-from flightmode.repository.passphrases import find_older_passphrases
+from flightmode.repository import pgbackrest_commands, stanza_ancestry_file, timeline_lineage_file
+from flightmode.repository.old_passphrase_chain import find_older_passphrases
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig, with_passphrase
+from flightmode.repository.probe_bucket_protection import BucketProtectionTest
 from flightmode.repository.run_pgbackrest import classify_error, run_pgbackrest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig, with_passphrase
-from flightmode.repository.upload import upload
+from flightmode.repository.upload_small_file import upload
 
 _ANSWER_S: Final = 60.0
 _PREPARE_S: Final = 120.0
@@ -79,7 +79,7 @@ class PgBackRest:
 
     def _read_ancestry(self) -> Ancestry:
         """Read it for each command: a steward starts before the data directory exists."""
-        return ancestry_file.read_full_ancestry(self._given)
+        return stanza_ancestry_file.read_full_ancestry(self._given)
 
     @property
     def _config(self) -> ArchiveConfig:
@@ -108,12 +108,12 @@ class PgBackRest:
 
     async def read_stored_ancestry(self) -> Ancestry | None:
         """Return what `prepare` has stored.  None: there is no record, or it is damaged."""
-        if ancestry_file.NAME not in json.loads(
+        if stanza_ancestry_file.NAME not in json.loads(
             await self._run_with_timeout(pgbackrest_commands.list_lineages_argv(self._config))
         ):
             return None
-        argv = pgbackrest_commands.lineage_file_argv(self._config, "get", ancestry_file.NAME)
-        return ancestry_file.load(await self._run_with_timeout(argv))
+        argv = pgbackrest_commands.lineage_file_argv(self._config, "get", stanza_ancestry_file.NAME)
+        return stanza_ancestry_file.load(await self._run_with_timeout(argv))
 
     async def _run_with_timeout(self, argv: Sequence[str]) -> str:
         return await self._run(argv, self._answer_s)
@@ -174,13 +174,13 @@ class PgBackRest:
     async def prepare(self) -> None:
         self.prepared, self._checked = False, None
         config, ancestry = self._writable_config, self._read_ancestry()
-        argv = pgbackrest_commands.lineage_file_argv(config, "put", ancestry_file.NAME)
+        argv = pgbackrest_commands.lineage_file_argv(config, "put", stanza_ancestry_file.NAME)
         if ancestry[-1].is_pending:
             # Without this record, a restore would stop at a stanza that its passphrase can't open.
-            await self._upload_text(argv, ancestry_file.dump(ancestry))
+            await self._upload_text(argv, stanza_ancestry_file.dump(ancestry))
         await self._run(pgbackrest_commands.stanza_create_argv(config), _PREPARE_S)
         if len(ancestry) > 1 and not ancestry[-1].is_pending:
-            await self._upload_text(argv, ancestry_file.dump(ancestry))
+            await self._upload_text(argv, stanza_ancestry_file.dump(ancestry))
         self.prepared, self._checked = True, config.stanza
 
     async def read_contents(self) -> RepositoryContents:
@@ -263,8 +263,8 @@ class PgBackRest:
 
     async def read_lineage(self) -> Lineage | None:
         listed = json.loads(await self._run_with_timeout(pgbackrest_commands.list_lineages_argv(self._config)))
-        for name in sorted(filter(lineage_file.is_lineage_file_name, listed), reverse=True):
-            found = lineage_file.load(
+        for name in sorted(filter(timeline_lineage_file.is_lineage_file_name, listed), reverse=True):
+            found = timeline_lineage_file.load(
                 await self._run_with_timeout(pgbackrest_commands.lineage_file_argv(self._config, "get", name))
             )
             if found is not None:
@@ -273,9 +273,9 @@ class PgBackRest:
 
     async def store_lineage(self, lineage: Lineage) -> None:
         argv = pgbackrest_commands.lineage_file_argv(
-            self._writable_config, "put", lineage_file.lineage_file_name(lineage)
+            self._writable_config, "put", timeline_lineage_file.lineage_file_name(lineage)
         )
-        await self._upload_text(argv, lineage_file.dump(lineage))
+        await self._upload_text(argv, timeline_lineage_file.dump(lineage))
 
     async def _list_folder(self, folder: str, within_s: float | None = None) -> dict[str, Any]:
         argv = pgbackrest_commands.list_wal_argv(self._config, folder)
@@ -317,8 +317,10 @@ class EndedStanza(PgBackRest):
         await self._run_with_timeout(pgbackrest_commands.push_old_wal_argv(self._config, path))
 
     async def store_lineage(self, lineage: Lineage) -> None:
-        argv = pgbackrest_commands.lineage_file_argv(self._config, "put", lineage_file.lineage_file_name(lineage))
-        await self._upload_text(argv, lineage_file.dump(lineage))
+        argv = pgbackrest_commands.lineage_file_argv(
+            self._config, "put", timeline_lineage_file.lineage_file_name(lineage)
+        )
+        await self._upload_text(argv, timeline_lineage_file.dump(lineage))
 
     async def delete(self) -> None:
         """Delete all of its backups and WAL."""

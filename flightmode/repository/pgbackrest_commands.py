@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from flightmode.model.backup_archive import BackupKind
-from flightmode.repository.settings import PROGRAM, ArchiveConfig
+from flightmode.repository.pgbackrest_settings import PROGRAM, ArchiveConfig
 
 _LOWEST = ("nice", "-n", "19", "ionice", "-c", "3")
 """The lowest CPU and I/O priority: clients come first, and a backup may take any time."""

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from flightmode import process
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import (
     ArchiveError,
     ArchiveRefused,
@@ -16,9 +16,9 @@ from flightmode.errors import (
     ProgramMissing,
     StoredFileDiffers,
 )
-from flightmode.process.node_group import find_node_group
+from flightmode.process.secrets_unix_group import find_node_group
+from flightmode.repository.pgbackrest_settings import PROGRAM, SSH_KEY, ArchiveConfig, build_environment
 from flightmode.repository.pgbackrest_versions import check_version
-from flightmode.repository.settings import PROGRAM, SSH_KEY, ArchiveConfig, build_environment
 
 _SHOWN: Final = 1000
 _ENVIRONMENT: Final = {"LC_ALL": "C.UTF-8", "PATH": os.environ.get("PATH", "/usr/bin:/bin")}

@@ -15,7 +15,7 @@ from http.client import HTTPException
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
-from flightmode.repository.settings import KEY, KEY_ID, ArchiveConfig
+from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, ArchiveConfig
 
 if TYPE_CHECKING:
     from flightmode.config.backup import Backup

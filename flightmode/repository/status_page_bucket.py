@@ -13,9 +13,9 @@ from urllib.parse import quote
 import structlog
 
 from flightmode.errors import FileMissing, StatusPageNotPushed, shell_quote
-from flightmode.model.service_proofs import InconclusiveProof
-from flightmode.model.status_page import KEY, KEY_ID
-from flightmode.repository import settings
+from flightmode.model.external_service_probes import InconclusiveProof
+from flightmode.model.status_page_push_report import KEY, KEY_ID
+from flightmode.repository import pgbackrest_settings
 from flightmode.repository.s3_client import S3Bucket, S3Response, send_request
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ def read_access_key(secrets_dir: Path, read_secret: ReadSecret) -> tuple[str, st
         text = f"{path} is missing: create it with the key of the status page's bucket"
         raise FileMissing(text, hint=f"install -m 600 /dev/null {shell_quote(path)}")
     key_id, key = read_secret(secrets_dir, KEY_ID), read_secret(secrets_dir, KEY)
-    for ours, name in ((key_id, settings.KEY_ID), (key, settings.KEY)):
+    for ours, name in ((key_id, pgbackrest_settings.KEY_ID), (key, pgbackrest_settings.KEY)):
         if (secrets_dir / name).exists() and read_secret(secrets_dir, name) == ours:
             text = "the status page has the key of the backups: create one for its bucket alone"
             raise FileMissing(text, hint=f"sensible-editor {shell_quote(secrets_dir / KEY_ID)}")

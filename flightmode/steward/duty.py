@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Protocol, TypeVar
 
-from flightmode.health.machine_load import MachineReadings
+from flightmode.health.machine_load_history import MachineReadings
 from flightmode.model.cluster_state import ClusterState
 from flightmode.model.member import MemberRecord
 

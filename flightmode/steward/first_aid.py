@@ -13,10 +13,10 @@ from typing import Any, Final, Protocol
 
 import structlog
 
-from flightmode.alert.user_requests import OwnerFlight
+from flightmode.alert.ack_and_flight_records import OwnerFlight
 from flightmode.errors import PostgresError, RecordUnreadable, StoreError
-from flightmode.first_aid import remedies
-from flightmode.first_aid.causes import diagnose_causes
+from flightmode.first_aid import choose_remedies
+from flightmode.first_aid.diagnose_causes import diagnose_causes
 from flightmode.first_aid.lock_queues import LockQueues
 from flightmode.model.customer_verdict import CAUSES_PATH, HarmCauses
 from flightmode.model.first_aid import (
@@ -39,9 +39,9 @@ from flightmode.model.postgres_activity import PostgresActivity, PostgresSession
 from flightmode.model.printable import escape_unprintable
 from flightmode.pki.private_files import make_private_directory
 from flightmode.steward.duty import DutyContext
-from flightmode.steward.state_file import LocalStateFile
+from flightmode.steward.offline_state_file import LocalStateFile
 from flightmode.store import codec
-from flightmode.store.first_aid_files import DONE, LOOKED, decode_acts, read_recorded_acts
+from flightmode.store.first_aid_log_files import DONE, LOOKED, decode_acts, read_recorded_acts
 
 _log = structlog.get_logger("steward.first_aid")
 
@@ -135,8 +135,8 @@ class FirstAidDuty:
         self._close_interrupted_vacuum()
         plan = self._plan_remedies(activity)
         chosen = await self._approved_remedies(plan)
-        for remedy, wish in chosen:
-            await self._apply_remedy(remedy, wish, activity)
+        for remedy, request in chosen:
+            await self._apply_remedy(remedy, request, activity)
         if chosen:
             activity = await self._means.server.read_activity() or PostgresActivity()
             plan = self._plan_remedies(activity)
@@ -144,7 +144,7 @@ class FirstAidDuty:
         self._record_check_time()
 
     def _plan_remedies(self, activity: PostgresActivity) -> tuple[Remedy, ...]:
-        found = remedies.choose_remedies(activity)
+        found = choose_remedies.choose_remedies(activity)
         return tuple(x for x in found if x.kind is not RemedyKind.VACUUM or self._vacuum is None)
 
     async def _approved_remedies(self, plan: Sequence[Remedy]) -> list[tuple[Remedy, RemedyRequest | None]]:
@@ -156,15 +156,17 @@ class FirstAidDuty:
             self._means.wall_s(),
         )
         answered = {each.wish for each in acts}
-        wishes = [each for each in await self._fetch_remedy_requests() if each.id not in answered]
+        requests = [each for each in await self._fetch_remedy_requests() if each.id not in answered]
         copy = self._flight.read()
         flight = None if copy is None else codec.load_if_readable(OwnerFlight, copy)
-        is_on = remedies.is_first_aid_automatic(self._setting, flying=flight is not None and flight.is_flying(wall_s))
+        is_on = choose_remedies.is_first_aid_automatic(
+            self._setting, flying=flight is not None and flight.is_flying(wall_s)
+        )
         found: list[tuple[Remedy, RemedyRequest | None]] = []
         for remedy in plan:
-            wish = next((each for each in wishes if remedy.id in each.remedies), None)
-            if wish is not None or (is_on and remedies.is_within_rate_limits(remedy, acts, wall_s)):
-                found.append((remedy, wish))
+            request = next((each for each in requests if remedy.id in each.remedies), None)
+            if request is not None or (is_on and choose_remedies.is_within_rate_limits(remedy, acts, wall_s)):
+                found.append((remedy, request))
         return found
 
     async def _fetch_remedy_requests(self) -> list[RemedyRequest]:
@@ -176,8 +178,8 @@ class FirstAidDuty:
                 _log.warning("a node's requests can't be read", why=wrong.message)
         return found
 
-    async def _apply_remedy(self, remedy: Remedy, wish: RemedyRequest | None, activity: PostgresActivity) -> None:
-        by, wish_id = (AUTOMATIC, "") if wish is None else (wish.by, wish.id)
+    async def _apply_remedy(self, remedy: Remedy, request: RemedyRequest | None, activity: PostgresActivity) -> None:
+        by, wish_id = (AUTOMATIC, "") if request is None else (request.by, request.id)
         name, wall_s = uuid.uuid4().hex[:8], self._means.wall_s()
         act = AppliedRemedy(name, remedy, self._me, by, wall_s, RemedyOutcome.RUNNING, "It is running.", wish_id)
         if remedy.obstacle:
@@ -188,7 +190,7 @@ class FirstAidDuty:
             one = next(each for each in activity.sessions if each.pid == remedy.pid)
             outcome, seen = await self._cancel_or_terminate(remedy.kind, one)
             act = replace(act, outcome=outcome, seen=seen, wall_s=self._means.wall_s())
-        if act.outcome is not RemedyOutcome.NEEDLESS or wish is not None:
+        if act.outcome is not RemedyOutcome.NEEDLESS or request is not None:
             self._record_remedy(act)
 
     async def _cancel_or_terminate(self, kind: RemedyKind, one: PostgresSession) -> tuple[RemedyOutcome, str]:
@@ -213,14 +215,14 @@ class FirstAidDuty:
     ) -> AppliedRemedy:
         """Judge a vacuum by the age that it has left."""
         is_cured = max(now.xid_age, now.multixact_age) < WRAPAROUND_AGE
-        seen = f"Now {remedies.describe_xid_usage(now)}."
+        seen = f"Now {choose_remedies.describe_xid_usage(now)}."
         try:
             left = job.result()
         except PostgresError as failure:
             seen += f" The vacuum failed: {failure.message[:300]}."
         else:
             if now.horizon is not None and now.horizon.age >= WRAPAROUND_AGE:
-                seen += f" {remedies.describe_vacuum_blocker(now.horizon)}"
+                seen += f" {choose_remedies.describe_vacuum_blocker(now.horizon)}"
             elif left and not is_cured:
                 seen += f" It could not freeze {left[0][:300]}."
         outcome = RemedyOutcome.DONE if is_cured else RemedyOutcome.FAILED

@@ -14,7 +14,7 @@ from flightmode.model.status import Status
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.steward.duty import Duty, DutyReports
 from flightmode.steward.loop import StewardClocks
-from flightmode.steward.service_proofs import RequiredService
+from flightmode.steward.probe_service_reachability import RequiredService
 from flightmode.store.port import Store
 
 if TYPE_CHECKING:

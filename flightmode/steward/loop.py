@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 import structlog
 
 from flightmode.errors import DutyLost, FlightmodeError, StoreError
-from flightmode.health.machine_load import MachineReadings
+from flightmode.health.machine_load_history import MachineReadings
 from flightmode.model.cluster_state import ClusterState
 from flightmode.model.member import MemberRecord
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement

@@ -20,9 +20,9 @@ class AuditLog:
     unchanged: Compare
     """Holds while nobody else has written to the log."""
 
-    def build_put(self, deeds: AuditLogRecord) -> Put:
+    def build_put(self, entries: AuditLogRecord) -> Put:
         """Return the write that replaces the log.  Commit it together with `unchanged`."""
-        return Put(self.unchanged.key, codec.dump(deeds))
+        return Put(self.unchanged.key, codec.dump(entries))
 
 
 async def read_audit_log(store: Store, cluster: str) -> AuditLog:

@@ -24,12 +24,12 @@ from typing import Final
 
 from flightmode.store import etcd_messages
 from flightmode.store.etcd_calls import EtcdCall, EtcdCaller
-from flightmode.store.etcd_endpoints import EtcdEndpoints
-from flightmode.store.etcd_gateway import EtcdGateway
+from flightmode.store.etcd_endpoint_selection import EtcdEndpoints
+from flightmode.store.etcd_http_request import EtcdGateway
 from flightmode.store.etcd_members import EtcdMembers
 from flightmode.store.etcd_watch import EtcdWatch
 from flightmode.store.port import Compare, Op, StoreChange, StoreSnapshot, Txn, check_txn
-from flightmode.store.proxy_relay import EtcdProxyRelay
+from flightmode.store.relay_state_to_proxies import EtcdProxyRelay
 
 PROBE_S: Final = 10.0
 """How often a read is also sent to the preferred member while another one is the best."""

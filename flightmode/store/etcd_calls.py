@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import Final, Generic, TypeVar
 
 from flightmode.errors import StoreRefused, StoreUnknown
-from flightmode.store.etcd_endpoints import EtcdEndpoints, FreshnessFloor
-from flightmode.store.etcd_gateway import EtcdGateway, EtcdRequestFailed
+from flightmode.store.etcd_endpoint_selection import EtcdEndpoints, FreshnessFloor
+from flightmode.store.etcd_http_request import EtcdGateway, EtcdRequestFailed
 from flightmode.store.etcd_messages import Json, MalformedEtcdAnswer, parse_header
 
 T = TypeVar("T")

@@ -17,8 +17,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 from contextlib import aclosing, suppress
 from typing import Final, TypeVar
 
-from flightmode.store.etcd_endpoints import EtcdEndpoints, FreshnessFloor
-from flightmode.store.etcd_gateway import EtcdGateway, EtcdRequestFailed
+from flightmode.store.etcd_endpoint_selection import EtcdEndpoints, FreshnessFloor
+from flightmode.store.etcd_http_request import EtcdGateway, EtcdRequestFailed
 from flightmode.store.etcd_messages import MalformedEtcdAnswer, WatchMessage, build_watch_request, parse_watch_message
 from flightmode.store.port import StoreChange
 

@@ -258,9 +258,9 @@ def entry_record(cluster: str, kind: str, node: str | None = None) -> str:
 
 def list_signed_keys(cluster: str) -> tuple[str, ...]:
     """The prefix and the keys that only a database node may write: see `signed.py`."""
-    wishes = (duty_request(cluster, each) for each in ("backups", "rehearsal", "flight", "drills"))
+    requests = (duty_request(cluster, each) for each in ("backups", "rehearsal", "flight", "drills"))
     kinds = ("wishes", "dns", "certificate", "floating", "fault")
-    return (requests_prefix(cluster), *wishes, *(entry_record(cluster, each) for each in kinds))
+    return (requests_prefix(cluster), *requests, *(entry_record(cluster, each) for each in kinds))
 
 
 def drill_history(cluster: str) -> str:

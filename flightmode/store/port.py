@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
-from flightmode.model.etcd_placement import EtcdLeaderLocation
+from flightmode.model.etcd_leader_location import EtcdLeaderLocation
 from flightmode.model.etcd_space import EtcdSpace
 
 T = TypeVar("T")

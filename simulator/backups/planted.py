@@ -21,13 +21,13 @@ def _bug(name: str, path: str, old: str, new: str) -> Mutant:
 MUTANTS: Final = (
     _bug(
         "B1: the end of the readable WAL counts as the newest moment",
-        "steward/backups/recover.py",
+        "steward/backups/restore_and_replay.py",
         "if replay.reached is None or replay.reached < needed:",
         "if replay.reached is None:",
     ),
     _bug(
         "B1: a later DROP DATABASE stays half replayed",
-        "steward/backups/recover.py",
+        "steward/backups/restore_and_replay.py",
         "replay = await self._restore_to_before_drop(recovery, backup, replay)",
         "pass",
     ),
@@ -51,7 +51,7 @@ MUTANTS: Final = (
     ),
     _bug(
         "B4: a cluster from backups keeps the stanza of its parent",
-        "backup/stanzas.py",
+        "backup/stanza_naming.py",
         "ClusterOrigin(stanza, wall_s, restored_wall_s",
         "ClusterOrigin(parent[-1].stanza, wall_s, restored_wall_s",
     ),
@@ -93,7 +93,7 @@ MUTANTS: Final = (
     ),
     _bug(
         "B7: a backup that can't be read back still counts",
-        "backup/read_back.py",
+        "backup/verification_schedule.py",
         "unreadable=each.full_backup_label in broken",
         "unreadable=False",
     ),

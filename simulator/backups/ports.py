@@ -22,7 +22,7 @@ from flightmode.model.backup_archive import (
     StoredFile,
 )
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.wal.retention import WalReplayPosition, WalWritePosition
+from flightmode.postgres.wal.position_and_retention_slot import WalReplayPosition, WalWritePosition
 from flightmode.store.port import Compare, Op, StoreSnapshot, Txn
 from simulator.backups import wal
 from simulator.backups.facts import FirstWrite

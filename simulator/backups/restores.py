@@ -9,8 +9,8 @@ from flightmode.api.routes.backups import Backups
 from flightmode.errors import FlightmodeError
 from flightmode.model.backup_archive import WalSegment, segment_in_history
 from flightmode.model.lsn import Lsn
-from flightmode.operations.backups.marker_commit import read_reported_lineage, request_marker_commit
-from flightmode.operations.backups.restore import NodeRestore
+from flightmode.operations.backups.commit_after_restore_target import read_reported_lineage, request_marker_commit
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from simulator.backups import wal
 from simulator.backups.cluster import NAME, Cluster, Node
 from simulator.backups.facts import Moment, Restore

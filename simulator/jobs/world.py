@@ -12,8 +12,8 @@ from typing import Final
 from flightmode.errors import PostgresError
 from flightmode.model.jobs import DueJobRun, JobRun, JobRunnerSettings, ScheduledJob
 from flightmode.parts.jobs.runner.runner import ScheduledJobRunner
-from flightmode.parts.jobs.runner.supervisor import JobSupervisor
-from flightmode.parts.jobs.steward.jobs_duty import update_jobs_database
+from flightmode.parts.jobs.runner.single_run_supervisor import JobSupervisor
+from flightmode.parts.jobs.steward.job_upkeep_duty import update_jobs_database
 from simulator.jobs.database import Cluster, Link
 from simulator.loop import VirtualLoop
 

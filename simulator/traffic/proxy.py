@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from flightmode.health.client_findings import check_proxy_reports
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
 from flightmode.health.finding import Finding
-from flightmode.health.traffic_window import TrafficWindow, add_sample, build_traffic_report
+from flightmode.health.proxy_traffic_window import TrafficWindow, add_sample, build_traffic_report
 from flightmode.model.customer_verdict import HarmCauses
 from flightmode.model.proxy_traffic import EVERY_S, ErrorCount, PoolCounts, PoolQueue, ProxySample, ProxyTraffic
 

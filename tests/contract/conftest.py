@@ -8,7 +8,7 @@ from flightmode.operations.clients.https import HttpsConnection
 from tests.wait import WAIT_S
 
 _TIMEOUTS = (
-    "flightmode.api.server.admission.HANDSHAKE_S",
+    "flightmode.api.server.connection_admission.HANDSHAKE_S",
     "flightmode.steward.alerts.status_client._ALIVE_WITHIN_S",
     "flightmode.steward.alerts.status_client._WITHIN_S",
 )

@@ -10,25 +10,25 @@ from typing import Any, TypeVar
 import pytest
 from aiohttp import web
 
+from flightmode.alert.ack_and_flight_records import LOOKS, Acknowledgement, OwnerFlight
 from flightmode.alert.alert_book import AlertBook, add_alert
 from flightmode.alert.due_messages import EscalationPlan
-from flightmode.alert.offline_merge import OfflineBook
+from flightmode.alert.merge_offline_alerts import OfflineBook
 from flightmode.alert.signal import AlertLevel, AlertSignal
-from flightmode.alert.user_requests import LOOKS, Acknowledgement, OwnerFlight
-from flightmode.api.state.steward_files import StewardFiles
+from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.daemon.alert_duties import _LASTS_S
 from flightmode.errors import ReachTested
 from flightmode.health.finding_codes import NobodyServes
-from flightmode.health.machine_load import MachineReadings
+from flightmode.health.machine_load_history import MachineReadings
 from flightmode.health.preflight import FlightCheck
-from flightmode.health.weekly_readiness import WeekReadiness, add_check_results
+from flightmode.health.weekly_preflight_results import WeekReadiness, add_check_results
 from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport
 from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.model.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport
 from flightmode.model.status import Status
 from flightmode.notify.ntfy import Ntfy
 from flightmode.steward.alerts.deliver import AlertDelivery
-from flightmode.steward.alerts.evaluate import AlertsDuty
+from flightmode.steward.alerts.evaluate_and_send import AlertsDuty
 from flightmode.steward.duty import DutyContext
 from flightmode.steward.loop import TICK_S
 from flightmode.store import codec
@@ -165,7 +165,7 @@ async def bed(tmp_path: Path) -> AsyncIterator[Bed]:
 @pytest.fixture(autouse=True)
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skip the real pauses, because the fake clock advances whenever it is read."""
-    monkeypatch.setattr("flightmode.steward.alerts.evaluate._LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr("flightmode.steward.alerts.evaluate_and_send._LOOK_AGAIN_S", 0.0)
 
 
 async def test_an_outage_reaches_the_phone_and_its_answer_comes_back(bed: Bed) -> None:

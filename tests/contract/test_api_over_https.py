@@ -20,7 +20,7 @@ from flightmode.api.server.socket import bind
 from flightmode.errors import PortTaken
 from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from flightmode.pki import CertificateAuthority, client_context, server_context
-from flightmode.proxy.traffic_report import encode_report
+from flightmode.proxy.traffic_report_encoding import encode_report
 from flightmode.proxy.traffic_reporter import NodeReportClient
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.apps import make_app

@@ -16,7 +16,7 @@ from ports import free_port
 
 from flightmode.api.server.socket import bind
 from flightmode.api.state.agent_snapshot import AgentSnapshot, AgentStateMirror, encode_frame
-from flightmode.api.state.agent_state import DecisionSummary
+from flightmode.api.state.agent_state_interface import DecisionSummary
 from flightmode.config import Config, locations_of, parse_config
 from flightmode.config.cache import CacheTable
 from flightmode.config.derived_values import api_url
@@ -27,9 +27,9 @@ from flightmode.model.cache import DUTY, CacheReport
 from flightmode.model.decision import Decision
 from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.entry import REPORT_PATH, EntryOrders, EntryReport, EntryRequests, MachineDrain
+from flightmode.model.history_feed_messages import NEWS_PATH, RecordNews
 from flightmode.model.history_record import FILE, HistoryEvent, HistoryEventKind, HistoryPage
 from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
-from flightmode.model.record_news import NEWS_PATH, RecordNews
 from flightmode.parts.dashboard.api.node_sources import NodeSources
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter

@@ -21,8 +21,8 @@ from ports import free_port
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
-from flightmode.api.state.agent_state import DecisionSummary, summarize_decision
-from flightmode.api.state.steward_files import StewardFiles
+from flightmode.api.state.agent_state_interface import DecisionSummary, summarize_decision
+from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.config import parse_config
 from flightmode.config.reference_docs import render_sample_config
 from flightmode.model.cluster_state import (
@@ -35,10 +35,10 @@ from flightmode.model.cluster_state import (
 )
 from flightmode.model.decision import Decision
 from flightmode.model.decision_memory import DecisionMemory
+from flightmode.model.failover_readiness_results import EtcdMemberHealth, ReadinessSurvey
 from flightmode.model.logical_slots import ConsumersReport, LogicalSlot
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.readiness_survey import EtcdMemberHealth, ReadinessSurvey
 from flightmode.operations.failover import choose_best_candidate
 from flightmode.pki import CertificateAuthority, server_context
 from flightmode.store import codec, keys

@@ -15,7 +15,7 @@ import trustme
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from flightmode.health.machine_load import MachineReadings
+from flightmode.health.machine_load_history import MachineReadings
 from flightmode.health.preflight import DependenciesReport, DependencyState
 from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.steward.duty import DutyContext

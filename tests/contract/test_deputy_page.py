@@ -10,20 +10,20 @@ import pytest
 from playwright.async_api import Page, expect
 from starlette.types import ASGIApp
 
+from flightmode.alert.ack_and_flight_records import DUTY, Acknowledgement
 from flightmode.alert.ack_links import AckLink, sign_link
 from flightmode.alert.alert_book import AlertBook, apply_signals
-from flightmode.alert.service_periods import ServiceLevel, ServiceLevelPeriod
+from flightmode.alert.availability_periods import ServiceLevel, ServiceLevelPeriod
 from flightmode.alert.signal import AlertLevel, AlertSignal
-from flightmode.alert.user_requests import DUTY, Acknowledgement
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
-from flightmode.api.state.report_inbox import ReportInbox
-from flightmode.first_aid.remedies import choose_remedies
+from flightmode.api.state.traffic_report_inbox import ReportInbox
+from flightmode.first_aid.choose_remedies import choose_remedies
 from flightmode.health.customer_evidence import Heard
 from flightmode.model import first_aid
 from flightmode.model.cluster_state import ClusterRequest, RequestKind, RequestOutcome
-from flightmode.model.deputy_certificate import deputy_common_name
+from flightmode.model.deputy_certificate_names import deputy_common_name
 from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from flightmode.pki import CertificateAuthority, server_context
 from flightmode.pki.deputy_certificates import DeputyCertificate, issue_deputy_certificate

@@ -16,11 +16,11 @@ from flightmode.config.entry import Dns
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
 from flightmode.model.entry import DnsRecordSet
 from flightmode.parts.entry.dns.build_provider import ReloadingDnsProvider
-from flightmode.parts.entry.dns.checked_provider import CheckedDnsProvider
 from flightmode.parts.entry.dns.credentials import TESTED, parse_options
 from flightmode.parts.entry.dns.lexicon_apis import LexiconApi
 from flightmode.parts.entry.dns.lexicon_child import APIS
 from flightmode.parts.entry.dns.port import DnsProvider
+from flightmode.parts.entry.dns.provider_safety_wrapper import CheckedDnsProvider
 from flightmode.pki import write_private
 from tests.contract.dns_services import TOKEN, WRONG, Row, running, silent
 from tests.wait import NEVER_S, WAIT_S, until

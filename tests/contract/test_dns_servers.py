@@ -21,10 +21,10 @@ from flightmode.errors import DnsChanged, DnsError, DnsRefused
 from flightmode.model.entry import DnsRecordSet
 from flightmode.parts.entry.dns.authoritative_servers import AuthoritativeServers
 from flightmode.parts.entry.dns.build_provider import probe_dns_provider
-from flightmode.parts.entry.dns.checked_provider import CheckedDnsProvider
 from flightmode.parts.entry.dns.credentials import TsigKey, parse_tsig_key
 from flightmode.parts.entry.dns.port import NameServer
-from flightmode.parts.entry.dns.records import DnsRecord, RecordLocation
+from flightmode.parts.entry.dns.provider_safety_wrapper import CheckedDnsProvider
+from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation
 from flightmode.parts.entry.dns.rfc2136 import Rfc2136Api
 from flightmode.pki import write_private
 from tests.contract.dns_services import silent

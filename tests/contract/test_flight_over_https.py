@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.alert.ack_and_flight_records import DUTY, FLIGHT, LOOKS, OwnerFlight
 from flightmode.alert.alert_book import Alert, AlertBook, apply_signals
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.alert.status_signals import STOPPED
-from flightmode.alert.user_requests import DUTY, FLIGHT, LOOKS, OwnerFlight
 from flightmode.errors import RequestWrong, StoreUnknown
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.rollout.provision import execute_plans

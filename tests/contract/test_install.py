@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.cli.platform_check import reinstall_command
-from flightmode.provision.release.source import read_source
+from flightmode.provision.release.read_installed_source import read_source
 from flightmode.version import NEXT
 from tests.operator_machine import repository, without_cargo, without_linux
 

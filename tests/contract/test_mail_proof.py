@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.errors import NotDelivered
 from flightmode.notify.apprise_channel import AppriseChannel
-from flightmode.notify.connection_check import probe_smtp_server
+from flightmode.notify.smtp_connection_check import probe_smtp_server
 
 
 class MailServer:

@@ -6,9 +6,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from flightmode.alert.heartbeat_signals import heartbeat_signals
+from flightmode.alert.outside_heartbeat_signals import heartbeat_signals
 from flightmode.api.routes.alerts import build_readings_answer
-from flightmode.health.outside_heartbeat import HeartbeatPing
+from flightmode.health.outside_heartbeat_rules import HeartbeatPing
 from flightmode.health.preflight import run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
 from flightmode.model.cluster_state import ClusterState, CommitMode

@@ -16,7 +16,7 @@ from flightmode.config import parse_config
 from flightmode.daemon.proxy import ProxyProcess
 from flightmode.model.proxy_traffic import IdleProbeResult
 from flightmode.pki import client_context
-from flightmode.proxy.settings import ProxyPaths
+from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.proxy.traffic_reporter import NodeReportClient, TrafficReporter
 from tests.contract.test_api_over_https import ask, tls, url
 from tests.integration.proxy.frames import (

@@ -16,20 +16,20 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.daemon.service_proof_duty import StorageProof
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveTaken, ArchiveUnreachable, StoredFileDiffers
 from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, BackupKind, Lineage, LineageBranch, WalSegment
-from flightmode.model.backup_protection import StorageProtection
+from flightmode.model.deletion_protection_report import StorageProtection
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name
-from flightmode.postgres.wal.retention import LocalWal
-from flightmode.repository import lineage_file
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
+from flightmode.repository import timeline_lineage_file
 from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.pgbackrest_settings import KEY, PASSPHRASE, ArchiveConfig
 from flightmode.repository.port import BackupArchive
-from flightmode.repository.settings import KEY, PASSPHRASE, ArchiveConfig
-from flightmode.repository.upload import upload
+from flightmode.repository.upload_small_file import upload
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, Node, need
@@ -199,7 +199,7 @@ async def test_an_empty_repository_has_nothing_and_says_so(scene: Scene) -> None
 @pytest.mark.parametrize("scene", ["directory", "s3", "sftp"], indirect=True)
 async def test_pgbackrest_reads_what_was_written_without_it(scene: Scene) -> None:
     lineage = Lineage((LineageBranch(TimelineHistory(1)),))
-    for text in ("an earlier record", lineage_file.dump(lineage)):
+    for text in ("an earlier record", timeline_lineage_file.dump(lineage)):
         await upload(scene.config, "lineage/main/00000001.json", text.encode(), 60)
     assert await scene.archive.read_lineage() == lineage
 

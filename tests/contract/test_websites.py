@@ -13,7 +13,7 @@ from aiohttp.test_utils import TestServer
 from yarl import URL
 
 from flightmode.api.routes.traffic_reports import SitesBody
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
 from flightmode.model.customer_verdict import SITES_PATH

@@ -23,7 +23,7 @@ from flightmode.demo.load.lost_commit_check import (
 )
 from flightmode.demo.load.proxied_workload import ClientErrorSummary, ProxiedWorkload, summarize_errors
 from flightmode.errors import FlightmodeError
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.operations.status import fetch_full_status
 from hosts.commands import HostsFailed

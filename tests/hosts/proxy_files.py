@@ -6,7 +6,7 @@ from flightmode.config.derived_values import list_database_nodes
 from flightmode.model.node_users import PROXY_USER
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.provision.desired_state import PROXY
-from flightmode.provision.service_check import PYTHON
+from flightmode.provision.service_health_scripts import PYTHON
 from tests.hosts.machines import Founder
 from tests.wait import until_blocking
 

@@ -18,21 +18,21 @@ from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
 import pytest
 
-from flightmode.config.databases import app_login_roles, database_owner, password_file_name
+from flightmode.config.database_owner_rules import app_login_roles, database_owner, password_file_name
+from flightmode.config.derive_entry_site import entry_machines, normalize_domain, site_of
 from flightmode.config.derived_values import api_url
-from flightmode.config.entry_site import entry_machines, normalize_domain, site_of
 from flightmode.errors import FlightmodeError
 from flightmode.heartbeat.datagram import HeartbeatMessage, encode_heartbeat
 from flightmode.heartbeat.last_heard import HeartbeatChannel
 from flightmode.model import cache
 from flightmode.model.staging_site import authorization_header
 from flightmode.operations.clients.ssh import tunnel_to_etcd
-from flightmode.operations.database_access import default_database
+from flightmode.operations.database_url_and_shell import default_database
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.cache.provision.credentials import derive_password
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision.secret_catalog import RENEWAL_RECORD
-from flightmode.provision.service_check import PYTHON
+from flightmode.provision.service_health_scripts import PYTHON
 from tests.hosts.machines import Founder
 from tests.wait import until_blocking
 
@@ -56,7 +56,7 @@ from flightmode.daemon.factories import archive_config
 from flightmode.errors import ArchiveError, ArchiveUnreachable
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import with_passphrase
+from flightmode.repository.pgbackrest_settings import with_passphrase
 config = archive_config(load_cluster_dir(Path("/etc/flightmode/flightmode.toml")).config, sys.argv[1])
 try:
     print(len(asyncio.run(PgBackRest(with_passphrase(config, sys.argv[2])).read_contents()).complete))

@@ -8,7 +8,12 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import StoreUnknown
-from flightmode.provision.rollout.etcd_members import add_member, find_member_id, list_members, promote_learners
+from flightmode.provision.rollout.reconcile_etcd_members import (
+    add_member,
+    find_member_id,
+    list_members,
+    promote_learners,
+)
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
 from hosts.pgdg import unpacked

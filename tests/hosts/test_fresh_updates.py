@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.machine.updates import UPGRADE, count_security_updates
+from flightmode.machine.pending_update_queries import UPGRADE, count_security_updates
 from tests.hosts.machines import APP, MACHINES, founder, missing
 
 pytestmark = [

@@ -11,7 +11,7 @@ import psycopg
 import pytest
 
 from flightmode.provision.release.cargo import PROFILE
-from flightmode.provision.release.host_build import BUILDS
+from flightmode.provision.release.compile_on_host import BUILDS
 from flightmode.version import NEXT
 from tests.hosts.machines import MACHINES, NODES, Founder, bare_founder, missing
 from tests.operator_machine import repository, without_cargo, without_linux

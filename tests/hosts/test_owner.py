@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from flightmode.operations.checks.health import list_health_problems
+from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.pki import extract_public_keys
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 from tests.unit.statuses import status_of

@@ -11,7 +11,7 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.errors import HostUnfit
-from flightmode.operations.checks.ports import check_ports
+from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.provision.desired_state import TOML
 from flightmode.provision.nftables import render_node_firewall
 from flightmode.provision.port_check import PortRoundTrip

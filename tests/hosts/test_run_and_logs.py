@@ -20,7 +20,7 @@ import pytest
 
 from flightmode.model import app_paths
 from flightmode.model.app_paths import PRODUCTION
-from flightmode.model.processes import CURRENT, RELEASES
+from flightmode.model.host_process_releases import CURRENT, RELEASES
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.app.operations import deploy_scripts
 from flightmode.parts.app.operations.deploy_rules import DeployRecord

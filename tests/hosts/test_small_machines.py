@@ -11,7 +11,7 @@ from urllib.parse import unquote, urlsplit
 import psycopg
 import pytest
 
-from flightmode.machine.memory import memory_mb
+from flightmode.machine.total_memory import memory_mb
 from hosts import providers
 from hosts.image import image_with_packages
 from hosts.installation import installation

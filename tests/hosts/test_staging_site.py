@@ -13,7 +13,7 @@ import web_site
 
 from flightmode.model.app_paths import PRODUCTION, STAGING
 from flightmode.model.staging_site import SECRET, authorization_header
-from flightmode.parts.app.provision.staging_site_units import FIREWALL_UNIT
+from flightmode.parts.app.provision.staging_site_isolation import FIREWALL_UNIT
 from flightmode.pki.private_files import write_private
 from hosts.installation import CHECKOUT
 from tests.hosts import staging_project

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.demo.lab.cleanup_record import list_records
 from flightmode.demo.lab.namespace_lab import namespaces_of
-from flightmode.demo.lab.run_record import list_records
 from flightmode.demo.lab.sweep import remove_dead_runs
 from hosts.lab import KIND, Hosts, remove
 from tests.hosts.machines import missing

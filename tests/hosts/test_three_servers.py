@@ -13,7 +13,7 @@ import pytest
 
 from chaos.storage import BUCKET
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from flightmode.repository.settings import KEY, KEY_ID
+from flightmode.repository.pgbackrest_settings import KEY, KEY_ID
 from tests.contract.notify_servers import NtfyServer
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 from tests.hosts.test_all_is_lost import STORAGE, knows_storage

@@ -8,47 +8,47 @@ from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 from flightmode.config import Config, parse_config
-from flightmode.config.staging_config import derive_staging_config
+from flightmode.config.derive_staging_config import derive_staging_config
 from flightmode.daemon.cache import build_respawn_argv
-from flightmode.operations.checks import locales
+from flightmode.operations.checks import missing_locales
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.logs import sources
-from flightmode.operations.nodes import destroy
+from flightmode.operations.nodes import uninstall_cluster
 from flightmode.operations.rollout import initial_os_updates, rolling_update
-from flightmode.parts.app.operations import deploy_scripts, lock_scripts, one_off_scripts, staging_install
+from flightmode.parts.app.operations import deploy_scripts, lock_scripts, one_off_scripts, staging_install_scripts
 from flightmode.parts.app.project.build_plan import BuildPlan, PackageInstaller
 from flightmode.parts.app.project.python_version import PythonRange
-from flightmode.parts.app.provision import commands as app_commands
+from flightmode.parts.app.provision import unit_change_commands as app_commands
 from flightmode.parts.app.provision.removal import plan_app_removal
 from flightmode.parts.drills.disaster import provision_steps, spare_checks
 from flightmode.parts.entry.operations import remove_entries
 from flightmode.parts.entry.provision.nginx_unit import render_nginx_unit
 from flightmode.parts.entry.provision.plan import plan_entry_removal
 from flightmode.parts.history.bundle.collect_logs import CollectedLogs, read_secrets_and_logs
-from flightmode.postgres.restore import wal_spool
+from flightmode.postgres.restore import serve_restore_command
 from flightmode.provision import (
     apt_upgrade,
-    from_backup,
+    install_postgres_packages,
+    plan_cluster_from_backup,
     port_probe,
-    postgres_packages,
     proxy_socket_dir,
     psql_commands,
-    service_check,
+    service_health_scripts,
     user_separation,
 )
 from flightmode.provision.desired_state import DesiredFile, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.from_backup import BackupStartPoint
 from flightmode.provision.host_facts import DebianCluster, UnitState, render_facts_script
 from flightmode.provision.plan import ProvisionStep, plan_host_steps
-from flightmode.provision.release import host_build, install
-from flightmode.provision.release.binaries import HostPlatform
-from flightmode.provision.rollout import etcd_members
+from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
+from flightmode.provision.release import compile_on_host, install
+from flightmode.provision.release.binaries_and_platforms import HostPlatform
+from flightmode.provision.rollout import reconcile_etcd_members
 from flightmode.provision.supported_distros import SYSTEMS
 from flightmode.provision.uninstall import plan_uninstall
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.remote.ssh import SshHost
-from flightmode.repository import upload
+from flightmode.repository import upload_small_file
 from tests.unit.provision import golden
 from tests.unit.provision.disaster import production
 from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done
@@ -123,7 +123,7 @@ def _render_provision(name: str) -> Iterator[str]:
         yield from _scripts_of_steps(plan.steps)
     yield from _scripts_of_files((*host.files, *host.app_files))
     yield render_facts_script(host)
-    yield service_check.render_service_check(CONFIG, host)
+    yield service_health_scripts.render_service_check(CONFIG, host)
     yield apt_upgrade.render_outdated_script(host)
     yield apt_upgrade.render_stale_units_script(tuple(host.units))
 
@@ -138,10 +138,10 @@ def _render_adoption() -> Iterator[str]:
 
 
 def _render_release() -> Iterator[str]:
-    builder = host_build.BuildHost("ams", HostPlatform("12", "x86_64", "3.11"), 2, 2048, 0, 10_000)
-    yield host_build.LOOK
-    yield host_build._render_build_script(SYSTEMS["12"], "release", 2)
-    yield host_build._start_build_command(builder, "/var/cache/build", "build.service")
+    builder = compile_on_host.BuildHost("ams", HostPlatform("12", "x86_64", "3.11"), 2, 2048, 0, 10_000)
+    yield compile_on_host.LOOK
+    yield compile_on_host._render_build_script(SYSTEMS["12"], "release", 2)
+    yield compile_on_host._start_build_command(builder, "/var/cache/build", "build.service")
     yield install.unpack_command(RELEASE)
 
 
@@ -195,9 +195,9 @@ def _render_deploy(config: Config) -> Iterator[str]:
 
 def _render_staging_site() -> Iterator[str]:
     site = derive_staging_config(CONFIG)
-    yield from (staging_install.RESET, staging_install.LOAD, staging_install.IS_PROVISIONED)
-    yield staging_install.render_cache_command(site, 6400)
-    yield staging_install.log_in_to_copy(site)
+    yield from (staging_install_scripts.RESET, staging_install_scripts.LOAD, staging_install_scripts.IS_PROVISIONED)
+    yield staging_install_scripts.render_cache_command(site, 6400)
+    yield staging_install_scripts.log_in_to_copy(site)
 
 
 def _render_run() -> Iterator[str]:
@@ -236,11 +236,21 @@ def _render_small_commands() -> Iterator[str]:
     yield from (app_commands.BEGIN, app_commands.RESTART, app_commands.END)
     yield app_commands.install_files_command("/etc/next")
     yield app_commands.remove_workers(["one.service"])
-    yield from (locales.MISSING, initial_os_updates.IS_FRESH, etcd_members.OFFERED, etcd_members.HELD)
-    yield from _scripts_of_steps(etcd_members.plan_data_cleanup("ams", 42).steps)
-    yield from (destroy._AUTHORITY_THERE, destroy._PARTS_THERE, remove_entries._LOOK, upload._WRITE)
+    yield from (
+        missing_locales.MISSING,
+        initial_os_updates.IS_FRESH,
+        reconcile_etcd_members.OFFERED,
+        reconcile_etcd_members.HELD,
+    )
+    yield from _scripts_of_steps(reconcile_etcd_members.plan_data_cleanup("ams", 42).steps)
+    yield from (
+        uninstall_cluster._AUTHORITY_THERE,
+        uninstall_cluster._PARTS_THERE,
+        remove_entries._LOOK,
+        upload_small_file._WRITE,
+    )
     yield rolling_update._render_wait_for_units(("one.service", "two.service"))
-    yield postgres_packages.simulate_install_command(postgres_packages.required_packages(CONFIG))
+    yield install_postgres_packages.simulate_install_command(install_postgres_packages.required_packages(CONFIG))
     yield psql_commands.interactive_psql_command(CONFIG, "ams", "app", "app", [])
-    yield from_backup.restore_step(CONFIG, "ams", BackupStartPoint(None)).command
-    yield from (render_nginx_unit(), wal_spool.COMMAND, build_respawn_argv(1)[2])
+    yield plan_cluster_from_backup.restore_step(CONFIG, "ams", BackupStartPoint(None)).command
+    yield from (render_nginx_unit(), serve_restore_command.COMMAND, build_respawn_argv(1)[2])

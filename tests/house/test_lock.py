@@ -6,7 +6,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from flightmode.provision.release.binaries import KINDS
+from flightmode.provision.release.binaries_and_platforms import KINDS
 from flightmode.provision.release.package_lock import LOCK, read_own_lock
 from requirements.write_lock import CONSTRAINTS, INSTALLERS, ROOT, can_use, list_kinds, list_requirements
 

@@ -13,7 +13,7 @@ import typer
 from flightmode.cli.main import app
 from flightmode.errors import FlightmodeError, NodeProblem, NodeWarning, RequestWrong
 from flightmode.health.finding_codes import Shortfall
-from flightmode.operations.explain import expand_links, read_runbook_page
+from flightmode.operations.runbook_lookup import expand_links, read_runbook_page
 
 RUNBOOK = Path(__file__).parents[2] / "docs" / "runbook"
 PAGES = sorted(RUNBOOK.glob("*.md"))
@@ -56,7 +56,7 @@ def test_each_code_of_the_reference_is_explained_by_a_program_that_has_just_star
     """It needs a new process: in this one, other tests have imported all modules with errors."""
     listed = (RUNBOOK.parent / "reference" / "errors.md").read_text()
     codes = re.findall(r"^- `(FM\d+)`", listed, re.MULTILINE)
-    program = "import sys; from flightmode.operations.explain import read_runbook_page; "
+    program = "import sys; from flightmode.operations.runbook_lookup import read_runbook_page; "
     program += "[read_runbook_page(code) for code in sys.argv[1:]]"
     assert "FM654" in codes
     subprocess.run([sys.executable, "-c", program, *codes], check=True)

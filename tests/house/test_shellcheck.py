@@ -62,9 +62,9 @@ NOT_READ = {
     "parts/history/rules/status_page_assets.py": "JavaScript",
     "parts/imports/postgres/role_checks.py": "a message",
     "postgres/adopt/obstacles.py": "a message",
-    "postgres/adopt/old_clients.py": "a message",
-    "postgres/health/collations.py": "SQL",
-    "postgres/major_upgrade/untrusted_code.py": "SQL",
+    "postgres/adopt/client_lockout_warnings.py": "a message",
+    "postgres/health/collation_dependent_indexes.py": "SQL",
+    "postgres/major_upgrade/find_untrusted_code.py": "SQL",
     "postgres/sql/scram_verifier.py": "a regular expression",
 }
 """The modules whose strings look like shell and are not rendered, and what these strings are."""

@@ -84,7 +84,7 @@ def test_a_file_beyond_the_budget_gets_a_slice_of_its_own() -> None:
 
 def test_a_change_of_the_code_selects_its_tests() -> None:
     restore = "tests/integration/test_restore.py"
-    changed = ["flightmode/operations/backups/restore.py"]
+    changed = ["flightmode/operations/backups/restore_beside_cluster.py"]
     assert rotation.choose(0, changed, {**SECONDS, restore: 100}).for_changes == (restore,)
 
 

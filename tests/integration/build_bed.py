@@ -19,12 +19,12 @@ from uv import find_uv_bin
 from flightmode.config import parse_config
 from flightmode.errors import BuildFailed
 from flightmode.parts.app.operations import deploy_rules
-from flightmode.parts.app.operations.commit import pack_release
+from flightmode.parts.app.operations.deploy_connections import DeployMachines
 from flightmode.parts.app.operations.install_scripts import get_locked_uv
-from flightmode.parts.app.operations.machines import DeployMachines
+from flightmode.parts.app.operations.pack_git_commit import pack_release
 from flightmode.parts.app.operations.rollout import DeployRollout
 from flightmode.parts.app.provision.units import RUN_SCRIPT
-from flightmode.provision.release.binaries import HostPlatform
+from flightmode.provision.release.binaries_and_platforms import HostPlatform
 from flightmode.provision.release.package_lock import read_own_lock
 from hosts.commands import run
 from hosts.image import CACHE, made_once

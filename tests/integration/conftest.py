@@ -7,7 +7,7 @@ import pytest_asyncio
 from scratch import in_memory
 
 from chaos.no_apt import none_to_look_for
-from flightmode.demo.lab.run_record import PARENT
+from flightmode.demo.lab.cleanup_record import PARENT
 from tests.integration.live_cluster import FAILED, Live, Shared
 from tests.integration.postgres_server import FLAVOURS, Machine, forget_what_was_made, need
 

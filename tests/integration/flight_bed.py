@@ -17,16 +17,16 @@ import trustme
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from flightmode.alert.user_requests import COPY
+from flightmode.alert.ack_and_flight_records import COPY
 from flightmode.config import etcd_endpoints
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import DEPUTY, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import FlightmodeError
-from flightmode.health.machine_load import HOUR_S, HourlyPeak, MachineReadings
+from flightmode.health.machine_load_history import HOUR_S, HourlyPeak, MachineReadings
 from flightmode.operations.backups.parse_time import parse_deadline
-from flightmode.operations.flight import run_preflight_checks
 from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.preflight_fly_land import run_preflight_checks
 from flightmode.pki import client_context
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore

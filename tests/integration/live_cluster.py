@@ -28,10 +28,10 @@ from flightmode.cli.output import render_status
 from flightmode.config.derived_values import api_url
 from flightmode.demo.cluster.cluster import DemoCluster, DemoClusterState
 from flightmode.demo.cluster.host_names import NODES
-from flightmode.demo.lab.port import Lab
+from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.load.lost_commit_check import CommitOutcome, LedgerVerdict, check_ledger
 from flightmode.errors import FlightmodeError
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.operations.status import fetch_full_status
 from flightmode.pki import client_context

@@ -4,7 +4,7 @@ import re
 from functools import cache
 from pathlib import Path
 
-from flightmode.postgres.limits.session import open_short_session
+from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.settings import MONITOR, REWIND, SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.temporary_role import run_statement
 

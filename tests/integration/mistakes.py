@@ -8,21 +8,21 @@ from dataclasses import dataclass
 from typing import Any
 
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.model.backup_archive import BackupKind, expected_segments
-from flightmode.model.transaction import TransactionId
-from flightmode.model.undo import row_states_to_undo
-from flightmode.operations.backups.restore import NodeRestore
-from flightmode.operations.local.progress import ignore_progress
+from flightmode.model.undo_row_states import row_states_to_undo
+from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
+from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.parts.undo.changes.ranking import ChangesQuery
-from flightmode.parts.undo.operations.changes import ChangesResult, PrimaryWal
+from flightmode.parts.undo.operations.find_wal_transactions import ChangesResult, PrimaryWal
 from flightmode.parts.undo.operations.undo import UndoOperation, UndoResult
 from flightmode.postgres.restore.scratch_server import ScratchServer
-from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.postgres.sql.non_utf8_names import build_dbname_argument
 from flightmode.postgres.system.run_program import run_as_postgres
-from flightmode.postgres.wal.retention import LocalWal
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from tests.integration.postgres_server import Machine, Node
 
 

@@ -20,8 +20,8 @@ from ports import free_port
 
 from chaos.storage import BUCKET, WEED, server_argv, serves, write_identity
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
-from flightmode.repository.settings import KEY, KEY_ID
+from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.repository.pgbackrest_settings import KEY, KEY_ID
 
 SECRETS: Final = {KEY_ID: "AKIDFLIGHTMODE", KEY: "sesame"}
 _SERVES_S: Final = 60.0

@@ -5,13 +5,13 @@ from pathlib import Path
 
 from flightmode.model.backup_archive import BackupKind, BaseBackup, RepositoryContents, StoredFile
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.restore.queries import connect_as_superuser
+from flightmode.postgres.restore.run_superuser_queries import connect_as_superuser
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows
-from flightmode.postgres.system import files
+from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import ArchiveConfig
+from flightmode.repository.pgbackrest_settings import ArchiveConfig
 
 _COPY = 'tar -C "$1" --exclude=./pg_wal/* --exclude=./pg_replslot/* --exclude=postmaster.pid -c . | tar -C "$2" -x'
 
@@ -26,7 +26,7 @@ class PlainArchive(PgBackRest):
 
     async def prepare(self) -> None:
         for each in (self._base, self._wal):
-            files.create_empty_directory(self._server, each)
+            durable_file_operations.create_empty_directory(self._server, each)
 
     async def back_up(self, kind: BackupKind, spread_s: float | None = None) -> None:
         server, began_s = self._server, time.time()
@@ -35,8 +35,8 @@ class PlainArchive(PgBackRest):
             await run_as_postgres(server, ("sh", "-fc", _COPY, "sh", str(server.data_dir), str(self._base)))
             ends = "SELECT lsn::text, labelfile FROM pg_backup_stop(false)"
             ((stop, label),) = await fetch_rows(link, ends, within_s=None)
-        files.write_durably(server, self._base / "backup_label", label)
-        files.write_durably(server, self._base / "recovery.signal", "")
+        durable_file_operations.write_durably(server, self._base / "backup_label", label)
+        durable_file_operations.write_durably(server, self._base / "recovery.signal", "")
         span = (Lsn.parse(start), Lsn.parse(stop))
         self._backups = (BaseBackup("plain", kind, began_s, time.time(), *span, 1, 1),)
 

@@ -6,19 +6,19 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.model.backup_archive import expected_segments
 from flightmode.model.lsn import NOWHERE
 from flightmode.model.postgres_state import PostgresRole, PostgresRunState
 from flightmode.model.timeline import history_file_name
-from flightmode.operations.backups.restore import NodeRestore, RestoreTarget
-from flightmode.operations.local.progress import ignore_progress
-from flightmode.postgres.restore.queries import query_catalogs
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
+from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.postgres.restore.run_superuser_queries import query_catalogs
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.wal.retention import LocalWal
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from tests.integration.plain_archive import PlainArchive
 from tests.integration.postgres_server import Machine, Node, need
 

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import postgres_servers
 
-from flightmode.demo.lab.port import Lab
+from flightmode.demo.lab.lab_interface import Lab
 from tests.failure_logs import keep_logs
 
 AnyLab = TypeVar("AnyLab", bound=Lab)

@@ -20,8 +20,8 @@ from typing import Final, Self
 from ports import free_port
 
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
-from flightmode.repository.settings import SSH_KEY
+from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.repository.pgbackrest_settings import SSH_KEY
 
 _SERVES_S: Final = 20.0
 _BIN: Final = f"{os.environ['PATH']}:/usr/sbin"

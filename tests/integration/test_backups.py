@@ -21,12 +21,12 @@ from flightmode.config import etcd_endpoints, locations_of
 from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.run_commands import run, run_in_thread
-from flightmode.operations.backups.backup import fetch_backups
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.backups.list_and_request import fetch_backups
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import client_context
 from flightmode.postgres.settings import member_slot_name
-from flightmode.postgres.system import files
+from flightmode.postgres.system import durable_file_operations
 from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
 from tests.integration.live_cluster import SLOW_DETECTION, Live, Ran, Shared, live, needs_servers
@@ -254,7 +254,7 @@ async def test_a_standby_whose_wal_is_gone_is_copied_only_if_the_storage_is_away
     leader, standby = whole.state.leader, whole.standby_name
     data_dir = locations_of(here.cluster.config, standby).data_dir
     (data_dir / "mark").write_text("these are its own")
-    before = files.list_replaced_data_dirs(data_dir)
+    before = durable_file_operations.list_replaced_data_dirs(data_dir)
     weight = "SELECT i, repeat(md5(i::text), 60) FROM generate_series(1, 30000) AS i"
     await here.sql(leader, f"DROP TABLE IF EXISTS weight, sold; CREATE TABLE weight AS {weight}")
     await here.sql(leader, "CREATE TABLE sold (id int)")
@@ -283,7 +283,7 @@ async def test_a_standby_whose_wal_is_gone_is_copied_only_if_the_storage_is_away
         elsewhere.rename(repository)
     assert await here.sql(standby, "SELECT count(*) FROM sold") == [(SEGMENTS,)]
     assert (data_dir / "mark").exists() is not away, here.log(standby)
-    assert (files.list_replaced_data_dirs(data_dir) != before) is away
+    assert (durable_file_operations.list_replaced_data_dirs(data_dir) != before) is away
 
 
 async def lose_slot(here: Live, leader: str, standby: str) -> None:

@@ -11,8 +11,8 @@ from flightmode.config.app import Application
 from flightmode.errors import BuildFailed, LockStale
 from flightmode.model.app_paths import PRODUCTION
 from flightmode.parts.app.operations import deploy_scripts
-from flightmode.parts.app.operations.commit import check_project
 from flightmode.parts.app.operations.install_scripts import get_locked_uv
+from flightmode.parts.app.operations.pack_git_commit import check_project
 from hosts.python_mirror import serve_pythons
 from tests.integration.build_bed import AS_USER, BuildBed, fetch_tool_wheels, list_pins, open_bed, write_wheel
 from tests.unit.operations.app.projects import commit, git

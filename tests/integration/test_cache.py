@@ -21,7 +21,6 @@ from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.model import cache as names
 from flightmode.model.cache import CacheObservation
 from flightmode.operations.credentials.new_authority import forget_old_authorities
-from flightmode.parts.cache.client import CacheAdminClient
 from flightmode.parts.cache.provision.credentials import (
     account_password,
     cache_url,
@@ -29,6 +28,7 @@ from flightmode.parts.cache.provision.credentials import (
     read_cache_credentials,
 )
 from flightmode.parts.cache.provision.units import RULES
+from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.pki import BEFORE, CertificateAuthority, write_private, write_public
 from flightmode.provision.desired_state import HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host

@@ -8,9 +8,9 @@ import pytest
 
 from flightmode.errors import NoSuchTransaction, RequestWrong
 from flightmode.model.lsn import Lsn
-from flightmode.model.transaction import TransactionId
+from flightmode.model.wal_transaction_summary import TransactionId
 from flightmode.parts.undo.changes import wal_scan
-from flightmode.parts.undo.operations.changes import ChangesResult, PrimaryWal
+from flightmode.parts.undo.operations.find_wal_transactions import ChangesResult, PrimaryWal
 from tests.integration.mistakes import shop_on, store_wal
 from tests.integration.postgres_server import Machine, need
 from tests.integration.test_postgres_replication import promoted
@@ -102,7 +102,7 @@ async def test_old_wal_comes_from_the_backups_and_a_missing_segment_is_reported(
 ) -> None:
     need("15")
     monkeypatch.setattr(wal_scan, "_BATCH_BYTES", 1)
-    monkeypatch.setattr("flightmode.parts.undo.operations.changes._LEAD_S", 0.0)
+    monkeypatch.setattr("flightmode.parts.undo.operations.find_wal_transactions._LEAD_S", 0.0)
     async with Machine("15") as machine:
         shop = shop_on(await machine.primary())
         server, config = shop.restoring.server, shop.node.config

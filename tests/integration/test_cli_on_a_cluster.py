@@ -14,7 +14,7 @@ import asyncssh
 import pytest
 import pytest_asyncio
 
-from flightmode.api.routes.operator_requests import read_request_progress, store_request
+from flightmode.api.routes.record_operator_request import read_request_progress, store_request
 from flightmode.config import etcd_endpoints
 from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab

@@ -12,17 +12,17 @@ import pytest
 from flightmode.api.routes.backups import BackupWish, build_backups_answer, request_backup
 from flightmode.cli.output import render_backup_status
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY
 from flightmode.model.damaged_pages import PAGES_DUTY
-from flightmode.operations.backups.restore import NodeRestore, RestoreTarget
-from flightmode.operations.local.progress import ignore_progress
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
+from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.postgres.health.page_checksums import PageChecksums
 from flightmode.postgres.restore.scratch_server import ScratchServer
-from flightmode.postgres.wal.retention import LocalWal
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.backups.base_backup import BaseBackupDuty
 from flightmode.steward.backups.retain_wal import RetainWalDuty

@@ -22,16 +22,16 @@ from ports import free_port
 from flightmode.daemon import proxy as daemon
 from flightmode.errors import DatabaseNotMade, ExtensionMissing
 from flightmode.operations.clients.psql import SuperuserPsql
-from flightmode.operations.credentials.app_password import PasswordChange
-from flightmode.operations.database_access import database_url
+from flightmode.operations.credentials.rotate_app_password import PasswordChange
+from flightmode.operations.database_url_and_shell import database_url
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
-from flightmode.operations.local.progress import Caution, News, ignore_progress
+from flightmode.operations.local.progress_events import Caution, News, ignore_progress
 from flightmode.operations.rollout.create_databases import create_on_primary
 from flightmode.pki import write_private
-from flightmode.provision import psql_commands, service_check
+from flightmode.provision import psql_commands, service_health_scripts
 from flightmode.provision.desired_state import ETC, DesiredHost
 from flightmode.provision.host_file_bundle import load_host_bundle
-from flightmode.proxy.settings import ProxyPaths
+from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from tests.integration.postgres_server import Machine, Node
 from tests.integration.ssh_server import ssh_server
@@ -51,7 +51,7 @@ class ThisMachine:
     etc: Path
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
-        line = command.replace(service_check.PYTHON, sys.executable).replace(ETC, str(self.etc))
+        line = command.replace(service_health_scripts.PYTHON, sys.executable).replace(ETC, str(self.etc))
         done = await asyncio.to_thread(
             subprocess.run, ["sh", "-c", line], input=stdin, capture_output=True, timeout=within_s
         )
@@ -73,12 +73,12 @@ class Bed:
     told: list[News] = field(default_factory=list)
 
     @property
-    def here(self) -> ClusterDir:
+    def cluster_dir(self) -> ClusterDir:
         return load_cluster_dir(self.home / "flightmode.toml")
 
     @property
     def server(self) -> SuperuserPsql:
-        return SuperuserPsql(self.here.config, "ams", ThisMachine(self.home))
+        return SuperuserPsql(self.cluster_dir.config, "ams", ThisMachine(self.home))
 
     @contextmanager
     def edited(self) -> Iterator[Any]:
@@ -90,11 +90,11 @@ class Bed:
         with self.edited() as toml:
             toml["databases"] = databases
         self.told.clear()
-        return await create_on_primary(self.here, {"ams": self.server}, "ams", self.told.append)
+        return await create_on_primary(self.cluster_dir, {"ams": self.server}, "ams", self.told.append)
 
     async def shell(self, database: str, role: str, script: str) -> RemoteCommandResult:
         command = psql_commands.interactive_psql_command(
-            self.here.config, "ams", database, role, ["-qAt", "-vON_ERROR_STOP=1"]
+            self.cluster_dir.config, "ams", database, role, ["-qAt", "-vON_ERROR_STOP=1"]
         )
         return await ThisMachine(self.home).run(command, stdin=script.encode())
 
@@ -171,7 +171,7 @@ sys.exit(asyncio.run(open_psql_shell(here, "ams", "postgres", "app", sys.argv[2:
 
 async def test_psql_over_ssh_has_input_a_terminal_ctrl_c_and_its_exit_status(bed: Bed) -> None:
     async def start(*arguments: str, ends: int = subprocess.PIPE) -> asyncio.subprocess.Process:
-        argv = [sys.executable, "-c", _OPERATOR, str(bed.here.path), "-Xn", *arguments]
+        argv = [sys.executable, "-c", _OPERATOR, str(bed.cluster_dir.path), "-Xn", *arguments]
         return await asyncio.create_subprocess_exec(*argv, stdin=ends, stdout=ends)
 
     async def has_sleepers(count: int) -> None:
@@ -249,10 +249,12 @@ def proxy_of(bed: Bed) -> Iterator[OneProxy]:
     etc = bed.home.parent / "web"
     places = ProxyPaths(etc / "tls", "client", etc / "secrets", etc / "run")
     world = OneProxy(bed=bed, places=places)
-    world.install(bed.here)
-    data_path = daemon._start_data_path(bed.here.config, places, [])
+    world.install(bed.cluster_dir)
+    data_path = daemon._start_data_path(bed.cluster_dir.config, places, [])
     try:
-        world.reload = daemon.ProxyProcess(data_path, lambda: bed.here.config, places, bed.here.config).reload
+        world.reload = daemon.ProxyProcess(
+            data_path, lambda: bed.cluster_dir.config, places, bed.cluster_dir.config
+        ).reload
         data_path.topology(json.dumps({"term": 1, "revision": 1, "primary": "ams"}))
         yield world
     finally:
@@ -266,10 +268,10 @@ async def run_on(url: str, statement: str) -> None:
 
 async def test_no_client_gets_an_error_while_the_password_changes(bed: Bed) -> None:
     await bed.declare({"shop": {"createdb": True}, ODD: {"owner": "reports"}})
-    old = database_url(bed.here, "web", "shop", socket=False)
+    old = database_url(bed.cluster_dir, "web", "shop", socket=False)
     urls, failures = [old], list[str]()
     with proxy_of(bed) as world:
-        await run_on(database_url(bed.here, "web", ODD, socket=False), "CREATE TABLE mine ()")
+        await run_on(database_url(bed.cluster_dir, "web", ODD, socket=False), "CREATE TABLE mine ()")
         await run_on(old, "CREATE DATABASE test_shop")
         await run_on(old.replace("/shop", "/test_shop"), "CREATE TABLE a ()")
         await run_on(old.replace("/shop", "/postgres"), "DROP DATABASE test_shop")
@@ -284,12 +286,12 @@ async def test_no_client_gets_an_error_while_the_password_changes(bed: Bed) -> N
                     failures.append(str(wrong))
                 world.served[url] += 1
 
-        change = PasswordChange(bed.here, world, "app", 1.0, ignore_progress)
+        change = PasswordChange(bed.cluster_dir, world, "app", 1.0, ignore_progress)
         async with asyncio.TaskGroup() as tasks:
             for number in range(4):
                 tasks.create_task(client(renews=number == 0))
             await change.begin()
-            new = database_url(bed.here, "web", "shop", socket=False)
+            new = database_url(bed.cluster_dir, "web", "shop", socket=False)
             urls.append(new)
             await world.carries_load()
             urls.remove(old)

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.demo.lab.cleanup_record import MARK, LabRunRecord, list_records
 from flightmode.demo.lab.kill_processes import find_marked_pids
 from flightmode.demo.lab.loopback_lab import tear_down
-from flightmode.demo.lab.run_record import MARK, LabRunRecord, list_records
 from tests.integration.live_cluster import needs_servers
 from tests.wait import until
 

@@ -9,11 +9,11 @@ import pytest
 
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import NODES, WITNESS
+from flightmode.demo.lab.cleanup_record import MARK, record_for_directory
 from flightmode.demo.lab.kill_processes import find_marked_pids, is_alive
+from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.namespace_lab import NamespaceLab
-from flightmode.demo.lab.port import Lab
-from flightmode.demo.lab.run_record import MARK, record_for_directory
 from flightmode.demo.run import newest_postgres_bin_dir
 from flightmode.errors import FaultRefused
 from flightmode.model.drill_fault import LONGEST_S, DrillFaultKind, FaultOrder

@@ -19,10 +19,10 @@ from flightmode.config import parse_config
 from flightmode.errors import BuildFailed, DeployBusy, MigrationFailed, ReleaseUnhealthy
 from flightmode.model.app_paths import WEB_UNIT
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, News
-from flightmode.parts.app.operations.catch_up import catch_up_machines
-from flightmode.parts.app.operations.commit import pack_release
+from flightmode.operations.local.progress_events import Caution, News
 from flightmode.parts.app.operations.deploy import Deployer, DeployResult
+from flightmode.parts.app.operations.deploy_to_lagging_machines import catch_up_machines
+from flightmode.parts.app.operations.pack_git_commit import pack_release
 from flightmode.parts.app.provision.units import RUN_SCRIPT
 from flightmode.remote.port import RemoteHost
 from tests.integration.build_bed import AS_USER, SYSTEMD_RUN, fetch_tool_wheels, place_uv, write_wheel

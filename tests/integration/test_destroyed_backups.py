@@ -13,13 +13,13 @@ from urllib.parse import quote
 import pytest
 
 from chaos.storage import BUCKET
-from flightmode.backup.deletion_protection import judge_protection
+from flightmode.backup.deletion_protection_verdict import judge_protection
 from flightmode.errors import FlightmodeError
-from flightmode.model.backup_protection import BackupsDestroyable
+from flightmode.model.deletion_protection_report import BackupsDestroyable
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.repository import s3_client
-from flightmode.repository.settings import KEY, KEY_ID, ArchiveConfig
-from flightmode.repository.upload import upload
+from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, ArchiveConfig
+from flightmode.repository.upload_small_file import upload
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, need
 from tests.integration.test_second_cluster import Site

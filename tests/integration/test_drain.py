@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from chaos.entries import DOMAIN
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import DrainRefused, EntryUnfinished
 from flightmode.health.customer_evidence import ExpectedReporters
+from flightmode.model.api_and_ssh_address import NodeContact
 from flightmode.model.entry_overview import LatestEntryReport
-from flightmode.model.node_contact import NodeContact
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.hooks.health import HOOKS

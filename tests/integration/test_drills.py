@@ -15,14 +15,14 @@ import pytest
 from ports import free_port
 
 from chaos.ntfy_server import RealNtfy, real_ntfy
-from flightmode.alert import trial_alarm
+from flightmode.alert import reachability_test_alarm
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, NODES
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.errors import FlightmodeError
 from flightmode.model.drill import ALL, WITH_FAULT, DrillKind, DrillPhase, DrillPlan, DrillResultRecord, RunningDrill
-from flightmode.model.drill_rows import DATABASE
-from flightmode.operations.clients.requests import operator_client
+from flightmode.model.drill_database_name import DATABASE
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.drills.operations.drill_client import DrillClient
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
@@ -33,7 +33,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.hosts, need
 
 DRILL_S = 180.0
 ALL_S = 600.0
-OF_A_TEST = re.compile(f"{trial_alarm.CODE}|The test is over")
+OF_A_TEST = re.compile(f"{reachability_test_alarm.CODE}|The test is over")
 
 
 @dataclass(frozen=True, slots=True)

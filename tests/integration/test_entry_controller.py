@@ -10,7 +10,7 @@ from flightmode.errors import HaproxyRefuses
 from flightmode.model.entry import EntryOrders, EntryRequests, MachineDrain, MaintenanceMode
 from flightmode.model.floating_address import OWN_HOOK, FloatingSettings
 from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
-from flightmode.parts.entry.rules.controller_orders import LOWER_AFTER_S
+from flightmode.parts.entry.rules.order_acceptance import LOWER_AFTER_S
 from flightmode.pki import CertificateAuthority
 from tests.integration.entry_bed import Node, bed_of, controller_of
 from tests.wait import WAIT_S, until

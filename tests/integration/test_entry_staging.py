@@ -12,7 +12,7 @@ from aiohttp import web
 
 from chaos.entries import DOMAIN
 from flightmode.model.entry import EntryRequests, MachineDrain, MaintenanceMode
-from flightmode.model.nginx import SERVED, STATIC
+from flightmode.model.nginx_paths import SERVED, STATIC
 from flightmode.model.staging_site import StagingSite, authorization_header, digest_password
 from flightmode.parts.app.operations.staging_probe import StagingProbe, find_problem
 from flightmode.parts.entry.rules import haproxy_state

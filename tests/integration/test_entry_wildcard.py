@@ -12,7 +12,7 @@ from bench.ports import free_port
 from chaos.knot import ZONE, Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
 from flightmode.config import Config, parse_config
-from flightmode.config.entry_site import CA_SECRET, DNS_SECRET
+from flightmode.config.derive_entry_site import CA_SECRET, DNS_SECRET
 from flightmode.errors import DutyLost
 from flightmode.model.entry import EntryRequests
 from flightmode.parts.entry.api.report_cache import EntryReportCache

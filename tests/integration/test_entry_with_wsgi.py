@@ -16,7 +16,7 @@ import pytest
 from chaos.entries import DOMAIN, Entry
 from flightmode import process
 from flightmode.model.entry import EntryRequests, MachineDrain
-from flightmode.model.nginx import PROGRAM
+from flightmode.model.nginx_paths import PROGRAM
 from tests.integration.entry_bed import Bed, bed_of
 from tests.wait import until
 

@@ -24,7 +24,7 @@ from flightmode.config.etcd_command import etcd_argv, etcd_initial_cluster
 from flightmode.config.reference_docs import render_sample_config
 from flightmode.daemon.proxy_api_check import list_unreachable_nodes
 from flightmode.errors import StoreRefused, StoreUnknown
-from flightmode.model.deputy_certificate import deputy_common_name
+from flightmode.model.deputy_certificate_names import deputy_common_name
 from flightmode.pki import CertificateAuthority, app_certificates, client_context, server_context
 from flightmode.pki.private_files import APPS, write_public
 from flightmode.store import keys

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.config import Config, parse_config
 from flightmode.errors import RequestUnfinished
-from flightmode.provision.rollout.etcd_members import add_member, list_members, promote_learners
+from flightmode.provision.rollout.reconcile_etcd_members import add_member, list_members, promote_learners
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
 from tests.integration.etcd_cluster import ETCD, EtcdCluster

@@ -8,10 +8,10 @@ import redis
 
 from flightmode.daemon.cache import evict_when_full
 from flightmode.model.cache import APP, NODE, QUEUE, QUEUE_DATABASE
-from flightmode.parts.cache.client import parse_server_info
 from flightmode.parts.cache.eviction import evict_keys
 from flightmode.parts.cache.flush_guard import guard_queues
 from flightmode.parts.cache.provision.credentials import account_password
+from flightmode.parts.cache.redis_admin_client import parse_server_info
 from tests.integration.cache_server import CacheServer, run_cache_server
 from tests.integration.server_dirs import room
 from tests.wait import until

@@ -11,15 +11,15 @@ import psycopg
 import pytest
 
 from flightmode.errors import ServerRefusedConnection
-from flightmode.first_aid.causes import diagnose_causes
-from flightmode.first_aid.remedies import choose_remedies, is_protected_session
+from flightmode.first_aid.choose_remedies import choose_remedies, is_protected_session
+from flightmode.first_aid.diagnose_causes import diagnose_causes
 from flightmode.model.first_aid import WRAPAROUND_AGE, RemedyOutcome
 from flightmode.model.postgres_activity import PostgresActivity, PostgresSession
 from flightmode.model.postgres_state import PostgresRole
-from flightmode.postgres.health.activity import PrimarySessions
-from flightmode.postgres.health.vacuum_freeze import freeze_oldest_tables
+from flightmode.postgres.health.run_wraparound_vacuum import freeze_oldest_tables
+from flightmode.postgres.health.sessions_and_locks import PrimarySessions
 from flightmode.postgres.health.write_probe import DeepProbe
-from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.postgres.sql.non_utf8_names import build_dbname_argument
 from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until
@@ -137,7 +137,7 @@ async def test_a_standby_is_left_alone_and_a_full_server_is_still_seen(machine: 
 async def test_the_oldest_transaction_is_named_and_not_the_snapshots_that_it_holds(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("flightmode.postgres.health.activity.WRAPAROUND_AGE", 0)
+    monkeypatch.setattr("flightmode.postgres.health.sessions_and_locks.WRAPAROUND_AGE", 0)
     node = await machine.primary(parameters=(*SMALL, ("max_prepared_transactions", "2")))
     async with clients_of(node) as clients:
         old = await clients.connect("BEGIN", "CREATE TABLE forgotten ()")

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from flightmode.postgres.sql import queries
-from flightmode.postgres.wal.idle_detection import IdleAwarePrimary
+from flightmode.postgres.wal.detect_idle_primary import IdleAwarePrimary
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from simulator.memory.repository import MemoryArchive, MemoryRepository

@@ -25,13 +25,13 @@ from flightmode.errors import (
 )
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.model.status import Status
-from flightmode.operations import database_access
+from flightmode.operations import database_url_and_shell
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.operations.local.progress import News
+from flightmode.operations.local.progress_events import News
 from flightmode.parts.exports.export import export_database
-from flightmode.parts.imports.operations.actions import perform_request
-from flightmode.parts.imports.operations.client import run_on_primary
-from flightmode.parts.imports.postgres.facts import ImportRequest
+from flightmode.parts.imports.operations.dispatch_import_request import perform_request
+from flightmode.parts.imports.operations.ssh_to_primary import run_on_primary
+from flightmode.parts.imports.postgres.fact_types import ImportRequest
 from tests.integration.import_bed import PASSWORD, Managed, managed, over_ssh
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import until
@@ -360,7 +360,7 @@ async def test_the_worker_imports_over_ssh_and_a_stock_server_loads_the_export(
     async def status_of(_: object) -> Status:
         return Status(writes="ams")
 
-    monkeypatch.setattr(database_access, "fetch_status", status_of)
+    monkeypatch.setattr(database_url_and_shell, "fetch_status", status_of)
     node, path, dump = bed.node.config, machine.base / "flightmode.toml", machine.base / "shop.sql"
     path.write_text(_TOML.format(node=node, tls=str(node.tls_dir is not None).lower()))
     request = ImportRequest("import", "shop", "app", bed.source.url_with_password, follow=True)

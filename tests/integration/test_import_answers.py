@@ -11,10 +11,10 @@ from postgres_servers import Server, room
 
 from flightmode.errors import CopyDiffers, ImportRefused, NotFollowing
 from flightmode.model.status import Status
-from flightmode.operations import database_access
+from flightmode.operations import database_url_and_shell
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.exports.export import export_database
-from flightmode.parts.imports.postgres.target import ImportTarget
+from flightmode.parts.imports.postgres.temporary_target_database import ImportTarget
 from tests.integration.import_bed import Managed, over_ssh
 from tests.integration.postgres_server import FLAVOURS, Machine, installed
 from tests.integration.test_import import _TOML, Bed, source  # noqa: F401
@@ -224,7 +224,7 @@ async def test_an_export_gives_the_same_answers_where_a_provider_owns_the_extens
     async def status_of(_: object) -> Status:
         return Status(writes="ams")
 
-    monkeypatch.setattr(database_access, "fetch_status", status_of)
+    monkeypatch.setattr(database_url_and_shell, "fetch_status", status_of)
     await fill(bed.source)
     bed.source.sql("ALTER DATABASE legacy SET shop.currency = 'EUR'", superuser=True)
     await bed.ask("import")

@@ -14,15 +14,15 @@ import pytest
 from flightmode.cli.import_report import choose_exit_status
 from flightmode.errors import ImportRefused
 from flightmode.model.status import Status
-from flightmode.operations import database_access
+from flightmode.operations import database_url_and_shell
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.parts.exports.export import export_database
-from flightmode.parts.imports.operations.client import run_on_primary
+from flightmode.parts.imports.operations.ssh_to_primary import run_on_primary
 from flightmode.parts.imports.postgres import locales, source_inspection
-from flightmode.parts.imports.postgres.facts import ImportRequest, TextSample
-from flightmode.parts.imports.postgres.target import ImportTarget
+from flightmode.parts.imports.postgres.fact_types import ImportRequest, TextSample
+from flightmode.parts.imports.postgres.temporary_target_database import ImportTarget
 from flightmode.postgres.system.environment import ENVIRONMENT
-from flightmode.provision import locales as of_nodes
+from flightmode.provision import locale_generation as of_nodes
 from tests.integration.import_bed import Managed, managed, over_ssh
 from tests.integration.postgres_server import Machine
 from tests.integration.test_import import _TOML, Bed, source  # noqa: F401
@@ -51,7 +51,7 @@ async def bed(machine: Machine, source: Managed) -> Bed:
 async def operate(bed: Bed, machine: Machine) -> AsyncIterator[ClusterDir]:
     node, path = bed.node.config, machine.base / "flightmode.toml"
     path.write_text(_TOML.format(node=node, tls=str(node.tls_dir is not None).lower()))
-    with patch.object(database_access, "fetch_status", AsyncMock(return_value=Status(writes="ams"))):
+    with patch.object(database_url_and_shell, "fetch_status", AsyncMock(return_value=Status(writes="ams"))):
         async with over_ssh(path):
             yield load_cluster_dir(path)
 
@@ -141,7 +141,7 @@ async def test_the_plan_names_what_refers_to_a_schema_that_is_left_out(bed: Bed)
     bed.source.sql(SUPABASE, superuser=True)
     bed.source.sql("ALTER TABLE auth.users OWNER TO customer", superuser=True)
     bed.source.sql(PROFILES)
-    with patch("flightmode.parts.imports.postgres.facts._SHOWN", 20):
+    with patch("flightmode.parts.imports.postgres.fact_types._SHOWN", 20):
         needs, names = (await bed.ask("plan"))["obstacles"]
     for each in (
         *("t_id_fkey on table bound.t needs auth.users", "view bound.v needs auth.users"),

@@ -9,16 +9,16 @@ import psycopg
 import pytest
 
 from flightmode.errors import CopyDiffers, ImportFailed, ImportOpen, ImportRefused, NotFollowing
-from flightmode.operations.local.progress import News
-from flightmode.parts.imports.operations import live_replication
-from flightmode.parts.imports.operations.actions import perform_request
+from flightmode.operations.local.progress_events import News
+from flightmode.parts.imports.operations import live_import_cutover
+from flightmode.parts.imports.operations.dispatch_import_request import perform_request
 from flightmode.parts.imports.postgres.connections import open_source_session
 from flightmode.parts.imports.postgres.dump_archive import ImportDumpArchive
-from flightmode.parts.imports.postgres.facts import ImportRequest
-from flightmode.parts.imports.postgres.source import ImportSource
+from flightmode.parts.imports.postgres.fact_types import ImportRequest
+from flightmode.parts.imports.postgres.source_address_and_provider import ImportSource
 from flightmode.parts.imports.postgres.source_inspection import inspect_source
 from flightmode.parts.imports.postgres.subscription import ImportSubscription
-from flightmode.parts.imports.postgres.target import ImportTarget
+from flightmode.parts.imports.postgres.temporary_target_database import ImportTarget
 from tests.integration.import_bed import Managed
 from tests.integration.postgres_server import Machine
 from tests.integration.test_import import OURS, Bed, source  # noqa: F401
@@ -62,7 +62,7 @@ SELECT subsynccommit, rolsuper FROM pg_subscription JOIN pg_roles AS r ON r.oid 
 
 @pytest.fixture
 async def bed(machine: Machine, source: Managed, monkeypatch: pytest.MonkeyPatch) -> Bed:
-    monkeypatch.setattr(live_replication, "_POLL_S", 0.02)
+    monkeypatch.setattr(live_import_cutover, "_POLL_S", 0.02)
     node = await machine.primary()
     await node.sql("CREATE DATABASE shop OWNER app")
     source.sql(SHOP)

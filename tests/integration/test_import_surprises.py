@@ -7,9 +7,9 @@ import pytest
 
 from flightmode.errors import ImportFailed
 from flightmode.model.resource_limits import LimitKind
-from flightmode.parts.imports.operations import live_replication
+from flightmode.parts.imports.operations import live_import_cutover
 from flightmode.parts.imports.postgres.dump_archive import ImportDumpArchive
-from flightmode.postgres.limits import server
+from flightmode.postgres.limits import measure_server_wide_usage
 from tests.integration.test_import import Bed, bed, source  # noqa: F401
 from tests.wait import until
 
@@ -70,7 +70,7 @@ async def test_a_table_that_is_refilled_as_the_dump_begins_does_not_arrive_empty
 async def test_a_worker_that_runs_and_applies_nothing_is_a_problem(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     copy = await bed.follow()
     with psycopg.connect(bed.node.client(), dbname=copy) as blocker, monkeypatch.context() as patch:
-        patch.setattr(live_replication, "_SILENT_S", 1.0, raising=False)
+        patch.setattr(live_import_cutover, "_SILENT_S", 1.0, raising=False)
         blocker.execute("LOCK low")
         bed.source.sql("UPDATE low SET n = 5")
         waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted"
@@ -83,10 +83,10 @@ async def test_the_steward_sees_an_import_that_waits_or_fails_but_not_an_idle_on
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def stalled() -> list[str]:
-        hazards = (await server.measure_server_limits(bed.node.config))[0].hazards
+        hazards = (await measure_server_wide_usage.measure_server_limits(bed.node.config))[0].hazards
         return [each.key for each in hazards if each.kind is LimitKind.SLOT]
 
-    monkeypatch.setattr(server, "_WORKS_S", 5.0)
+    monkeypatch.setattr(measure_server_wide_usage, "_WORKS_S", 5.0)
     copy = await bed.follow()
     await until(stalled, "an idle import to count as well", equals=[])
     with psycopg.connect(bed.node.client(), dbname=copy) as blocker:

@@ -12,13 +12,13 @@ import psycopg
 import pytest
 
 from flightmode.errors import ServerRefusedConnection
-from flightmode.model.drill_rows import DATABASE as DRILLS
+from flightmode.model.drill_database_name import DATABASE as DRILLS
 from flightmode.model.jobs import DATABASE, KEPT_RUNS, DueJobRun, JobRunnerSettings, JobRunState, ScheduledJob
 from flightmode.parts.app.provision.units import RUN_SCRIPT
 from flightmode.parts.app.workers.lease_table import WorkerLeases
-from flightmode.parts.drills.postgres import rows
+from flightmode.parts.drills.postgres import probe_writes_table
 from flightmode.parts.jobs.postgres.claims import JobsDatabase, PostgresJobClaims
-from flightmode.parts.jobs.steward.jobs_duty import update_jobs_database
+from flightmode.parts.jobs.steward.job_upkeep_duty import update_jobs_database
 from flightmode.postgres.sql.login import connect
 from flightmode.store import codec
 from tests.integration.postgres_server import Machine, Node
@@ -50,7 +50,7 @@ async def test_the_superuser_stays_out_of_a_database_that_another_role_made_firs
     jobs = JobsDatabase(node.config, "app")
     uses = {
         DATABASE: (jobs.create_schema, jobs.read_jobs),
-        DRILLS: (partial(rows.create_drill_table, node.config, "app", for_replay=False),),
+        DRILLS: (partial(probe_writes_table.create_drill_table, node.config, "app", for_replay=False),),
     }
     for name, calls in uses.items():
         for database, statement in (

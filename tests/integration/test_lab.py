@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from flightmode.demo.lab.cgroup import LabCgroups
+from flightmode.demo.lab.cleanup_record import LabRunRecord, list_records
 from flightmode.demo.lab.kill_processes import is_alive
+from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.namespace_lab import NamespaceLab, namespaces_of
-from flightmode.demo.lab.port import Lab
-from flightmode.demo.lab.run_record import LabRunRecord, list_records
 from flightmode.demo.lab.sweep import TEAR_DOWN, dead_runs, remove_dead_runs, remove_run
 from flightmode.errors import RehearsalFailed, RequestWrong
 from tests.wait import until

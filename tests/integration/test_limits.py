@@ -16,8 +16,8 @@ from flightmode.errors import ServerRefusedConnection
 from flightmode.health.resource_shortages import find_shortages
 from flightmode.health.resource_trends import merge_with_history
 from flightmode.model.resource_limits import LimitKind, LimitMeasurements, LimitsReport
-from flightmode.postgres.limits import inodes_and_temp_files, server
-from flightmode.postgres.limits.database import DatabaseLimits
+from flightmode.postgres.limits import inodes_and_temp_files, measure_server_wide_usage
+from flightmode.postgres.limits.measure_per_database_usage import DatabaseLimits
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until
 
@@ -52,7 +52,7 @@ def judged(found: LimitMeasurements, code: str) -> str:
 
 
 async def of_server(node: Node, code: str) -> str:
-    return judged((await server.measure_server_limits(node.config))[0], code)
+    return judged((await measure_server_wide_usage.measure_server_limits(node.config))[0], code)
 
 
 SCHEMA = """
@@ -84,7 +84,7 @@ CREATE TABLE from_now PARTITION OF endless FOR VALUES FROM (current_date) TO (MA
 async def test_what_runs_out_is_found_and_the_runbook_fixes_it(machine: Machine) -> None:
     """All on one server, because starting one takes longer than the checks."""
     node = await machine.primary()
-    found, names = await server.measure_server_limits(node.config)
+    found, names = await measure_server_wide_usage.measure_server_limits(node.config)
     assert list(names.values()) == ["postgres"]
     assert find_shortages(LimitsReport("", time.time(), found), time.time()) == []
     async with connected(node) as link:
@@ -109,7 +109,11 @@ async def _import_without_worker(node: Node, link: Link) -> None:
     copies = ("flightmode_import_b", ", slot_name = NONE")
     for each in (("flightmode_import_a", ""), copies, ("theirs", "")):
         await link.execute(create.format(*each).encode())
-    found = [x for x in (await server.measure_server_limits(node.config))[0].hazards if x.kind is LimitKind.SLOT]
+    found = [
+        x
+        for x in (await measure_server_wide_usage.measure_server_limits(node.config))[0].hazards
+        if x.kind is LimitKind.SLOT
+    ]
     assert [(each.key, each.after_s) for each in found] == [("flightmode_import_a", 600)]
 
 
@@ -306,15 +310,17 @@ async def test_what_holds_back_vacuum_is_found_and_the_runbook_fixes_it(
         assert await of_server(node, "FM987") == ""
 
         async def holders() -> str:
-            return " ".join(x.text for x in (await server.measure_server_limits(node.config))[0].hazards)
+            return " ".join(
+                x.text for x in (await measure_server_wide_usage.measure_server_limits(node.config))[0].hazards
+            )
 
         async def has_feedback() -> bool:
             return "The slot flightmode_fra holds back vacuum by 1," in await holders()
 
         await until(has_feedback, "the standby's query is seen")
         assert "The slot reports holds back" in await holders()
-        monkeypatch.setattr(server, "_OPEN_S", 0.01)
-        monkeypatch.setattr(server, "_PREPARED_S", 0.01)
+        monkeypatch.setattr(measure_server_wide_usage, "_OPEN_S", 0.01)
+        monkeypatch.setattr(measure_server_wide_usage, "_PREPARED_S", 0.01)
         assert f"(pid {idle.info.backend_pid}, role postgres," in await of_server(node, "FM987")
         assert "transaction 'order-17' in database postgres" in await of_server(node, "FM987")
         await follow(link, "FM987", 0, idle.info.backend_pid)
@@ -375,7 +381,7 @@ async def test_odd_databases_are_measured_and_the_runbook_freezes_a_closed_one(
     await node.sql('CREATE DATABASE "a=b \'c" TEMPLATE shop')
     async with connected(node, "shop") as shop:
         await shop.execute('CREATE DATABASE "Lädchen\'s" TEMPLATE raw')
-    _, names = await server.measure_server_limits(node.config)
+    _, names = await measure_server_wide_usage.measure_server_limits(node.config)
     found = {name: await DatabaseLimits(node.config, oid, name).measure() for oid, name in names.items()}
     assert {name: len(each.gauges) for name, each in found.items()} == {
         "postgres": 0,
@@ -386,7 +392,7 @@ async def test_odd_databases_are_measured_and_the_runbook_freezes_a_closed_one(
     await until(lambda: node.sql(ours), "no session is left", equals=[])
     async with connected(node) as link:
         await link.execute("ALTER DATABASE shop ALLOW_CONNECTIONS false")
-        assert "shop" not in (await server.measure_server_limits(node.config))[1].values()
+        assert "shop" not in (await measure_server_wide_usage.measure_server_limits(node.config))[1].values()
         for code, column in (("FM979", "datfrozenxid"), ("FM980", "datminmxid")):
             old = f"SET {column} = '{2**32 - 1_500_000_000}' WHERE datname = 'shop'"
             await link.execute(f"UPDATE pg_database {old}".encode())

@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRole
-from flightmode.postgres.wal.logical_slots import LogicalSlots, MirroredSlotsFile
+from flightmode.postgres.wal.sync_standby_logical_slots import LogicalSlots, MirroredSlotsFile
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until
 

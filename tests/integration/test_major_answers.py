@@ -12,8 +12,8 @@ import pytest
 
 from flightmode.errors import PostgresError, UpgradeBlocked
 from flightmode.model.postgres_state import PostgresRole
-from flightmode.postgres.limits.session import open_short_session
-from flightmode.postgres.major_upgrade import compatibility_probes, search_indexes
+from flightmode.postgres.limits.lock_timeout_session import open_short_session
+from flightmode.postgres.major_upgrade import compatibility_probes, rebuild_text_search_indexes
 from flightmode.postgres.major_upgrade.gather_facts import SUPERUSER_TABLES
 from flightmode.postgres.major_upgrade.probe_verdict import compare_probe_results
 from flightmode.postgres.settings import STAND_IN
@@ -82,10 +82,10 @@ async def test_only_marked_indexes_are_rebuilt_and_with_their_owners_settings() 
         await ask(ams, "CREATE EXTENSION ltree; CREATE TABLE tree (path ltree)")
         await ask(ams, "CREATE INDEX paths ON tree USING gist (path)")
 
-        await search_indexes.mark_for_rebuild(ams.config)
+        await rebuild_text_search_indexes.mark_for_rebuild(ams.config)
         marked = [name for (name,) in await ask(ams, INVALID)]
         assert marked == ["days", "hot_ccold", "once_ccold", "own", "paths", "words"]
-        assert await search_indexes.rebuild_marked_indexes(ams.config) == []
+        assert await rebuild_text_search_indexes.rebuild_marked_indexes(ams.config) == []
 
         assert await ask(ams, INVALID) == [("own",)]
         left = "SELECT relname::text FROM pg_class WHERE relname ~ '_cc'"
@@ -95,7 +95,7 @@ async def test_only_marked_indexes_are_rebuilt_and_with_their_owners_settings() 
 
         await ams.sql("CREATE ROLE flightmode_stand_in LOGIN IN ROLE app")
         await ams.sql(f"COMMENT ON ROLE flightmode_stand_in IS '{REMARK}'")
-        assert await search_indexes.rebuild_marked_indexes(ams.config) == []
+        assert await rebuild_text_search_indexes.rebuild_marked_indexes(ams.config) == []
         assert await ams.sql("SELECT to_regrole(%s)", STAND_IN) == [(None,)], "a crash left it"
 
 
@@ -284,7 +284,7 @@ async def test_version_16_analyzes_and_rebuilds_with_the_databases_search_path()
         await start_closed(ams, 16)
         await of(ams).finish()
         assert (await of(ams).read_progress()).warnings == ()
-        assert await search_indexes.list_marked_indexes(ams.config) == []
+        assert await rebuild_text_search_indexes.list_marked_indexes(ams.config) == []
 
 
 INLINED = """

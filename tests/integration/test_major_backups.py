@@ -13,30 +13,30 @@ from structlog.testing import capture_logs
 
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import BeforeUpgrade, MomentUnreachable, ProgramMissing
 from flightmode.model.backup_archive import BackupReport, RehearsalReport, WalReport
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.postgres_state import PostgresRole, PostgresRunState
-from flightmode.model.transaction import TransactionId
+from flightmode.model.wal_transaction_summary import TransactionId
 from flightmode.operations.backups.choose_stanza import StanzaChooser
-from flightmode.operations.backups.restore import NodeRestore, RestoreTarget
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
 from flightmode.operations.backups.restore_into_empty_node import restore_into_empty_node
-from flightmode.operations.local.progress import ignore_progress
-from flightmode.parts.staging.postgres.copy import StagingContentOptions, StagingCopyBuilder
-from flightmode.parts.undo.operations.changes import PrimaryWal
-from flightmode.postgres.major_upgrade.old_wal import OldWal
-from flightmode.postgres.restore.queries import query_catalogs
+from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.parts.staging.postgres.build_copy import StagingContentOptions, StagingCopyBuilder
+from flightmode.parts.undo.operations.find_wal_transactions import PrimaryWal
+from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal
+from flightmode.postgres.restore.run_superuser_queries import query_catalogs
 from flightmode.postgres.restore.scratch_server import ScratchServer
-from flightmode.postgres.wal.retention import LocalWal
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
-from flightmode.repository import ancestry_file, run_pgbackrest
+from flightmode.repository import run_pgbackrest, stanza_ancestry_file
+from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
-from flightmode.repository.stanzas import StanzaFinder
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
+from flightmode.steward.backups.archive_pre_upgrade_wal import OldVersionDuty
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.backups.base_backup import BaseBackupDuty
-from flightmode.steward.backups.pre_upgrade_backups import OldVersionDuty
 from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
 from flightmode.steward.duty import DutyContext
 from hosts import pgbackrest
@@ -86,7 +86,7 @@ class Site:
         self.config = ArchiveConfig("main", place, {PASSPHRASE: "open"}, own.secrets_dir, *where, own.pg_major)
         self.server, self.archive = LocalWal(own), PgBackRest(self.config)
         self.scratch = ScratchServer(own, room / "restored")
-        ancestry = partial(ancestry_file.read_ancestry, own.data_dir, "main")
+        ancestry = partial(stanza_ancestry_file.read_ancestry, own.data_dir, "main")
         self.old = OldVersionDuty(OldWal(own), self.archive, self.archive.old_stanza_client, ancestry, PLAN)
 
     def choosing(self, scratch: ScratchServer | None = None, named: str | None = None) -> StanzaChooser:

@@ -17,12 +17,12 @@ from psycopg import sql
 from flightmode.errors import SourceNotReady, StandbyDiffers, UpgradeBlocked, UpgradeFailed
 from flightmode.model.postgres_state import PostgresRole, PostgresRunState
 from flightmode.model.upgrade_disk_state import UpgradeStage
-from flightmode.postgres.major_upgrade import gather_facts, logical_slots
+from flightmode.postgres.major_upgrade import carry_over_logical_slots, gather_facts
 from flightmode.postgres.major_upgrade.pg_upgrade import read_control_data
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
 from flightmode.postgres.major_upgrade.workspace import UpgradeWorkspace, old_wal_dir
 from flightmode.postgres.replication_origins import ReplicationOrigins
-from flightmode.postgres.system import files, postmaster
+from flightmode.postgres.system import durable_file_operations, postmaster
 from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.major_steps import of, programs, release, start_closed, stop_both, upgrade_both
 from tests.integration.postgres_server import SMALL, Machine, Node, need
@@ -145,7 +145,7 @@ async def test_until_the_swap_the_standby_can_go_back_with_every_commit() -> Non
 
         assert fingerprint(fra.config.data_dir) == untouched
         assert (await ams.observe()).run is PostgresRunState.ABSENT
-        assert len(files.list_replaced_data_dirs(old.data_dir)) == 2
+        assert len(durable_file_operations.list_replaced_data_dirs(old.data_dir)) == 2
         assert {(await of(node).read_progress()).stage for node in (ams, fra)} == {UpgradeStage.NONE}
         await fra.start(PostgresRole.STANDBY)
         await promote(fra)
@@ -221,9 +221,9 @@ async def test_an_adopted_cluster_keeps_its_locale_its_segment_size_and_its_file
         config = ams.config
         how = ("--username=postgres", "--locale=C", "--encoding=LATIN1", "--wal-segsize=32")
         await run_as_postgres(config, (str(config.bin_dir / "initdb"), "-N", *how, str(config.data_dir)))
-        files.create_empty_directory(config, config.data_dir / "conf.d")
-        files.write_durably(config, config.data_dir / "conf.d" / "own.conf", "work_mem = 9MB\n")
-        files.write_durably(config, config.data_dir / "postgresql.conf", "include_dir 'conf.d'\n")
+        durable_file_operations.create_empty_directory(config, config.data_dir / "conf.d")
+        durable_file_operations.write_durably(config, config.data_dir / "conf.d" / "own.conf", "work_mem = 9MB\n")
+        durable_file_operations.write_durably(config, config.data_dir / "postgresql.conf", "include_dir 'conf.d'\n")
         await ams.start(PostgresRole.PRIMARY)
         await of(ams).prepare(18)
         await ams.stop()
@@ -259,7 +259,7 @@ async def test_each_obstacle_is_named_and_nothing_is_begun() -> None:
         await ams.sql("CREATE TYPE pair AS (named regproc); CREATE TABLE nested (pair pair)")
         with pytest.raises(UpgradeBlocked, match=r"reg\* data types.*public\.nested\.pair"):
             await of(ams).prepare(18)
-        files.create_empty_directory(ams.config, machine.base / "fast")
+        durable_file_operations.create_empty_directory(ams.config, machine.base / "fast")
         await ams.sql(sql.SQL("CREATE TABLESPACE fast LOCATION {}").format(f"{machine.base}/fast"))
         for statement in IN_THE_WAY:
             await ams.sql(statement)
@@ -337,7 +337,7 @@ async def test_the_upgrade_does_not_begin_if_a_consumer_would_miss_a_change(
     async with Machine("15") as machine:
         ams, _ = await with_consumer(machine)
         with monkeypatch.context() as patch:
-            patch.setattr(logical_slots, "CATCH_UP_S", 0.1)
+            patch.setattr(carry_over_logical_slots, "CATCH_UP_S", 0.1)
             with pytest.raises(UpgradeBlocked, match="slots shop"):
                 await of(ams).record_logical_slots()
         await consume_until_noted(ams)

@@ -7,7 +7,7 @@ import pytest
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.postgres.major_upgrade.rehearsal import upgrade_copy
 from flightmode.postgres.replication_origins import ReplicationOrigins
-from flightmode.postgres.restore.queries import query_catalogs
+from flightmode.postgres.restore.run_superuser_queries import query_catalogs
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.system import postmaster
 from flightmode.postgres.system.run_program import run_as_postgres

@@ -13,8 +13,8 @@ from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.api_client import wait_until_healthy
 from flightmode.demo.cluster.cluster import DemoCluster, DemoClusterState
 from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
+from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from flightmode.demo.lab.port import Lab
 from flightmode.demo.load.lost_commit_check import CommitOutcome, check_ledger, longest_write_gap
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.model.cluster_state import CommitMode

@@ -10,29 +10,29 @@ import pytest
 
 from flightmode.errors import PostgresCommandFailed, ServerRefusedConnection, UpgradeFailed
 from flightmode.model.postgres_state import PostgresRole
-from flightmode.parts.exports.facts import FACTS
-from flightmode.parts.imports.postgres.target import ImportTarget
+from flightmode.parts.exports.source_database_properties import FACTS
+from flightmode.parts.imports.postgres.temporary_target_database import ImportTarget
 from flightmode.parts.staging.postgres import scrub
-from flightmode.parts.staging.postgres.credentials import remove_database_secrets, run_psql_script
+from flightmode.parts.staging.postgres.remove_production_secrets import remove_database_secrets, run_psql_script
 from flightmode.parts.undo.changes.current_names import read_catalogs
 from flightmode.parts.undo.repair.connect import UndoDatabase
-from flightmode.postgres.datadir.create import connect_to_peer
-from flightmode.postgres.health import reindex_advisories, vacuum_freeze
-from flightmode.postgres.health.activity import PrimarySessions
+from flightmode.postgres.datadir.initdb_clone_rewind import connect_to_peer
+from flightmode.postgres.health import reindex_advisories, run_wraparound_vacuum
 from flightmode.postgres.health.commit_count import count_commits_and_clients
 from flightmode.postgres.health.page_checksums import PageChecksums
 from flightmode.postgres.health.promotion_readiness import ReadinessChecker
+from flightmode.postgres.health.sessions_and_locks import PrimarySessions
 from flightmode.postgres.health.slow_statements import slowest_statements
-from flightmode.postgres.limits import server as server_limits
-from flightmode.postgres.limits.database import DatabaseLimits
-from flightmode.postgres.limits.session import open_short_session, query_rows
-from flightmode.postgres.major_upgrade import catalogs, gather_facts
+from flightmode.postgres.limits import measure_server_wide_usage as server_limits
+from flightmode.postgres.limits.lock_timeout_session import open_short_session, query_rows
+from flightmode.postgres.limits.measure_per_database_usage import DatabaseLimits
+from flightmode.postgres.major_upgrade import gather_facts, per_database_steps
 from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.restore.amcheck import check_relations
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.restore.tables import TableRestore
 from flightmode.postgres.settings import MONITOR, REWIND, STAND_IN, PostgresConfig, PostgresPeer
-from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.postgres.sql.non_utf8_names import build_dbname_argument
 from flightmode.postgres.sql.temporary_role import log_in_like_owner
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.provision import database_sql
@@ -145,9 +145,11 @@ async def test_undo_export_first_aid_and_scrub_run_markers_as_their_owner(
         build_dbname_argument(config, "postgres", as_ours=True),
     )
     await run_as_postgres(config, (*dump, "--file=/dev/null", "--no-sync"))
-    monkeypatch.setattr(vacuum_freeze, "_OLD", 0)
-    monkeypatch.setattr(vacuum_freeze, "_SCRIPT", vacuum_freeze._SCRIPT.replace("oldness >= ", "oldness >= -"))
-    await vacuum_freeze.freeze_oldest_tables(config)
+    monkeypatch.setattr(run_wraparound_vacuum, "_OLD", 0)
+    monkeypatch.setattr(
+        run_wraparound_vacuum, "_SCRIPT", run_wraparound_vacuum._SCRIPT.replace("oldness >= ", "oldness >= -")
+    )
+    await run_wraparound_vacuum.freeze_oldest_tables(config)
     for name in ("hstore", "pg_buffercache"):
         extension = database_sql.AvailableExtension(relocatable=True, trusted=name == "hstore")
         await run_psql_script(config, "postgres", database_sql.create_extension(name, extension))
@@ -208,7 +210,7 @@ SET ROLE NONE; REVOKE CREATE ON SCHEMA shared FROM app
 async def test_code_of_a_role_that_may_no_longer_create_stops_an_update(machine: Machine) -> None:
     node = await machine.primary()
     await node.sql(LEFT_BEHIND)
-    (failure,) = await catalogs.update_extensions(node.config)
+    (failure,) = await per_database_steps.update_extensions(node.config)
     assert '"ltree" UPDATE failed' in failure
     assert "could run your function mine()" in failure
     found = await node.sql("""SELECT extname, extversion IN ('1.1', '1.4') FROM pg_extension
@@ -237,7 +239,7 @@ async def test_a_major_upgrade_runs_no_marker_as_the_superuser() -> None:
         async with open_short_session(node.config) as link:
             moved = "SELECT DISTINCT extnamespace::regnamespace::text FROM pg_extension ORDER BY 1"
             assert await query_rows(link, moved) == [("pg_catalog",), ("public",)]
-        assert len(await catalogs.update_extensions(node.config)) == 1
+        assert len(await per_database_steps.update_extensions(node.config)) == 1
 
 
 @pytest.mark.slow

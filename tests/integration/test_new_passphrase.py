@@ -14,21 +14,21 @@ from flightmode.errors import ArchiveError, RequestWrong
 from flightmode.model.backup_archive import BackupReport, WalReport
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.new_passphrase import StanzaRekeying
-from flightmode.operations.backups.restore import NodeRestore
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.backups.restore_into_empty_node import restore_into_empty_node
-from flightmode.operations.local.progress import ignore_progress
-from flightmode.postgres.major_upgrade.old_wal import OldWal
+from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal
 from flightmode.postgres.restore.scratch_server import ScratchServer
-from flightmode.postgres.wal.retention import LocalWal
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
-from flightmode.repository import ancestry_file
-from flightmode.repository.inherited_wal import copy_wal_from_old_stanza
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.copy_previous_stanza_wal import copy_wal_from_old_stanza
+from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, RENEWALS, ArchiveConfig
-from flightmode.repository.stanzas import StanzaFinder
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, RENEWALS, ArchiveConfig
+from flightmode.steward.backups.archive_pre_upgrade_wal import OldVersionDuty
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.backups.base_backup import BaseBackupDuty
-from flightmode.steward.backups.pre_upgrade_backups import OldVersionDuty
 from tests.integration.restore_bench import Bench, batches_in, bench_of
 from tests.integration.test_major_backups import DAY, PLAN, Board
 from tests.wait import until
@@ -38,7 +38,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(900
 
 def configure(bench: Bench, passphrase: str) -> ArchiveConfig:
     """Return what a process reads from the node's files."""
-    renewed = ancestry_file.read_passphrase_stanzas(bench.config.secrets_dir, passphrase)
+    renewed = stanza_ancestry_file.read_passphrase_stanzas(bench.config.secrets_dir, passphrase)
     return replace(bench.config, secrets={PASSPHRASE: passphrase}, renewed=renewed)
 
 
@@ -176,12 +176,12 @@ async def check_choices(bench: Bench, newest: str, first: float, identifier: str
     doing = NodeRestore(PgBackRest(bare), bench.restoring.server, scratch, ignore_progress)
     made = await restore_into_empty_node(doing, choose(bench, bare), None, None)
     renewed = configure(bench, "third").renewed
-    ancestry = ancestry_file.read_full_ancestry(replace(bare, renewed=renewed))
+    ancestry = stanza_ancestry_file.read_full_ancestry(replace(bare, renewed=renewed))
     assert (made.source, ancestry[:-1], ancestry[-1].stanza) == (newest, renewed, made.stanza)
 
 
 async def check_expiry(bench: Bench, config: ArchiveConfig, board: Board) -> None:
-    archive, ancestry = PgBackRest(config), partial(ancestry_file.read_full_ancestry, config)
+    archive, ancestry = PgBackRest(config), partial(stanza_ancestry_file.read_full_ancestry, config)
     old = OldVersionDuty(OldWal(bench.primary.config), archive, archive.old_stanza_client, ancestry, PLAN)
     await old.work(board.context(6 * DAY))
     assert len(await archive.list_stanzas()) == 3

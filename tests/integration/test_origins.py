@@ -11,13 +11,13 @@ from flightmode.errors import PostgresError
 from flightmode.model.backup_archive import BackupKind
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.model.replication_origins import NAMES, ORIGINS, origin_limit_setting
-from flightmode.operations.backups.restore import RestoreTarget
-from flightmode.postgres import origin_limit
+from flightmode.operations.backups.restore_beside_cluster import RestoreTarget
+from flightmode.postgres import replication_origin_limit
 from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.wal.waldump import SegmentReader
-from flightmode.steward.replication_origins import OriginsDuty
+from flightmode.steward.create_replication_origins import OriginsDuty
 from tests.integration.mistakes import backed_up, shop_on
 from tests.integration.postgres_server import Machine, Node, need
 from tests.integration.restore_bench import bench_of
@@ -56,7 +56,7 @@ async def test_origins_wait_until_every_reader_of_the_wal_runs_with_room(
     keep = keeper(ams, "fra")
     assert await keep.ensure_origins() == ("PostgreSQL on fra could not be asked",)
     with monkeypatch.context() as older_release:
-        older_release.setattr(origin_limit, "ORIGINS", 0)
+        older_release.setattr(replication_origin_limit, "ORIGINS", 0)
         fra = await machine.standby("fra", ams)
     await fra.server.apply_settings()
     await fra.until("the room waits", lambda seen: setting in seen.pending_restart)
@@ -183,7 +183,7 @@ async def test_commits_with_an_origin_are_read_like_others(machine: Machine) -> 
 async def test_a_backup_from_before_the_room_is_restored_through_wal_with_origins(
     flavour: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(origin_limit, "ORIGINS", 0)
+    monkeypatch.setattr(replication_origin_limit, "ORIGINS", 0)
     async with bench_of(flavour) as bench:
         await bench.archive.prepare()
         await bench.archive.back_up(BackupKind.FULL)

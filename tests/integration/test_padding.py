@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
-from flightmode.postgres.wal import padding
-from flightmode.postgres.wal.idle_detection import IdleAwarePrimary
+from flightmode.postgres.wal import gradual_segment_padding
+from flightmode.postgres.wal.detect_idle_primary import IdleAwarePrimary
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from simulator.memory.repository import MemoryArchive, MemoryRepository
@@ -18,10 +18,12 @@ pytestmark = pytest.mark.integration
 _WHERE = "SELECT (pg_current_wal_insert_lsn() - '0/0')::bigint"
 
 
-async def padded(primary: Node, ending: padding.SegmentDeadline, size: int) -> int:
+async def padded(primary: Node, ending: gradual_segment_padding.SegmentDeadline, size: int) -> int:
     """Pad with a clock that moves a step at each look, and return what is then free."""
     steps = iter(range(10**6))
-    await padding.pad_segment(primary.config, ending, lambda: ending.opened_s + next(steps) * padding.STEP_S)
+    await gradual_segment_padding.pad_segment(
+        primary.config, ending, lambda: ending.opened_s + next(steps) * gradual_segment_padding.STEP_S
+    )
     async with local_connection(primary.config) as link:
         ((at,),) = await fetch_rows(link, _WHERE, within_s=60)
     return (ending.number + 1) * size - at
@@ -42,7 +44,7 @@ async def test_a_segment_with_a_change_is_padded_and_the_next_one_rests(flavour:
         archive = MemoryArchive(repository, written.system_identifier, machine.base, time.time)
         keep = WalArchiveDuty(server, archive, reader, lambda: now_s)
 
-        async def ending_after(seconds: float) -> padding.SegmentDeadline | None:
+        async def ending_after(seconds: float) -> gradual_segment_padding.SegmentDeadline | None:
             nonlocal now_s
             now_s += seconds
             await keep.work_without_etcd()
@@ -104,7 +106,7 @@ async def test_nothing_is_padded_while_the_database_postgres_takes_no_logins() -
                 await link.execute("SELECT pg_logical_emit_message(true, 'test', 'a change')")
                 ((at,),) = await fetch_rows(link, _WHERE, within_s=60)
             size = written.segment_bytes
-            free = await padded(ams, padding.SegmentDeadline(at // size, 0.0, 0.5), size)
+            free = await padded(ams, gradual_segment_padding.SegmentDeadline(at // size, 0.0, 0.5), size)
             return size - at % size - free
 
         assert await added("false") < 65536 < await added("true")

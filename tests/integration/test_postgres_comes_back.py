@@ -8,9 +8,9 @@ import pytest
 
 from flightmode.errors import NoRoomForCopy, PostgresCommandFailed
 from flightmode.model.postgres_state import PostgresRole, PostgresRunState, PostgresView
-from flightmode.postgres.datadir import create as copying
+from flightmode.postgres.datadir import initdb_clone_rewind as copying
 from flightmode.postgres.server import PostgresServer
-from flightmode.postgres.system import files
+from flightmode.postgres.system import durable_file_operations
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until
 
@@ -26,7 +26,7 @@ async def test_a_number_that_somebody_else_has_by_now_is_no_postmaster(machine: 
     of_the_dead = left.read_text().splitlines()
     somebody = await asyncio.create_subprocess_exec("sleep", "600", user=config.uid, group=config.gid)
     try:
-        files.write_durably(config, left, "\n".join([str(somebody.pid), *of_the_dead[1:], ""]))
+        durable_file_operations.write_durably(config, left, "\n".join([str(somebody.pid), *of_the_dead[1:], ""]))
         await ams.start(PostgresRole.PRIMARY)
         assert left.read_text().splitlines()[0] == str(ams.pid)
     finally:

@@ -19,7 +19,7 @@ from flightmode.model.lsn import NOWHERE
 from flightmode.model.postgres_state import PostgresRole, PostgresRunState, PostgresView
 from flightmode.model.timeline import TimelineSwitch
 from flightmode.postgres.server import PostgresServer
-from flightmode.postgres.system import commands
+from flightmode.postgres.system import build_program_argv
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import NEVER_S, WAIT_S, until
 
@@ -407,7 +407,7 @@ async def test_a_rewind_that_was_cut_off_says_so(machine: Machine) -> None:
     only_here.touch()
     with pytest.MonkeyPatch.context() as patch:
         # The step after pg_rewind hangs, so the rewind can't finish before it is cancelled.
-        patch.setattr(commands, "controldata_argv", lambda _: ("sleep", str(NEVER_S)))
+        patch.setattr(build_program_argv, "controldata_argv", lambda _: ("sleep", str(NEVER_S)))
         rewinding = asyncio.create_task(ams.server.rewind("fra"))
         await until(lambda: not only_here.exists(), "the rewind has removed it")
         rewinding.cancel()

@@ -17,8 +17,8 @@ from flightmode.postgres import settings
 from flightmode.postgres.port import QUIET_S
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.sql import connection as connections
-from flightmode.postgres.sql import drain as settling
-from flightmode.postgres.system import files
+from flightmode.postgres.sql import wait_for_open_transactions as settling
+from flightmode.postgres.system import durable_file_operations
 from flightmode.provision.rollout.postgres_restart_order import DIRECTIONS
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import NEVER_S, WAIT_S, also_timed, until
@@ -199,7 +199,7 @@ async def test_a_file_that_was_not_reloaded_admits_nobody(machine: Machine) -> N
     await ams.stop()
     await ams.start(PostgresRole.PRIMARY, admit=False)
     text = settings.render_hba(ams.config, admit=True)
-    files.write_durably(ams.config, ams.config.data_dir / settings.HBA, text)
+    durable_file_operations.write_durably(ams.config, ams.config.data_dir / settings.HBA, text)
     assert not (await ams.observe()).admits_clients
     await ams.server.admit_clients()
     await ams.until("it says so", lambda seen: seen.admits_clients)

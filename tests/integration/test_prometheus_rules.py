@@ -8,7 +8,7 @@ import yaml
 
 from chaos.programs import bin_dir
 from flightmode.operations.monitoring.grafana import build_dashboard
-from flightmode.operations.monitoring.prometheus import render_alert_rules
+from flightmode.operations.monitoring.prometheus_rules_and_jobs import render_alert_rules
 
 pytestmark = pytest.mark.slow
 

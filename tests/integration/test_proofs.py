@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.pki import write_private
-from flightmode.repository.settings import PASSPHRASE
+from flightmode.repository.pgbackrest_settings import PASSPHRASE
 from tests.integration.flight_bed import flight_bed
 from tests.integration.live_cluster import needs_servers
 from tests.integration.test_backups import backed_up

@@ -7,7 +7,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from flightmode.operations.checks.extensions import UNLOADABLE
+from flightmode.operations.checks.extensions_before_switchover import UNLOADABLE
 from flightmode.postgres.health.promotion_readiness import ReadinessChecker
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
 from tests.integration.postgres_server import HOST, Machine

@@ -14,7 +14,7 @@ from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.history_record import FILE, HistoryEventKind, HistoryPage, SamplesPage, VerdictSpan, sum_counts
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.parts.app.operations.deploy_events import report_deploy_events
+from flightmode.parts.app.operations.report_deploy_events import report_deploy_events
 from flightmode.store import codec
 from tests.integration.live_cluster import Live, live, needs_servers
 from tests.wait import until

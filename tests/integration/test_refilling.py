@@ -11,13 +11,13 @@ from flightmode.errors import ArchiveError, PostgresError
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRole, PostgresView
 from flightmode.postgres import roles
-from flightmode.postgres.datadir import rewind_wal
+from flightmode.postgres.datadir import preserve_wal_across_rewind
 from flightmode.postgres.settings import member_slot_name
 from flightmode.postgres.sql.connection import local_connection
+from flightmode.postgres.wal.ask_leader_about_wal import LeaderQueries
 from flightmode.postgres.wal.fetch_from_backup import BackupWalRefiller
-from flightmode.postgres.wal.leader_queries import LeaderQueries
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from tests.integration.postgres_server import SMALL, Machine, Node, need
 
 pytestmark = [
@@ -99,7 +99,7 @@ async def test_it_goes_on_with_its_own_data(fifteen: Machine) -> None:
     modes = {path.stat().st_mode & 0o777 for path in (fra.config.data_dir / "pg_wal").glob("0*")}
     assert modes == {0o600}
     # An agent that dies while it fetches WAL leaves this directory behind.
-    left = rewind_wal.saved_wal_dir(fra.config.data_dir)
+    left = preserve_wal_across_rewind.saved_wal_dir(fra.config.data_dir)
     left.mkdir()
     await fra.start(PostgresRole.STANDBY, ams)
     assert not left.exists()

@@ -9,19 +9,19 @@ import pytest
 from psycopg import sql
 
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveUnreachable, MomentUnreachable
 from flightmode.model.backup_archive import BackupKind, WalSegment, expected_segments
-from flightmode.operations.backups.marker_commit import request_marker_commit
-from flightmode.operations.backups.restore import NodeRestore, RestoreTarget
-from flightmode.operations.local.progress import ignore_progress
-from flightmode.parts.staging.postgres.copy import StagingContentOptions, StagingCopyBuilder
+from flightmode.operations.backups.commit_after_restore_target import request_marker_commit
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
+from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.parts.staging.postgres.build_copy import StagingContentOptions, StagingCopyBuilder
 from flightmode.postgres.restore.scratch_server import ScratchServer
-from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.postgres.sql.non_utf8_names import build_dbname_argument
 from flightmode.postgres.system.run_program import run_as_postgres
-from flightmode.postgres.wal.retention import LocalWal
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.postgres_server import Machine, Node, need
 from tests.wait import until

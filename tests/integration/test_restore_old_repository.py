@@ -12,8 +12,8 @@ import pytest
 
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.repository.pgbackrest_settings import build_environment
 from flightmode.repository.run_pgbackrest import run_pgbackrest
-from flightmode.repository.settings import build_environment
 from tests.integration.postgres_server import Node
 from tests.integration.restore_bench import Bench, bench_of
 

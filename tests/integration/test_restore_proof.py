@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.backup.read_back import list_backup_chains
 from flightmode.backup.time_parsing import parse_past_time
+from flightmode.backup.verification_schedule import list_backup_chains
 from flightmode.errors import ArchiveRefused, MomentUnreachable
 from flightmode.model.backup_archive import (
     BackupKind,
@@ -29,14 +29,14 @@ from flightmode.model.postgres_state import PostgresRole, PostgresRunState
 from flightmode.model.timeline import TimelineHistory
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.restore_into_empty_node import restore_into_empty_node
-from flightmode.operations.local.progress import ignore_progress
-from flightmode.postgres.restore.queries import query_catalogs
+from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.postgres.restore.run_superuser_queries import query_catalogs
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.system import postmaster
 from flightmode.postgres.system.run_program import run_as_postgres
-from flightmode.postgres.wal.padding import SegmentDeadline, pad_segment
-from flightmode.postgres.wal.retention import LocalWal
-from flightmode.repository.stanzas import StanzaFinder
+from flightmode.postgres.wal.gradual_segment_padding import SegmentDeadline, pad_segment
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
+from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
 from flightmode.steward.backups.verify_backup_chain import find_unreadable_backup
 from tests.integration.restore_bench import Bench, batches_in, bench_of

@@ -4,8 +4,8 @@ import pytest
 from psycopg import sql
 
 from flightmode.errors import RequestWrong
-from flightmode.operations.backups.restore import RestoreTarget
-from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.operations.backups.restore_beside_cluster import RestoreTarget
+from flightmode.postgres.sql.non_utf8_names import build_dbname_argument
 from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.test_restore import Scene, scene
 

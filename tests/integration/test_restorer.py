@@ -8,10 +8,10 @@ import pytest
 
 from flightmode.errors import PostgresError, UndoRefused
 from flightmode.parts.undo.repair.connect import UndoDatabase
-from flightmode.postgres.restore.rights import StatementRights
-from flightmode.postgres.restore.type_owners import INCOMPLETE
+from flightmode.postgres.restore.choose_executing_role import StatementRights
+from flightmode.postgres.restore.find_risky_type_owners import INCOMPLETE
 from flightmode.postgres.restore.unprivileged_session import open_restorer
-from flightmode.postgres.restore.user_code import RightsRefused
+from flightmode.postgres.restore.user_code_privilege_guard import RightsRefused
 from flightmode.postgres.sql.temporary_role import log_in_like_owner
 from tests.integration.postgres_server import Machine
 from tests.integration.test_undo_rows import Case

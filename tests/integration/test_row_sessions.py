@@ -5,8 +5,8 @@ from itertools import combinations
 import psycopg
 import pytest
 
-from flightmode.parts.imports.postgres.facts import ImportedTable
-from flightmode.parts.imports.postgres.table_contents import copy_table
+from flightmode.parts.imports.postgres.compare_and_copy_rows import copy_table
+from flightmode.parts.imports.postgres.fact_types import ImportedTable
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from tests.integration.postgres_server import Machine, Node
 

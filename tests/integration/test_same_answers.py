@@ -9,14 +9,14 @@ from itertools import count
 import pytest
 
 from flightmode.errors import RequestWrong, UndoRefused
-from flightmode.model.undo import describe_undo_caveats, row_states_to_undo
+from flightmode.model.undo_row_states import describe_undo_caveats, row_states_to_undo
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.dropped_database import DroppedDatabase
 from flightmode.parts.undo.repair.row_repair import RowRepair
 from flightmode.parts.undo.repair.transaction_diff import diff_with_before_state, export_after_state
-from flightmode.postgres.restore.outcome import TableRestoreOutcome
-from flightmode.postgres.sql.raw_names import build_dbname_argument
-from flightmode.postgres.system import files
+from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
+from flightmode.postgres.sql.non_utf8_names import build_dbname_argument
+from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.postgres_server import Node
 from tests.integration.test_table_objects import Pair, pair
@@ -54,7 +54,7 @@ class Shop:
         """Commit a transaction that writes to these tables, and prepare its undo."""
         old, live = (UndoDatabase(each.config, "shop") for each in (self.pair.old, self.pair.today))
         room = live.config.data_dir.parent / f"undo-{next(_ROOMS)}"
-        files.create_empty_directory(live.config, room)
+        durable_file_operations.create_empty_directory(live.config, room)
         said = await self.sql(f"BEGIN; {script}; SELECT txid_current(); COMMIT;")
         nodes = set(map(int, (await self.sql(_FILES.format(tables))).split()))
         after = await export_after_state(live, room, {int(said.split()[-1])}, nodes)

@@ -7,21 +7,21 @@ from dataclasses import dataclass, replace
 import pytest
 
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ClusterUnclear, DataDirNotEmpty, MomentUnreachable, RequestWrong
 from flightmode.model.backup_archive import BackupKind
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.operations.backups.choose_stanza import StanzaChooser
-from flightmode.operations.backups.restore import NodeRestore
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.backups.restore_into_empty_node import RestoredDatabase, restore_into_empty_node
-from flightmode.operations.local.progress import ignore_progress
-from flightmode.postgres.restore.queries import query_catalogs
+from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.postgres.restore.run_superuser_queries import query_catalogs
 from flightmode.postgres.restore.scratch_server import ScratchServer
-from flightmode.postgres.wal.retention import LocalWal
-from flightmode.repository import ancestry_file
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
-from flightmode.repository.stanzas import StanzaFinder
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from tests.integration.object_storage import SECRETS
 from tests.integration.postgres_server import Machine, Node, need
 
@@ -130,7 +130,7 @@ async def test_an_exercise_leaves_production_s_backups_alone(scene: Scene) -> No
     assert await exercise.notes() == ["before", "exercise"]
 
     # Even without its file, as under an older release, the exercise can't write there.
-    (exercise.config.data_dir / ancestry_file.NAME).unlink()
+    (exercise.config.data_dir / stanza_ancestry_file.NAME).unlink()
     with pytest.raises(ArchiveError, match="do not match"):
         await PgBackRest(exercise.config).push_segment(exercise.server.wal / segment)
     with pytest.raises(ClusterUnclear, match=f"(?s)main\n.*{made.stanza}\n.*from main as of"):

@@ -27,15 +27,15 @@ from flightmode.config import parse_config
 from flightmode.errors import MomentUnreachable, PostgresError, RequestWrong
 from flightmode.model.backup_archive import BackupKind
 from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.staging_copy import HOME, SETTINGS
-from flightmode.operations.backups.restore import NodeRestore
-from flightmode.operations.local.progress import ignore_progress
-from flightmode.parts.staging.operations.copy import StagingCopyManager, StagingUpOptions
-from flightmode.parts.staging.postgres.copy import ReadyStagingCopy, StagingContentOptions, StagingCopyBuilder
-from flightmode.parts.staging.postgres.credentials import run_psql_script
+from flightmode.model.staging_copy_record import HOME, SETTINGS
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
+from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.parts.staging.operations.manage_copies import StagingCopyManager, StagingUpOptions
+from flightmode.parts.staging.postgres.build_copy import ReadyStagingCopy, StagingContentOptions, StagingCopyBuilder
+from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
 from flightmode.parts.staging.proxy.settings import USERS, build_proxy_settings, render_user_list
-from flightmode.parts.staging.steward.copy_runner import StagingCopyRunner
-from flightmode.parts.staging.steward.staging_duty import StagingDuty, StagingRecordFile
+from flightmode.parts.staging.steward.copy_lifetime_duty import StagingDuty, StagingRecordFile
+from flightmode.parts.staging.steward.start_stop_copy import StagingCopyRunner
 from flightmode.postgres.system import postmaster
 from tests.integration.postgres_server import HOST, SMALL, Machine, Node
 from tests.integration.restore_bench import bench_of
@@ -220,7 +220,7 @@ async def test_nothing_of_production_is_left_in_a_scrubbed_copy(
         if os.geteuid() == 0:
             check_user(node, copying.copy)
         # As on a host, the steward can't delete the files itself, and orders the runner to.
-        monkeypatch.setattr("flightmode.parts.staging.postgres.copy.can_delete_copy", lambda home: False)
+        monkeypatch.setattr("flightmode.parts.staging.postgres.build_copy.can_delete_copy", lambda home: False)
         record = copying.book.read()
         assert record is not None
         copying.book.write(replace(record, until_wall_s=time.time()))

@@ -3,10 +3,10 @@
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.parts.staging.postgres.credentials import run_psql_script
-from flightmode.parts.staging.postgres.role_changes import refuse_gained_rights, take_snapshot
+from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
 from flightmode.parts.staging.postgres.scrub import drop_if_it_has_data, erase_traces, run_scrub_file
-from flightmode.parts.staging.postgres.untrusted_code import list_untrusted_code, refuse_if_untrusted_ran
+from flightmode.parts.staging.postgres.scrub_privilege_gain_check import refuse_gained_rights, take_snapshot
+from flightmode.parts.staging.postgres.scrub_untrusted_code_check import list_untrusted_code, refuse_if_untrusted_ran
 from tests.integration.postgres_server import SMALL, Machine
 
 pytestmark = pytest.mark.integration

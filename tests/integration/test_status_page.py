@@ -11,8 +11,8 @@ from playwright.async_api import expect
 from flightmode.config.status_page import StatusPage
 from flightmode.errors import StatusPageNotPushed
 from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.status_page import KEY, KEY_ID
-from flightmode.parts.history.rules.status_page import render_status_page
+from flightmode.model.status_page_push_report import KEY, KEY_ID
+from flightmode.parts.history.rules.status_page_html import render_status_page
 from flightmode.pki.passwords import read_secret
 from flightmode.pki.private_files import write_private
 from flightmode.repository.s3_client import S3Bucket, S3Response, send_request

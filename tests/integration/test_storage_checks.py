@@ -10,18 +10,18 @@ from dataclasses import replace
 import pytest
 
 from chaos.storage import BUCKET
-from flightmode.backup.deletion_protection import judge_protection
+from flightmode.backup.deletion_protection_verdict import judge_protection
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused
 from flightmode.model.backup_archive import StorageTrial
-from flightmode.model.backup_protection import StorageProtection
-from flightmode.postgres.wal.retention import LocalWal
+from flightmode.model.deletion_protection_report import StorageProtection
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from flightmode.repository.run_pgbackrest import installed_version
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
-from flightmode.repository.upload import upload
+from flightmode.repository.upload_small_file import upload
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, Node, need
 from tests.integration.test_destroyed_backups import list_versions

@@ -12,9 +12,9 @@ import pytest
 from flightmode.backup.timeline_lineage import FIRST
 from flightmode.model.backup_archive import BackupKind
 from flightmode.postgres.restore.scratch_server import ScratchServer
-from flightmode.postgres.wal.retention import LocalWal
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, need
 from tests.unit.steward.backups.test_requests import REQUESTS

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.errors import UpgradeBlocked
 from flightmode.model.upgrade_disk_state import LEFT
-from flightmode.postgres.major_upgrade import compatibility_probes, search_indexes
+from flightmode.postgres.major_upgrade import compatibility_probes, rebuild_text_search_indexes
 from flightmode.postgres.major_upgrade.probe_verdict import compare_probe_results
 from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.major_steps import of, rehearse
@@ -78,7 +78,7 @@ async def test_an_index_that_is_still_marked_refuses_the_next_upgrade() -> None:
     need("18")
     async with Machine("15") as machine:
         ams = await open_shop(machine, STREETS)
-        await search_indexes.mark_for_rebuild(ams.config)
+        await rebuild_text_search_indexes.mark_for_rebuild(ams.config)
         own = ams.config
         dump = (str(own.bin_dir / "pg_dump"), "-s", "--binary-upgrade", f"-h{own.socket_dir}")
         schema = await run_as_postgres(own, (*dump, f"-p{own.port}", "-Upostgres", "shop"))

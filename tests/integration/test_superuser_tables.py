@@ -2,8 +2,8 @@
 
 import pytest
 
-from flightmode.postgres.limits.session import open_short_session
-from flightmode.postgres.major_upgrade import catalogs, compatibility_probes, search_indexes
+from flightmode.postgres.limits.lock_timeout_session import open_short_session
+from flightmode.postgres.major_upgrade import compatibility_probes, per_database_steps, rebuild_text_search_indexes
 from flightmode.postgres.major_upgrade.gather_facts import SUPERUSER_TABLES
 from flightmode.postgres.major_upgrade.probe_verdict import compare_probe_results
 from flightmode.postgres.sql.temporary_role import log_in_like_owner, run_statement
@@ -48,10 +48,10 @@ async def test_a_call_in_a_string_counts_before_and_after_the_upgrade(machine: M
         found = await run_statement(link, SUPERUSER_TABLES)
         assert found == [(f"postgres.public.{each}",) for each in EXPOSED]
 
-        await search_indexes.mark_for_rebuild(config)
-        assert len(await search_indexes.rebuild_marked_indexes(config)) == len(BODIES) - 1
+        await rebuild_text_search_indexes.mark_for_rebuild(config)
+        assert len(await rebuild_text_search_indexes.rebuild_marked_indexes(config)) == len(BODIES) - 1
         await run_statement(link, "UPDATE pg_index SET indisvalid = true WHERE NOT indisvalid")
-        assert len(await catalogs.analyze_databases(config)) == len(EXPOSED)
+        assert len(await per_database_steps.analyze_databases(config)) == len(EXPOSED)
         assert await run_statement(link, "SELECT is_called FROM public.calls") == [(False,)]
     async with log_in_like_owner(config, "postgres", 10) as link:
         assert await run_statement(link, "SELECT FROM pg_auth_members WHERE roleid = 10") == []

@@ -12,10 +12,10 @@ import pytest
 from flightmode.errors import RequestWrong
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.operations.backups.restore_tables import copy_restored_tables
-from flightmode.postgres.restore.outcome import TableRestoreOutcome
+from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
 from flightmode.postgres.restore.tables import TableRestore
 from flightmode.postgres.restore.unprivileged_session import Restorer
-from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.postgres.sql.non_utf8_names import build_dbname_argument
 from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.postgres_server import SMALL, Machine, Node, need
 

@@ -8,8 +8,8 @@ import pytest
 from flightmode.backup.restorable_periods import earliest_restore_time
 from flightmode.errors import MomentUnreachable
 from flightmode.model.backup_archive import BackupKind
-from flightmode.operations.backups.restore import RestoreTarget
-from flightmode.postgres.datadir.tablespaces import read_tablespace_dirs
+from flightmode.operations.backups.restore_beside_cluster import RestoreTarget
+from flightmode.postgres.datadir.relocate_tablespaces import read_tablespace_dirs
 from flightmode.repository.pgbackrest import PgBackRest
 from tests.integration.postgres_server import Machine, Node
 from tests.integration.test_postgres_replication import follows_again

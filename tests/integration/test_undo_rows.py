@@ -12,12 +12,12 @@ from itertools import count
 import pytest
 
 from flightmode.errors import UndoBlocked, UndoRefused
-from flightmode.model.undo import TableRepair, row_states_to_undo
+from flightmode.model.undo_row_states import TableRepair, row_states_to_undo
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.row_repair import RowRepair
 from flightmode.parts.undo.repair.transaction_diff import TransactionDiff, diff_with_before_state, export_after_state
-from flightmode.postgres.sql.data_session import DataSession
-from flightmode.postgres.system import files
+from flightmode.postgres.sql.row_transfer_session import DataSession
+from flightmode.postgres.system import durable_file_operations
 from tests.integration.postgres_server import Machine
 
 pytestmark = pytest.mark.integration
@@ -53,7 +53,7 @@ class Case:
         """Commit a transaction, and return its old and new rows."""
         config = self.live.config
         room = config.data_dir.parent / f"undo-{next(_ROOMS)}"
-        files.create_empty_directory(config, room)
+        durable_file_operations.create_empty_directory(config, room)
         every = "SELECT relfilenode FROM pg_class WHERE relnamespace = 'public'::regnamespace"
         async with self.live.connect() as session:
             words = ("BEGIN", _AS_CLIENT, text, "RESET search_path", "SET TimeZone = UTC")

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRole
-from flightmode.postgres.wal.user_archive import UserArchive
+from flightmode.postgres.wal.user_archive_command import UserArchive
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until
 

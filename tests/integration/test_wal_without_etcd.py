@@ -9,8 +9,8 @@ import pytest
 
 from flightmode.errors import StoreUnknown
 from flightmode.model.backup_archive import ARCHIVE_DUTY, BackupKind
-from flightmode.postgres.wal.idle_detection import IdleAwarePrimary
-from flightmode.postgres.wal.retention import LocalWal
+from flightmode.postgres.wal.detect_idle_primary import IdleAwarePrimary
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.steward.backups.archive_wal import WalArchiveDuty

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.model.cluster_state import CommitMode
-from flightmode.model.network_latency import FARTHEST_S
+from flightmode.model.latency_timing_rules import FARTHEST_S
 from simulator.fault import Fault
 from simulator.history import Acknowledged
 from simulator.run import Result, plan_of, run

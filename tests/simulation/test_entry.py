@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.parts.entry.rules import address_health, dns_changes, dns_steps
+from flightmode.parts.entry.rules import address_health, dns_change_ledger, next_dns_change
 from flightmode.parts.entry.steward import dns_duty as writer
 from simulator.entry.checkers import RETURNS_S, violations
 from simulator.entry.plan import Fault, Kind, Plan, many_faults, single_fault
@@ -122,9 +122,9 @@ def test_seeds(seed: int) -> None:
         (writer, "DOUBT_S", 0.0, LATE_REMOVAL, "E1"),
         (writer, "_LASTS_S", 30.0, (DEAD,), "E2"),
         (address_health, "VOTES", 1, ONE_BAD_ROUTE, "E3"),
-        (dns_steps, "_is_spare_healthier", lambda *_: True, APPLICATION_DOWN, "E3"),
-        (dns_changes, "CALM_S", 10.0, (DEAD,), "E4"),
-        (dns_changes, "CALM_S", 600.0, (DEAD,), "E5"),
+        (next_dns_change, "_is_spare_healthier", lambda *_: True, APPLICATION_DOWN, "E3"),
+        (dns_change_ledger, "CALM_S", 10.0, (DEAD,), "E4"),
+        (dns_change_ledger, "CALM_S", 600.0, (DEAD,), "E5"),
     ],
 )
 def test_a_planted_bug_is_found(

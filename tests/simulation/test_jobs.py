@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.model.jobs import GRACE_S, LEASE_S, JobRunState, ScheduledJob
-from flightmode.parts.jobs.runner import supervisor
+from flightmode.parts.jobs.runner import single_run_supervisor
 from simulator.jobs.database import Link
 from simulator.jobs.stories import HOURLY, failover, lost_machine
 from simulator.jobs.world import DUE_S, DUE_WALL_S, World, run
@@ -53,7 +53,7 @@ def test_reading_a_claim_back_would_not_be_enough(monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_longer_lease_would_overlap_with_the_repeat(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(supervisor, "LEASE_S", 2 * LEASE_S)
+    monkeypatch.setattr(single_run_supervisor, "LEASE_S", 2 * LEASE_S)
     assert any("two runs overlap" in lost_machine(seed)[1] for seed in range(0, 60, 2))
 
 

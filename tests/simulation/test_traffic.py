@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.health import client_errors
+from flightmode.health import classify_client_errors
 from simulator.traffic.__main__ import false_alarms
 from simulator.traffic.ordinary import EVENTS, periods
 
@@ -19,5 +19,5 @@ def test_every_kind_of_event_happens() -> None:
 
 
 def test_a_rule_that_minds_unique_violations_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(client_errors, "_NEVER", ())
+    monkeypatch.setattr(classify_client_errors, "_NEVER", ())
     assert any(any(false_alarms(seed, 1)) for seed in range(6))

@@ -16,7 +16,7 @@ from flightmode.model.postgres_state import PostgresRunState
 from flightmode.postgres.settings import PostgresPeer, ReplicationSettings, parse_replication_settings
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
-from flightmode.store.view_tracker import StoreViewTracker
+from flightmode.store.read_freshness_tracker import StoreViewTracker
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.postgres.sample_node import CONFIG
 

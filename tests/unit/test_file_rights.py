@@ -14,9 +14,9 @@ from flightmode.errors import FileMissing
 from flightmode.operations.logs import local
 from flightmode.operations.logs.sources import LogPeriod
 from flightmode.parts.history.bundle import collect_logs
-from flightmode.parts.staging.postgres import directory
-from flightmode.process.file_rights import limit_writes_to_user
-from flightmode.process.guarded_path import GuardedPath
+from flightmode.parts.staging.postgres import chown_and_empty_directory
+from flightmode.process.drop_root_file_rights import limit_writes_to_user
+from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.provision.desired_state import Ownership
 from flightmode.provision.symlink_safe_commands import render_in_data_parent, render_safe_chown_dir
 
@@ -64,9 +64,9 @@ def test_a_command_and_its_threads_change_only_the_user_s_files(home: Path) -> N
 def test_staging_gives_away_and_empties_nothing_behind_a_link(home: Path) -> None:
     with limit_writes_to_user(USER.pw_uid, USER.pw_gid):
         with pytest.raises(PermissionError, match="another user"):
-            directory.change_owner(home / "link/inner", USER.pw_uid, 1, 1)
+            chown_and_empty_directory.change_owner(home / "link/inner", USER.pw_uid, 1, 1)
         with pytest.raises(NotADirectoryError):
-            directory.empty_as_owner(home / "link/inner")
+            chown_and_empty_directory.empty_as_owner(home / "link/inner")
 
 
 def test_provision_gives_away_no_directory_behind_a_link(home: Path) -> None:

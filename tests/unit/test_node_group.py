@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from flightmode import process
-from flightmode.postgres.system import files
-from flightmode.process import guarded_path, node_group
-from flightmode.process.guarded_path import GuardedPath
+from flightmode.postgres.system import durable_file_operations
+from flightmode.process import secrets_unix_group, symlink_safe_path
 from flightmode.process.landlock import has_landlock
+from flightmode.process.symlink_safe_path import GuardedPath
 
 
 @pytest.fixture
@@ -19,9 +19,9 @@ def key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         (tmp_path / name).mkdir()
     (tmp_path / "secrets/key").write_text("marker")
     (tmp_path / "data/link").symlink_to(tmp_path / "secrets/key")
-    for module in (node_group, guarded_path):
+    for module in (secrets_unix_group, symlink_safe_path):
         monkeypatch.setattr(module, "CLOSED", (str(tmp_path / "secrets"),))
-    monkeypatch.setattr(node_group, "find_node_group", os.getegid)
+    monkeypatch.setattr(secrets_unix_group, "find_node_group", os.getegid)
     return tmp_path / "secrets/key"
 
 
@@ -54,5 +54,5 @@ def test_a_copy_follows_no_link_to_a_secret_or_an_environment(key: Path) -> None
     (data / "environment").symlink_to("/proc/self/environ")
     for name in ("link", "environment"):
         with pytest.raises(PermissionError, match="a secret of the node"):
-            files.copy(data / name, data / "copy")
+            durable_file_operations.copy(data / name, data / "copy")
     assert not (data / "copy").exists()

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives import serialization as pem
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 
 from flightmode.errors import SiteCertificateInvalid
-from flightmode.pki.site_certificate import SiteCertificateFacts, describe_certificate, validate_and_order_pem
+from flightmode.pki.validate_site_certificate import SiteCertificateFacts, describe_certificate, validate_and_order_pem
 
 BEGINS = datetime(2027, 1, 1, tzinfo=UTC)
 ENDS = BEGINS + timedelta(days=90)

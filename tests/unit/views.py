@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.model.decision_memory import DecisionMemory
+from flightmode.model.failover_readiness_results import EtcdMemberHealth, NodeReadiness, ReadinessSurvey
 from flightmode.model.lsn import Lsn
 from flightmode.model.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
 from flightmode.model.policy import Policy
@@ -16,7 +17,6 @@ from flightmode.model.postgres_state import (
     ReplicationRow,
     WalReceiver,
 )
-from flightmode.model.readiness_survey import EtcdMemberHealth, NodeReadiness, ReadinessSurvey
 from flightmode.model.timeline import TimelineHistory
 from flightmode.model.view import LastRenewal, StoreView, View
 

@@ -19,7 +19,7 @@ from flightmode.alert.alert_book import Alert
 from flightmode.api.endpoint import ETCD_SILENT, GET, POST, Route
 from flightmode.api.routes.alerts import AlertSources, write_acknowledgement
 from flightmode.api.server.auth import ANYBODY
-from flightmode.api.state.agent_state import AgentStateReader
+from flightmode.api.state.agent_state_interface import AgentStateReader
 
 _PAGE = Template(Path(__file__).with_name("link.html").read_text(encoding="utf-8"))
 _BUTTON = '<form method="post"><button>I\'m on it</button></form>'

@@ -6,18 +6,26 @@ from typing import TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from flightmode.alert.ack_and_flight_records import (
+    DUTY,
+    FLIGHT,
+    SERVICES,
+    TEST,
+    Acknowledgement,
+    OwnerFlight,
+    ReachTest,
+)
 from flightmode.alert.acknowledgements import build_ack_audit_entry
 from flightmode.alert.alert_book import Alert, AlertBook
 from flightmode.alert.message_texts import describe_past_outage, problem_start_s
-from flightmode.alert.trial_alarm import last_test_result
+from flightmode.alert.reachability_test_alarm import last_test_result
 from flightmode.alert.unreachable_people import unreached_people
-from flightmode.alert.user_requests import DUTY, FLIGHT, SERVICES, TEST, Acknowledgement, OwnerFlight, ReachTest
 from flightmode.api.routes.audit_log import append_audit_entry
-from flightmode.api.routes.status import ApiAnswer
-from flightmode.api.state.steward_files import StewardFiles
+from flightmode.api.routes.build_status_response import ApiAnswer
+from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.errors import RequestOpen, RequestUnknown, StoreError
-from flightmode.health.machine_load import MachineReadings
-from flightmode.health.outside_heartbeat import HEARTBEAT_DUTY, HeartbeatPing
+from flightmode.health.machine_load_history import MachineReadings
+from flightmode.health.outside_heartbeat_rules import HEARTBEAT_DUTY, HeartbeatPing
 from flightmode.health.preflight import DependenciesReport
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store, StoreSnapshot

@@ -6,15 +6,15 @@ from typing import Final
 import structlog
 from pydantic import Field
 
+from flightmode.alert.ack_and_flight_records import DUTY
 from flightmode.alert.acknowledgements import list_ack_audit_entries
 from flightmode.alert.alert_book import AlertBook
-from flightmode.alert.user_requests import DUTY
-from flightmode.api.routes.status import ApiAnswer
+from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.errors import NotAllowed, StoreError
 from flightmode.model.audit_log import AuditEntry, AuditLogRecord
 from flightmode.model.cluster_state import ClusterRequest, RequestKind
-from flightmode.model.deputy_certificate import person_from_common_name
-from flightmode.model.duration import humanize_duration
+from flightmode.model.deputy_certificate_names import person_from_common_name
+from flightmode.model.format_duration import humanize_duration
 from flightmode.store import codec, keys
 from flightmode.store.audit_log import append_audit_entries, read_audit_log
 from flightmode.store.port import Store

@@ -5,11 +5,11 @@ from dataclasses import asdict
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from flightmode.api.routes.status import ApiAnswer
-from flightmode.backup.deletion_protection import judge_protection_report
-from flightmode.backup.page_damage import current_page_reports, describe_page_damage
-from flightmode.backup.read_back import describe_unreadable
+from flightmode.api.routes.build_status_response import ApiAnswer
+from flightmode.backup.deletion_protection_verdict import judge_protection_report
+from flightmode.backup.describe_page_damage import current_page_reports, describe_page_damage
 from flightmode.backup.restorable_periods import last_rehearsal, reported_branches, restorable_spans, usable_backups
+from flightmode.backup.verification_schedule import describe_unreadable
 from flightmode.backup.wal_gaps import describe_reported_damage
 from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
@@ -23,8 +23,8 @@ from flightmode.model.backup_archive import (
     RehearsalRequest,
     WalReport,
 )
-from flightmode.model.backup_protection import PROTECTION_DUTY, ProtectionReport
 from flightmode.model.damaged_pages import PAGES_DUTY, PageReport
+from flightmode.model.deletion_protection_report import PROTECTION_DUTY, ProtectionReport
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store, StoreSnapshot
 

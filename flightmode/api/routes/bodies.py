@@ -4,8 +4,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, RootModel, ValidationError
 
-from flightmode.api.routes.operator_requests import RequestProgress
-from flightmode.api.routes.status import ApiAnswer
+from flightmode.api.routes.build_status_response import ApiAnswer
+from flightmode.api.routes.record_operator_request import RequestProgress
 from flightmode.errors import FlightmodeError, RequestWrong
 
 if TYPE_CHECKING:

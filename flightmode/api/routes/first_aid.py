@@ -13,9 +13,9 @@ from starlette.responses import JSONResponse, Response
 from flightmode.api.endpoint import GET, POST, REPORT_ANSWERS, Route
 from flightmode.api.routes import audit_log, bodies
 from flightmode.api.routes.alerts import AlertSources, Written
-from flightmode.api.routes.status import ApiAnswer
+from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS, caller_of
-from flightmode.api.state.agent_state import AgentStateReader
+from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.errors import RequestUnknown
 from flightmode.model.audit_log import AuditEntry
 from flightmode.model.first_aid import (
@@ -32,7 +32,7 @@ from flightmode.model.first_aid import (
 from flightmode.model.member import NodeKind
 from flightmode.pki.private_files import make_private_directory, write_private
 from flightmode.store import codec
-from flightmode.store.first_aid_files import HEARD, LOOKED, read_recorded_acts
+from flightmode.store.first_aid_log_files import HEARD, LOOKED, read_recorded_acts
 from flightmode.store.signed_store import build_witness_refusal
 
 _log = structlog.get_logger("api")

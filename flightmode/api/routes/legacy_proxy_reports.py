@@ -9,9 +9,9 @@ from starlette.responses import JSONResponse, Response
 
 from flightmode.api.endpoint import GET, POST, Route
 from flightmode.api.routes import bodies
-from flightmode.api.routes.status import ApiAnswer
+from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import OWNER_OR_PROXY, PROXIES, WITNESS, caller_of
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.customer_evidence import Heard
 from flightmode.model.printable import escape_unprintable
 from flightmode.model.proxy_traffic import NO_ROOM, PoolQueue, PoolTraffic, ProxyTraffic, RecentErrors

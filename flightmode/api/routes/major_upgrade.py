@@ -13,10 +13,10 @@ from flightmode.api.endpoint import GET, NOT_OBSERVED, POST, REQUEST_ANSWERS, Ro
 from flightmode.api.hooks import ApiPart
 from flightmode.api.routes import audit_log, bodies
 from flightmode.api.routes.alerts import read_latest_flight
-from flightmode.api.routes.operator_requests import PATIENCE_S, store_request
-from flightmode.api.routes.status import MajorStatus, major_status
+from flightmode.api.routes.build_status_response import MajorStatus, major_status
+from flightmode.api.routes.record_operator_request import PATIENCE_S, store_request
 from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS, caller_of
-from flightmode.api.state.agent_state import AgentStateReader
+from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.errors import AgentUnavailable, RequestOpen
 from flightmode.model.cluster_state import ClusterRequest, RequestKind
 from flightmode.model.major_upgrade import PATH

@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from flightmode.api.state.agent_state import AgentStateReader
+from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.api.state.health_findings import STALL_S, advance_view, collect_health_facts
 from flightmode.decide.client_routing import compute_route, is_writable_primary, unhealthy_reason
 from flightmode.health.collect_findings import collect_findings

@@ -9,13 +9,13 @@ from starlette.responses import JSONResponse, Response
 
 from flightmode.api.endpoint import GET, POST, REPORT_ANSWERS, Route
 from flightmode.api.routes import bodies
-from flightmode.api.routes.status import ApiAnswer
+from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import OWNER, OWNER_OR_PROXY, PROXIES, WITNESS, caller_of
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.customer_evidence import Heard
-from flightmode.model import planned_stop
+from flightmode.model import proxy_stop_confirmations
 from flightmode.model.customer_verdict import CAUSES_PATH, SITES_PATH, HarmCauses, WebsiteChecks
-from flightmode.model.planned_stop import StopConfirmation
+from flightmode.model.proxy_stop_confirmations import StopConfirmation
 from flightmode.model.proxy_traffic import PATH, ProxyTraffic
 
 
@@ -78,7 +78,7 @@ _GET_TRAFFIC: Final = GET(
     admits=OWNER_OR_PROXY | WITNESS,
 )
 _CONFIRM_STOP: Final = POST(
-    planned_stop.PATH,
+    proxy_stop_confirmations.PATH,
     "confirm_stop",
     "For proxies: confirm to the leader that new transactions wait for its planned stop.",
     REPORT_ANSWERS,

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from flightmode.errors import NotAllowed, RequestWrong
 from flightmode.model.audit_log import BY_TOKEN
-from flightmode.model.deputy_certificate import person_from_common_name
+from flightmode.model.deputy_certificate_names import person_from_common_name
 from flightmode.model.member import OPERATOR
 from flightmode.model.node_users import PROXY_OF
 from flightmode.pki.metrics_token import derive_metrics_token

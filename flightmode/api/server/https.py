@@ -13,8 +13,8 @@ import uvicorn
 from starlette.types import ASGIApp, Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol, RequestResponseCycle
 
-from flightmode.api.server.admission import ClientConnection, ConnectionGate
-from flightmode.model.deputy_certificate import fingerprint_of
+from flightmode.api.server.connection_admission import ClientConnection, ConnectionGate
+from flightmode.model.deputy_certificate_names import fingerprint_of
 from flightmode.model.node_users import PROXY_OF, PROXY_UNIT_NAME
 
 _GRACE_S = 1

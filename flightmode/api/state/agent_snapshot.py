@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from flightmode.api.state.agent_state import DecisionSummary, append_decision
+from flightmode.api.state.agent_state_interface import DecisionSummary, append_decision
 from flightmode.model.decision import Decision
 from flightmode.model.view import View
 

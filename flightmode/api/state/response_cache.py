@@ -8,7 +8,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from flightmode.api.endpoint import Handler
-from flightmode.api.state.agent_state import AgentStateReader
+from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.model.view import View
 
 KEPT_S: Final = 0.2

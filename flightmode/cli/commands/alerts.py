@@ -11,10 +11,10 @@ from flightmode.alert.signal import says_customers_are_fine
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import format_time, out, print_json
 from flightmode.cli.terminal import HangingText
-from flightmode.operations.clients.best_answer import fetch_alerts
-from flightmode.operations.clients.requests import operator_client
-from flightmode.operations.flight import alert_ended_s
+from flightmode.operations.clients.choose_best_status import fetch_alerts
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
+from flightmode.operations.preflight_fly_land import alert_ended_s
 
 _STYLE = {"alarm": "bold red", "warning": "yellow", "news": "dim"}
 
@@ -29,10 +29,10 @@ def alerts(
 
     Exit status: 0 no unacknowledged alarm; 1 an alarm is unacknowledged.
     """
-    here = load_cluster_dir(config)
+    cluster_dir = load_cluster_dir(config)
 
     async def look() -> dict[str, Any]:
-        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
             return await fetch_alerts(cluster)
 
     found = asyncio.run(look())
@@ -92,10 +92,10 @@ def ack(
     json: AsJson = False,
 ) -> None:
     """Acknowledge an alarm: you handle it, and nobody else is called."""
-    here = load_cluster_dir(config)
+    cluster_dir = load_cluster_dir(config)
 
     async def go() -> dict[str, Any]:
-        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
             done: dict[str, Any] = (await cluster.post("/alerts/acknowledge", {"alert": alert})).body
             return done
 

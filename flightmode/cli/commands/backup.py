@@ -11,14 +11,14 @@ from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import err, format_size, format_time, out, print_json, render_backup_status
 from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.terminal import is_wrapping_enabled
-from flightmode.model.duration import humanize_duration
-from flightmode.operations.backups.backup import (
+from flightmode.model.format_duration import humanize_duration
+from flightmode.operations.backups.list_and_request import (
     fetch_backups,
     request_backup,
     request_rehearsal,
     require_backups_configured,
 )
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.operations.local.formatting import describe_backup_cost
 
@@ -39,18 +39,18 @@ def listed(config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: 
 
     Exit status: 0 a backup exists; 1 there is no backup yet; 78 backups are not configured.
     """
-    here = load_cluster_dir(config)
-    require_backups_configured(here)
+    cluster_dir = load_cluster_dir(config)
+    require_backups_configured(cluster_dir)
 
     async def look() -> dict[str, Any]:
-        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
             return await fetch_backups(cluster)
 
     found = asyncio.run(look())
     if json:
         print_json(found)
     else:
-        _print_backups(found, here.config.backup.price_per_gb)
+        _print_backups(found, cluster_dir.config.backup.price_per_gb)
     if not found["backups"]:
         raise typer.Exit(1)
 
@@ -64,11 +64,11 @@ def now(
     json: AsJson = False,
 ) -> None:
     """Make a backup now, and wait until it is complete."""
-    here = load_cluster_dir(config)
-    require_backups_configured(here)
+    cluster_dir = load_cluster_dir(config)
+    require_backups_configured(cluster_dir)
 
     async def go() -> dict[str, Any]:
-        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
             report = make_progress_printer(json=json, words=err)
             return await request_backup(cluster, full=full, wait_s=wait, report=report)
 
@@ -76,7 +76,7 @@ def now(
     if json:
         print_json(found)
     else:
-        _print_backups(found, here.config.backup.price_per_gb)
+        _print_backups(found, cluster_dir.config.backup.price_per_gb)
 
 
 @backup.command("rehearse")
@@ -90,18 +90,18 @@ def rehearsed(
 
     The cluster also does this automatically: see rehearse_every_days in flightmode.toml.
     """
-    here = load_cluster_dir(config)
-    require_backups_configured(here)
+    cluster_dir = load_cluster_dir(config)
+    require_backups_configured(cluster_dir)
 
     async def go() -> dict[str, Any]:
-        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
             return await request_rehearsal(cluster, wait_s=wait, report=make_progress_printer(json=json, words=err))
 
     found = asyncio.run(go())
     if json:
         print_json(found)
     else:
-        _print_backups(found, here.config.backup.price_per_gb)
+        _print_backups(found, cluster_dir.config.backup.price_per_gb)
 
 
 def _print_backups(found: dict[str, Any], price: float) -> None:

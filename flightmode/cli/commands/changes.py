@@ -10,21 +10,21 @@ import typer
 from rich.text import Text
 
 from flightmode.backup.time_parsing import format_full_time, parse_past_time
+from flightmode.cli.cancel_on_signal import run_cancellable
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.cli.signals import run_cancellable
 from flightmode.cli.terminal import is_wrapping_enabled
 from flightmode.daemon.factories import postgres_config
 from flightmode.daemon.restore_factories import act_as_postgres_user, build_read_only_restore, local_node_name
 from flightmode.errors import ChangesIncomplete
 from flightmode.model.printable import escape_unprintable
-from flightmode.model.transaction import ObjectChange, ObjectLoss, TransactionSummary
-from flightmode.operations.backups.backup import require_backups_configured
+from flightmode.model.wal_transaction_summary import ObjectChange, ObjectLoss, TransactionSummary
+from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.backups.parse_time import local_zone
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.parts.undo.changes.ranking import ChangesQuery
-from flightmode.parts.undo.operations.changes import ChangesResult, PrimaryWal
+from flightmode.parts.undo.operations.find_wal_transactions import ChangesResult, PrimaryWal
 
 _LINES: Final = 12
 """How many lines one transaction gets.  A dropped schema may have hundreds of tables."""
@@ -46,17 +46,17 @@ def changes(
     Run it on the primary's machine. It reads the WAL, and changes nothing.
     Give the ID of the mistake to `flightmode undo`.
     """
-    here = load_cluster_dir(config)
-    require_backups_configured(here)
-    me = local_node_name(here, node, "changes")
+    cluster_dir = load_cluster_dir(config)
+    require_backups_configured(cluster_dir)
+    me = local_node_name(cluster_dir, node, "changes")
     question = ChangesQuery(parse_past_time(since, time.time(), local_zone()), table, database, limit)
-    restoring = build_read_only_restore(here, me, make_progress_printer(json=json, words=err))
+    restoring = build_read_only_restore(cluster_dir, me, make_progress_printer(json=json, words=err))
     restoring.report(f"looking for changes since {format_full_time(question.since_wall_s, local_zone())}")
 
     async def ask() -> ChangesResult:
-        return await (await PrimaryWal.open(postgres_config(here.config, me), restoring)).list_changes(question)
+        return await (await PrimaryWal.open(postgres_config(cluster_dir.config, me), restoring)).list_changes(question)
 
-    with act_as_postgres_user(here):
+    with act_as_postgres_user(cluster_dir):
         answer = run_cancellable(ask())
     print_changes(answer, question, json=json)
 

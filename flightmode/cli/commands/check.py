@@ -8,7 +8,7 @@ from rich.text import Text
 
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
 from flightmode.cli.output import out, print_json
-from flightmode.daemon.node_checks import NodeCheckResult, check_setting_values, run_all_checks
+from flightmode.daemon.check_command_checks import NodeCheckResult, check_setting_values, run_all_checks
 from flightmode.errors import AppSecretsWrong, CheckFailed, FileUnsafe, FlightmodeError, ProjectUnfit
 from flightmode.model.plural import format_count
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
@@ -28,16 +28,16 @@ def check(
     secrets and the last commit of your application, and the files of its web entry.
     Exit status: 0 no errors; 78 something must be fixed first.
     """
-    here = load_cluster_dir(config)
-    name = node if node is None else here.require_node(node)
-    name = name or here.find_own_node()
-    findings = [NodeCheckResult("ok", f"{config} is valid: {format_count(len(here.config.nodes), 'node')}")]
-    findings += check_setting_values(here)
+    cluster_dir = load_cluster_dir(config)
+    name = node if node is None else cluster_dir.require_node(node)
+    name = name or cluster_dir.find_own_node()
+    findings = [NodeCheckResult("ok", f"{config} is valid: {format_count(len(cluster_dir.config.nodes), 'node')}")]
+    findings += check_setting_values(cluster_dir)
     if not file_only:
-        findings += _check_entry_files(here) + _check_app_secrets(here, of_staging=False)
-        findings += _check_project(here) + _check_app_secrets(here, of_staging=True)
+        findings += _check_entry_files(cluster_dir) + _check_app_secrets(cluster_dir, of_staging=False)
+        findings += _check_project(cluster_dir) + _check_app_secrets(cluster_dir, of_staging=True)
     if name is not None and not file_only:
-        findings += run_all_checks(here, name)
+        findings += run_all_checks(cluster_dir, name)
     if json:
         print_json({"node": name, "findings": [asdict(each) for each in findings]})
     else:
@@ -46,25 +46,25 @@ def check(
         raise CheckFailed(f"{errors} to fix", hint=_first_error_hint(findings))
 
 
-def _check_entry_files(here: ClusterDir) -> list[NodeCheckResult]:
+def _check_entry_files(cluster_dir: ClusterDir) -> list[NodeCheckResult]:
     """Check the files that [entry] needs.  Only the directory that `init` made has them."""
-    home = here.path.absolute().parent
-    if not (here.config.entry.domains and (home / "nodes").is_dir()):
+    home = cluster_dir.path.absolute().parent
+    if not (cluster_dir.config.entry.domains and (home / "nodes").is_dir()):
         return []
     # Imported here, because a cluster without an entry needs none of this.
     from flightmode.parts.entry.provision.operator_files import find_file_problems, list_warnings
 
-    wrong = find_file_problems(here.config, home)
+    wrong = find_file_problems(cluster_dir.config, home)
     found = [NodeCheckResult("error", each.message, each.hint_text) for each in wrong]
     if found:
         return found
-    warnings = (NodeCheckResult("warning", *each) for each in list_warnings(here.config, home))
+    warnings = (NodeCheckResult("warning", *each) for each in list_warnings(cluster_dir.config, home))
     return [NodeCheckResult("ok", "the files of the web entry can be used"), *warnings]
 
 
-def _check_app_secrets(here: ClusterDir, *, of_staging: bool) -> list[NodeCheckResult]:
+def _check_app_secrets(cluster_dir: ClusterDir, *, of_staging: bool) -> list[NodeCheckResult]:
     """Check a file of the application's secrets.  Only the directory that `init` made has them."""
-    home, app = here.path.absolute().parent, here.config.app
+    home, app = cluster_dir.path.absolute().parent, cluster_dir.config.app
     path = app.staging.secrets_file if of_staging else app.secrets_file
     if path is None or not (home / "nodes").is_dir():
         return []
@@ -73,23 +73,23 @@ def _check_app_secrets(here: ClusterDir, *, of_staging: bool) -> list[NodeCheckR
     from flightmode.parts.app.provision.staging_environment import read_staging_secrets
 
     try:
-        found = (read_staging_secrets if of_staging else read_app_secrets)(here.config, home)
+        found = (read_staging_secrets if of_staging else read_app_secrets)(cluster_dir.config, home)
     except FlightmodeError as wrong:
         return [NodeCheckResult("error", wrong.message, wrong.hint_text)]
     whom = "the staging site" if of_staging else "your application"
     return [NodeCheckResult("ok", f"{path} has {format_count(len(found), 'variable')} for {whom}")]
 
 
-def _check_project(here: ClusterDir) -> list[NodeCheckResult]:
+def _check_project(cluster_dir: ClusterDir) -> list[NodeCheckResult]:
     """Check the last commit of `app.project`.  A node has no project."""
-    home, project = here.path.absolute().parent, here.config.app.project
+    home, project = cluster_dir.path.absolute().parent, cluster_dir.config.app.project
     if project is None or not (home / "nodes").is_dir():
         return []
     # Imported here, because a cluster without an application needs none of this.
     from flightmode.parts.app.operations.project_check import check_app
 
     try:
-        warnings = [NodeCheckResult("warning", each) for each in check_app(here.config, home)]
+        warnings = [NodeCheckResult("warning", each) for each in check_app(cluster_dir.config, home)]
     except ProjectUnfit as unfit:
         return [NodeCheckResult("error", f"{unfit.code}: {unfit.message}", unfit.hint_text)]
     except (AppSecretsWrong, FileUnsafe):

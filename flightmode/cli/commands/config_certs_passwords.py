@@ -14,13 +14,13 @@ from flightmode.config.schema import APP
 from flightmode.errors import shell_quote
 from flightmode.model.plural import format_count
 from flightmode.operations.checks.flight_guard import require_no_flight
-from flightmode.operations.credentials.app_password import PasswordChange, check_changeable
-from flightmode.operations.credentials.certificates import renew_certificates
-from flightmode.operations.credentials.internal_passwords import renew_passwords
+from flightmode.operations.credentials.renew_certificates import renew_certificates
+from flightmode.operations.credentials.rotate_app_password import PasswordChange, check_changeable
+from flightmode.operations.credentials.rotate_internal_passwords import renew_passwords
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.rollout.apply_config import apply_settings, config_only_rollout
-from flightmode.operations.rollout.cluster_access import NETWORK
 from flightmode.operations.rollout.create_databases import plan_databases
+from flightmode.operations.rollout.machine_access_interface import NETWORK
 
 WaitWhole = Annotated[float, typer.Option("--wait", help="Seconds to wait until the cluster is healthy again.")]
 Role = Annotated[str, typer.Argument(help="`app`, or another owner of a database.")]
@@ -63,10 +63,10 @@ def apply(
     changed: use `flightmode node replace` for that. If the command is interrupted, run it again.
     The version of Flightmode does not change.
     """
-    here = load_cluster_dir(config)
+    cluster_dir = load_cluster_dir(config)
     if not plan:
-        asyncio.run(require_no_flight(here, during_flight=during_flight))
-    asyncio.run(_apply_config(here, wait_s=wait_s, only_plan=plan, json=json))
+        asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    asyncio.run(_apply_config(cluster_dir, wait_s=wait_s, only_plan=plan, json=json))
 
 
 @certs.command()
@@ -84,8 +84,12 @@ def renew(
     If the certificates have already expired, no node can be queried, so all machines get new
     certificates at once.
     """
-    here, report, began_s = (load_cluster_dir(config), make_progress_printer(json=json, words=err), time.monotonic())
-    renewal = renew_certificates(here, wait_s=wait_s, report=report, without=without or ())
+    cluster_dir, report, began_s = (
+        load_cluster_dir(config),
+        make_progress_printer(json=json, words=err),
+        time.monotonic(),
+    )
+    renewal = renew_certificates(cluster_dir, wait_s=wait_s, report=report, without=without or ())
     steps, took_s = asyncio.run(renewal), time.monotonic() - began_s
     if steps is not None and json:
         print_json({"steps": steps, "took_s": round(took_s, 1)})
@@ -102,8 +106,8 @@ def renew_own(config: ConfigPath = DEFAULT_CONFIG, wait_s: WaitWhole = 300.0, js
     changes that. The command is refused while the cluster is not healthy. If it is interrupted, run
     it again.
     """
-    here, report = load_cluster_dir(config), make_progress_printer(json=json, words=err)
-    roles = asyncio.run(renew_passwords(here, NETWORK, wait_s=wait_s, report=report))
+    cluster_dir, report = load_cluster_dir(config), make_progress_printer(json=json, words=err)
+    roles = asyncio.run(renew_passwords(cluster_dir, NETWORK, wait_s=wait_s, report=report))
     if json:
         print_json({"roles": list(roles)})
     else:
@@ -130,17 +134,17 @@ def change(
     Flightmode runs your application, it gets the new one machine by machine. The command is
     refused while the cluster is not healthy. If it is interrupted, run it again.
     """
-    here, report = load_cluster_dir(config), make_progress_printer(json=json, words=err)
-    check_changeable(here.config, role, direct_clients_may_fail=direct_clients_fail)
-    asyncio.run(require_no_flight(here, during_flight=during_flight))
-    asyncio.run(PasswordChange(here, NETWORK, role, wait_s, report).begin())
+    cluster_dir, report = load_cluster_dir(config), make_progress_printer(json=json, words=err)
+    check_changeable(cluster_dir.config, role, direct_clients_may_fail=direct_clients_fail)
+    asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    asyncio.run(PasswordChange(cluster_dir, NETWORK, role, wait_s, report).begin())
     if json:
         print_json({"role": role, "old_password_works": True})
         return
-    others = "other clients" if here.config.app.command else "clients"
+    others = "other clients" if cluster_dir.config.app.command else "clients"
     out.print(f"{role} has a new password. The old one still works through the proxies. Next:")
-    out.print(f"  1. Give your {others} the new URL: flightmode url --config {shell_quote(here.path)}")
-    out.print(f"  2. flightmode passwords finish {role} --config {shell_quote(here.path)}")
+    out.print(f"  1. Give your {others} the new URL: flightmode url --config {shell_quote(cluster_dir.path)}")
+    out.print(f"  2. flightmode passwords finish {role} --config {shell_quote(cluster_dir.path)}")
 
 
 @passwords.command()
@@ -156,30 +160,30 @@ def finish(
     Clients that are connected stay. A new login with the old password fails. If the command is
     interrupted, run it again.
     """
-    here, report = load_cluster_dir(config), make_progress_printer(json=json, words=err)
-    check_changeable(here.config, role, direct_clients_may_fail=True)
-    asyncio.run(require_no_flight(here, during_flight=during_flight))
-    asyncio.run(PasswordChange(here, NETWORK, role, wait_s, report).finish())
+    cluster_dir, report = load_cluster_dir(config), make_progress_printer(json=json, words=err)
+    check_changeable(cluster_dir.config, role, direct_clients_may_fail=True)
+    asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    asyncio.run(PasswordChange(cluster_dir, NETWORK, role, wait_s, report).finish())
     if json:
         print_json({"role": role, "old_password_works": False})
     else:
         out.print(f"only the new password of {role} works now")
 
 
-async def _apply_config(here: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
+async def _apply_config(cluster_dir: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
     began_s = time.monotonic()
     report = make_progress_printer(json=json, words=err)
     if only_plan:
-        rolling = config_only_rollout(here, wait_s=wait_s, report=report)
+        rolling = config_only_rollout(cluster_dir, wait_s=wait_s, report=report)
         plans = await rolling.plan_machines(rolling.order_machines(await rolling.find_healthy_primary()))
-        plans = [*await plan_databases(here, report), *plans]
+        plans = [*await plan_databases(cluster_dir, report), *plans]
         show_rolling_plan(plans, switches_over=None, json=json)
         return
-    done = await apply_settings(here, wait_s=wait_s, report=report)
+    done = await apply_settings(cluster_dir, wait_s=wait_s, report=report)
     took_s = time.monotonic() - began_s
     if json:
         restarts = [{"turn": each.turn.value, "node": each.node} for each in done.restarts]
         print_json({"steps": done.steps, "restarts": restarts, "took_s": round(took_s, 1)})
         return
     how = format_count(len(done.restarts), "restart") if done.restarts else "nothing had to restart"
-    out.print(f"all machines have {here.path}; {how}; this took {took_s:.0f} s")
+    out.print(f"all machines have {cluster_dir.path}; {how}; this took {took_s:.0f} s")

@@ -29,10 +29,10 @@ def agent(
     # Imported here, so that the other verbs work without the libraries for etcd and PostgreSQL.
     from flightmode.daemon.agent import run_agent
 
-    here = load_cluster_dir(config)
-    name = here.resolve_node(node)
+    cluster_dir = load_cluster_dir(config)
+    name = cluster_dir.resolve_node(node)
     configure_json_logging()
-    run_agent(here.config, name, lambda: load_cluster_dir(config).config, stands_in=stand_in)
+    run_agent(cluster_dir.config, name, lambda: load_cluster_dir(config).config, stands_in=stand_in)
 
 
 def steward(config: ConfigPath = DEFAULT_CONFIG, node: NodeName = None) -> None:
@@ -42,8 +42,8 @@ def steward(config: ConfigPath = DEFAULT_CONFIG, node: NodeName = None) -> None:
     affect clients.
     """
     require_linux("steward")
-    here = load_cluster_dir(config)
-    exec_module("flightmode.cli.steward", here.config, here.resolve_node(node), sys.argv[1:])
+    cluster_dir = load_cluster_dir(config)
+    exec_module("flightmode.cli.steward", cluster_dir.config, cluster_dir.resolve_node(node), sys.argv[1:])
 
 
 def fence(
@@ -59,5 +59,5 @@ def fence(
     The command executes `flightmode-fence`, with the options from flightmode.toml.
     """
     require_binaries("fence")
-    here = load_cluster_dir(config)
-    exec_fence(here, here.resolve_node(node), watchdog=watchdog)
+    cluster_dir = load_cluster_dir(config)
+    exec_fence(cluster_dir, cluster_dir.resolve_node(node), watchdog=watchdog)

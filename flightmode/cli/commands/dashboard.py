@@ -7,9 +7,9 @@ from typing import Annotated
 
 import typer
 
+from flightmode.cli.cancel_on_signal import run_cancellable
 from flightmode.cli.options import ConfigPath, TlsDirectory
 from flightmode.cli.output import err
-from flightmode.cli.signals import run_cancellable
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.parts.dashboard.operations.browser_session import TOKEN_S, BrowserSession
 from flightmode.parts.dashboard.operations.local_server import open_browser, private_link_file, serve_dashboard
@@ -29,7 +29,7 @@ def dashboard(
     forwards it to a node that answers, and moves on when that node stops. The link admits one
     browser, and is the only line on standard output.
     """
-    here = load_cluster_dir(config)
+    cluster_dir = load_cluster_dir(config)
     with private_link_file() as hide:
 
         def offer(session: BrowserSession) -> None:
@@ -51,7 +51,7 @@ def dashboard(
                 err.print("Press Enter for a new link, and Ctrl-C to stop.")
                 asyncio.get_running_loop().add_reader(sys.stdin, on_enter, session)
 
-        run_cancellable(serve_dashboard(here, here.find_operator_cert(tls, None), port, ready))
+        run_cancellable(serve_dashboard(cluster_dir, cluster_dir.find_operator_cert(tls, None), port, ready))
 
 
 def _is_foreground_terminal() -> bool:

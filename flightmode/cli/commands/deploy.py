@@ -8,18 +8,18 @@ from typing import Annotated
 
 import typer
 
+from flightmode.cli.cancel_on_signal import run_cancellable
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.cli.signals import run_cancellable
-from flightmode.config.staging_config import derive_staging_config
+from flightmode.config.derive_staging_config import derive_staging_config
 from flightmode.errors import RequestWrong
 from flightmode.model.staging_site import LOGIN
 from flightmode.operations.checks.flight_guard import refuse_known_flight, require_no_flight
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
-from flightmode.operations.local.progress import Caution
-from flightmode.parts.app.operations.commit import pack_release, refuse_other_checkout
+from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.operations.deploy import Deployer, DeployResult
+from flightmode.parts.app.operations.pack_git_commit import pack_release, refuse_other_checkout
 from flightmode.parts.app.operations.staging_deploy import StagingDeploy
 
 Without = Annotated[
@@ -75,10 +75,10 @@ def deploy(
         text = "name one project, or a command that contains {host}: -- ./release.sh {host}"
         raise RequestWrong(text, hint="flightmode deploy --help")
     deploys.refuse_without_app()
-    site, app = StagingDeploy(deploys.here, deploys.report), deploys.here.config.app
+    site, app = StagingDeploy(deploys.cluster_dir, deploys.report), deploys.cluster_dir.config.app
     if staging:
         site.refuse_without_site()
-        app = derive_staging_config(deploys.here.config).app
+        app = derive_staging_config(deploys.cluster_dir.config).app
     project = Path(*words) if words else app.project or Path()
     if not words:
         refuse_other_checkout(project, Path())
@@ -120,7 +120,7 @@ def _run_guarded_deploy(
 ) -> None:
     async def guarded() -> DeployResult:
         guard = partial(refuse_known_flight, report=deploys.report) if is_urgent else require_no_flight
-        await guard(deploys.here, during_flight=during_flight)
+        await guard(deploys.cluster_dir, during_flight=during_flight)
         return await work()
 
     began_s = time.monotonic()

@@ -11,10 +11,10 @@ from typing import Annotated, Final, TypeVar
 import typer
 
 from flightmode.cli import drill_report
+from flightmode.cli.cluster_request_helpers import confirm_cluster_name
 from flightmode.cli.commands.drill_disaster import disaster
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import err, out, print_json
-from flightmode.cli.requests import confirm_cluster_name
 from flightmode.errors import DrillOutcomeUnknown, RequestRefused, RequestWrong
 from flightmode.model.drill import (
     ALL,
@@ -26,7 +26,7 @@ from flightmode.model.drill import (
     RunningDrill,
 )
 from flightmode.model.plural import format_count
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.parts.drills.operations.drill_client import DrillClient, refuse_during_drill
 from flightmode.store import codec
@@ -58,13 +58,15 @@ _EXIT: Final = (
 class _DrillOptions:
     """The cluster, and the options that all forms of the command share."""
 
-    here: ClusterDir
+    cluster_dir: ClusterDir
     tls: Path | None
     json: bool
 
     def run_with_client(self, work: Callable[[DrillClient], Awaitable[T]]) -> T:
         async def connected() -> T:
-            async with operator_client(self.here, self.here.find_operator_cert(self.tls, None)) as cluster:
+            async with operator_client(
+                self.cluster_dir, self.cluster_dir.find_operator_cert(self.tls, None)
+            ) as cluster:
                 return await work(DrillClient(cluster))
 
         return asyncio.run(connected())
@@ -148,7 +150,7 @@ def _run_drills(asked: _DrillOptions, kinds: Sequence[DrillKind], *, yes: bool) 
     before = asked.run_with_client(DrillClient.fetch_current).drills
     refuse_during_drill(before, "nothing was started")
     plans = asked.run_with_client(lambda drilling: drilling.fetch_plans(kinds)).plans
-    name, chosen = asked.here.config.cluster.name, _choose_drill_kinds(plans, before.failed)
+    name, chosen = asked.cluster_dir.config.cluster.name, _choose_drill_kinds(plans, before.failed)
     if not (asked.json and yes):
         _announce_drills(plans)
     if not yes:

@@ -8,23 +8,23 @@ from typing import Annotated, Final
 import typer
 
 from flightmode.backup.time_parsing import format_full_time
+from flightmode.cli.cancel_on_signal import run_cancellable
+from flightmode.cli.cluster_request_helpers import confirm_cluster_name
 from flightmode.cli.options import AsJson, BackupsOf, ConfigPath
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.cli.requests import confirm_cluster_name
-from flightmode.cli.signals import run_cancellable
 from flightmode.errors import RequestWrong, shell_quote
 from flightmode.operations.backups.parse_time import local_zone, local_zone_name
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.formatting import format_size
-from flightmode.parts.drills.disaster import cluster_access, copy_dir, spare_machines
+from flightmode.parts.drills.disaster import claim_and_release_spares, copy_dir, machine_access_interface
 from flightmode.parts.drills.disaster.run import (
     DisasterDrill,
     DisasterDrillOutcome,
     DisasterDrillPlan,
     plan_disaster_drill,
 )
-from flightmode.provision.from_backup import BackupStartPoint
+from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
 
 On = Annotated[
     list[str] | None,
@@ -92,7 +92,9 @@ def disaster(
     if not yes:
         confirm_cluster_name(planned.production.config.cluster.name)
     backup = BackupStartPoint(None, backups_of, local_zone_name())
-    drill = DisasterDrill(planned, backup, keep, wait_s, cluster_access.NETWORK, make_progress_printer(json=json))
+    drill = DisasterDrill(
+        planned, backup, keep, wait_s, machine_access_interface.NETWORK, make_progress_printer(json=json)
+    )
     try:
         run_cancellable(drill.run())
     finally:
@@ -102,10 +104,10 @@ def disaster(
             _print_leftover_copy(drill.left, runs=keep and drill.outcome is not None)
 
 
-def _override_ssh_login(here: ClusterDir, user: str | None, ssh_port: int | None) -> ClusterDir:
+def _override_ssh_login(cluster_dir: ClusterDir, user: str | None, ssh_port: int | None) -> ClusterDir:
     given = {"ssh_user": user, "ssh_port": ssh_port}
-    login = here.config.provision.model_copy(update={k: v for k, v in given.items() if v})
-    return replace(here, config=here.config.model_copy(update={"provision": login}))
+    login = cluster_dir.config.provision.model_copy(update={k: v for k, v in given.items() if v})
+    return replace(cluster_dir, config=cluster_dir.config.model_copy(update={"provision": login}))
 
 
 def _remove_cluster_copy(name: str, *, alone: bool, json: bool) -> None:
@@ -113,8 +115,8 @@ def _remove_cluster_copy(name: str, *, alone: bool, json: bool) -> None:
         text = "--remove takes neither --on nor --keep: the copy knows its machines"
         raise RequestWrong(text, hint="flightmode drill disaster --help")
     run_cancellable(
-        spare_machines.remove_copy(
-            copy_dir.open_copy_dir(name), cluster_access.NETWORK, make_progress_printer(json=json)
+        claim_and_release_spares.remove_copy(
+            copy_dir.open_copy_dir(name), machine_access_interface.NETWORK, make_progress_printer(json=json)
         )
     )
     if json:

@@ -16,7 +16,7 @@ from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import EntryUnfinished, NoEntry, shell_quote
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.parts.entry.operations import drain as wishes
 from flightmode.parts.entry.operations.node_requests import fetch_overview, wait_until_ready
@@ -141,13 +141,13 @@ def maintenance(
 def _run_entry_action(
     config: Path, tls: Path | None, act: Callable[[ClusterClient], Awaitable[T]], *, is_guarded: bool = False
 ) -> T:
-    here = load_cluster_dir(config)
-    if not here.config.entry.domains:
+    cluster_dir = load_cluster_dir(config)
+    if not cluster_dir.config.entry.domains:
         raise NoEntry(f"{config} has no domains in [entry], so there is no web entry")
 
     async def go() -> T:
-        await require_no_flight(here, during_flight=not is_guarded, tls=tls, during_drill=True)
-        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+        await require_no_flight(cluster_dir, during_flight=not is_guarded, tls=tls, during_drill=True)
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
             return await act(cluster)
 
     return asyncio.run(go())

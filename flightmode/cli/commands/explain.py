@@ -11,7 +11,7 @@ from rich.text import Text
 from flightmode.cli.options import AsJson
 from flightmode.cli.output import out, print_json
 from flightmode.cli.terminal import fit_to_width, is_wrapping_enabled
-from flightmode.operations.explain import INDEX, expand_links, read_runbook_page
+from flightmode.operations.runbook_lookup import INDEX, expand_links, read_runbook_page
 
 
 class _UnwrappedCodeBlock(CodeBlock):

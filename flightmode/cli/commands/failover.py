@@ -6,15 +6,15 @@ from typing import Annotated
 import typer
 from rich.table import Table
 
+from flightmode.cli.cluster_request_helpers import confirm_cluster_name, submit_and_print
 from flightmode.cli.commands.switchover import Wait
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import err, format_time
-from flightmode.cli.requests import confirm_cluster_name, submit_and_print
 from flightmode.errors import RequestWrong
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.status import Status
 from flightmode.operations.clients.api import fetch_freshest_status
-from flightmode.operations.clients.requests import OperatorRequest, operator_client
+from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client
 from flightmode.operations.failover import (
     choose_best_candidate,
     describe_data_loss,
@@ -47,25 +47,25 @@ def failover(
     acknowledges commits, and the cluster loses all of them.
     During a pause, the command promotes a node that has every commit. Then nothing is lost.
     """
-    here = load_cluster_dir(config)
+    cluster_dir = load_cluster_dir(config)
     if not accept_data_loss:
         text = "this may lose acknowledged commits: add --accept-data-loss to continue"
         raise RequestWrong(text, hint="flightmode failover --help")
-    wished = None if to is None else here.require_node(to)
+    wished = None if to is None else cluster_dir.require_node(to)
 
     async def go() -> None:
-        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
             status = (await fetch_freshest_status(cluster)).status
             refuse_if_leader_alive(status)
             target = wished or choose_best_candidate(status)
             err.print(build_candidates_table(status, target))
             if not yes:
-                confirm_cluster_name(here.config.cluster.name)
+                confirm_cluster_name(cluster_dir.config.cluster.name)
             # The target then signs the order itself, so no difference of keys can stop it.
             cluster.prefer_node(target)
             body: dict[str, object] = {"to": target, "accept_data_loss": True}
-            wish = OperatorRequest("/failover", body, wait, lambda s: s.writes == target)
-            await submit_and_print(cluster, wish, json=json)
+            request = OperatorRequest("/failover", body, wait, lambda s: s.writes == target)
+            await submit_and_print(cluster, request, json=json)
 
     asyncio.run(go())
 

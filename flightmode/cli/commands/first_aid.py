@@ -18,7 +18,7 @@ from flightmode.model.first_aid import (
     describe_applied_remedy,
     describe_remedy,
 )
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.first_aid import FirstAidOverview, fetch_overview, request_remedies, wait_for_remedies
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.store import codec
@@ -40,15 +40,15 @@ def first_aid(
     Exit status: 0 done, or nothing to do; 1 it did not help; 3 its vacuum still runs; 69 the
     outcome is unknown.
     """
-    here = load_cluster_dir(config)
-    keys = here.find_operator_cert(tls, None)
+    cluster_dir = load_cluster_dir(config)
+    keys = cluster_dir.find_operator_cert(tls, None)
 
     async def look() -> FirstAidOverview:
-        async with operator_client(here, keys) as cluster:
+        async with operator_client(cluster_dir, keys) as cluster:
             return await fetch_overview(cluster)
 
     async def apply(seen: FirstAidOverview, plan: Sequence[Remedy]) -> tuple[AppliedRemedy, ...]:
-        async with operator_client(here, keys, seen.node) as node, operator_client(here, keys) as cluster:
+        async with operator_client(cluster_dir, keys, seen.node) as node, operator_client(cluster_dir, keys) as cluster:
             return await wait_for_remedies(cluster, seen, plan, wait) if await request_remedies(node, plan) else ()
 
     seen = asyncio.run(look())

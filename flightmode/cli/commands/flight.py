@@ -15,14 +15,14 @@ from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import FirstAidFailed, FirstAidGiven, NotConfirmed
 from flightmode.model import first_aid
 from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.plural import format_count
 from flightmode.model.status import Status
-from flightmode.operations import flight
+from flightmode.operations import preflight_fly_land
 from flightmode.operations.backups.parse_time import parse_deadline
 from flightmode.operations.clients.api import decode_status
-from flightmode.operations.flight import FlightSummary, alert_ended_s
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.operations.preflight_fly_land import FlightSummary, alert_ended_s
 from flightmode.parts.entry.rules.preflight import UPLOADS
 
 Until = Annotated[
@@ -38,19 +38,21 @@ def preflight(until: Until = "1 day", config: ConfigPath = DEFAULT_CONFIG, json:
     With a DNS provider, each database node writes and removes a test record. That can take minutes.
     Exit status: 0 GO; 1 NO-GO or WAIT; 69 no node answers.
     """
-    here, until_s = load_cluster_dir(config), parse_deadline(until)
-    found = asyncio.run(flight.run_preflight_checks(here, until_s, make_progress_printer(json=json, words=err)))
+    cluster_dir, until_s = load_cluster_dir(config), parse_deadline(until)
+    found = asyncio.run(
+        preflight_fly_land.run_preflight_checks(cluster_dir, until_s, make_progress_printer(json=json, words=err))
+    )
     go = all(each.go for each in found)
     if json:
         print_json(checks_json(found, until_s))
     else:
-        show_checks(found, until_s, _unchecked_uploads_note(here))
+        show_checks(found, until_s, _unchecked_uploads_note(cluster_dir))
     if not go:
         raise typer.Exit(1)
 
 
-def _unchecked_uploads_note(here: ClusterDir) -> str:
-    return UPLOADS if here.config.entry.domains else ""
+def _unchecked_uploads_note(cluster_dir: ClusterDir) -> str:
+    return UPLOADS if cluster_dir.config.entry.domains else ""
 
 
 def fly(
@@ -66,17 +68,19 @@ def fly(
     `passwords` with `change` or `finish`, `node` with `add`, `remove` or `replace`, and a `provision` that
     would change something.
     """
-    here, until_s = load_cluster_dir(config), parse_deadline(until)
-    found = asyncio.run(flight.run_preflight_checks(here, until_s, make_progress_printer(json=json, words=err)))
+    cluster_dir, until_s = load_cluster_dir(config), parse_deadline(until)
+    found = asyncio.run(
+        preflight_fly_land.run_preflight_checks(cluster_dir, until_s, make_progress_printer(json=json, words=err))
+    )
     go = all(each.go for each in found)
     if not json:
-        show_checks(found, until_s, _unchecked_uploads_note(here))
+        show_checks(found, until_s, _unchecked_uploads_note(cluster_dir))
     if not go and not anyway:
         is_broken = any(each.must_be_fixed for each in found)
         what = "fix the NO-GO items" if is_broken else "wait until everything is known"
         text = f"nothing was changed: {what}, or add --anyway"
         raise NotConfirmed(text, hint="flightmode fly --help")
-    done = asyncio.run(flight.start_flight(here, until_s))
+    done = asyncio.run(preflight_fly_land.start_flight(cluster_dir, until_s))
     if json:
         print_json(done)
     else:
@@ -85,7 +89,7 @@ def fly(
 
 def land(config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
     """Declare that you are back. Shows what happened, what was done, and what needs attention."""
-    found = asyncio.run(flight.end_flight(load_cluster_dir(config)))
+    found = asyncio.run(preflight_fly_land.end_flight(load_cluster_dir(config)))
     if json:
         times = ("stopped_s", "hurt_s", "unmeasured_s", "unknown_s")
         print_json({**asdict(found), **{name: getattr(found, name) for name in times}})

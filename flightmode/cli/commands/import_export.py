@@ -10,22 +10,22 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from flightmode.cli.cancel_on_signal import run_cancellable
 from flightmode.cli.import_report import choose_exit_status, format_import_result
 from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.cli.signals import run_cancellable
 from flightmode.config import Config
-from flightmode.config.databases import database_name_problem
+from flightmode.config.database_owner_rules import database_name_problem
 from flightmode.config.schema import Database
 from flightmode.errors import RequestWrong
-from flightmode.operations.database_access import default_database
+from flightmode.operations.database_url_and_shell import default_database
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.operations.local.formatting import format_size
 from flightmode.parts.exports import export as dumps
-from flightmode.parts.imports.operations.client import run_on_primary
-from flightmode.parts.imports.postgres.facts import ImportRequest
-from flightmode.parts.imports.postgres.source import ImportSource
+from flightmode.parts.imports.operations.ssh_to_primary import run_on_primary
+from flightmode.parts.imports.postgres.fact_types import ImportRequest
+from flightmode.parts.imports.postgres.source_address_and_provider import ImportSource
 from flightmode.pki.private_files import read_private_text
 
 _HELP: Final = "flightmode import --help"
@@ -87,18 +87,18 @@ def import_(
         raise RequestWrong(f"--{action} takes no URL and no options of the source", hint=_HELP)
     if not {*(accept or ())} <= {"locale", "omissions"}:
         raise RequestWrong("--accept takes `locale` or `omissions`", hint=_HELP)
-    here = load_cluster_dir(config)
+    cluster_dir = load_cluster_dir(config)
     request = ImportRequest(action, database, jobs=jobs, without_source=without_source)
     if starts:
         request = replace(
-            _complete_import_request(here.config, request, _parse_source(url or "", password_file)),
+            _complete_import_request(cluster_dir.config, request, _parse_source(url or "", password_file)),
             follow=follow,
             exclude_schemas=exclude_schema or (),
             exclude_extensions=exclude_extension or (),
             allow_pooler=allow_pooler,
             accept=accept or (),
         )
-    result = asyncio.run(run_on_primary(here, request, make_progress_printer(json=json, words=err)))
+    result = asyncio.run(run_on_primary(cluster_dir, request, make_progress_printer(json=json, words=err)))
     if json:
         print_json(result)
     else:
@@ -142,10 +142,10 @@ def export(
     The dump shows one moment, and has no owners and no grants. It carries the database's
     settings. Only you can read the file. It appears only when it is complete.
     """
-    here = load_cluster_dir(config)
-    name = database or default_database(here.config)
+    cluster_dir = load_cluster_dir(config)
+    name = database or default_database(cluster_dir.config)
     report = make_progress_printer(json=json, words=err)
-    written = run_cancellable(dumps.export_database(here, name, file, report, overwrite=overwrite))
+    written = run_cancellable(dumps.export_database(cluster_dir, name, file, report, overwrite=overwrite))
     if json:
         print_json({"database": name, "file": str(file), "size_bytes": written})
     else:

@@ -16,11 +16,11 @@ from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
 from flightmode.cli.output import err, out, print_json
 from flightmode.config.derived_values import policy_of
 from flightmode.errors import FlightmodeError, NoIncident, RequestWrong, shell_quote
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.history_record import UptimePage
 from flightmode.operations.backups.parse_time import local_zone
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.parts.history.operations.incident import ClusterHistory, fetch_uptimes, save_postmortem
 from flightmode.parts.history.rules.availability import availability_by_month, start_of_last_months_s
@@ -95,16 +95,18 @@ def incident(
     if (list_ and report_) or ((file is not None or overwrite) and not (report_ or bundle)):
         text = "a file and --overwrite need --report, which drafts one incident and not the list"
         raise RequestWrong(text, hint="flightmode incident --last --report")
-    here, zone = load_cluster_dir(config), local_zone()
+    cluster_dir, zone = load_cluster_dir(config), local_zone()
     at_s = None if at is None else parse_last_occurrence(at, time.time(), zone)
-    cluster = _build_api_client(here, tls, node)
+    cluster = _build_api_client(cluster_dir, tls, node)
     if bundle:
-        asyncio.run(_write_incident_bundle(here, here.find_operator_cert(tls, node), cluster, file, at_s, json))
+        asyncio.run(
+            _write_incident_bundle(cluster_dir, cluster_dir.find_operator_cert(tls, node), cluster, file, at_s, json)
+        )
         return
     if list_:
         _print_incident_list(asyncio.run(_fetch_history(cluster)), zone, json)
         return
-    found = asyncio.run(_find_incident(here, cluster, at_s, zone, all_))
+    found = asyncio.run(_find_incident(cluster_dir, cluster, at_s, zone, all_))
     nothing = "no incident is recorded " + (
         "in the last 30 days" if at_s is None else f"within an hour of {format_full_time(at_s, zone)}"
     )
@@ -112,7 +114,7 @@ def incident(
     if report_:
         if found.story is None:
             raise NoIncident("\n".join((nothing, *found.notes)))
-        draft = render_postmortem(found.story, here.config.cluster.name, zone)
+        draft = render_postmortem(found.story, cluster_dir.config.cluster.name, zone)
         path = file or Path(postmortem_file_name(found.story, zone))
         saved, kept = save_postmortem(draft, path, is_named=file is not None, overwrite=overwrite)
         if kept is not None:
@@ -134,11 +136,11 @@ def uptime(
 
     Exit status: 0 the records were read, whatever they show; 69 no node answers.
     """
-    here, zone, now_s = load_cluster_dir(config), local_zone(), time.time()
-    target, from_s = here.config.uptime.target_percent, start_of_last_months_s(now_s, zone, months)
+    cluster_dir, zone, now_s = load_cluster_dir(config), local_zone(), time.time()
+    target, from_s = cluster_dir.config.uptime.target_percent, start_of_last_months_s(now_s, zone, months)
 
     async def fetch() -> tuple[list[UptimePage], dict[str, str]]:
-        async with _build_api_client(here, tls, node) as cluster:
+        async with _build_api_client(cluster_dir, tls, node) as cluster:
             return await fetch_uptimes(cluster, 0.0, now_s + 86400)
 
     pages, absent = asyncio.run(fetch())
@@ -163,8 +165,10 @@ def uptime(
         out.print(each)
 
 
-def _build_api_client(here: ClusterDir, tls: Path | None, node: str | None) -> ClusterClient:
-    return operator_client(here, here.find_operator_cert(tls, node), None if node is None else here.require_node(node))
+def _build_api_client(cluster_dir: ClusterDir, tls: Path | None, node: str | None) -> ClusterClient:
+    return operator_client(
+        cluster_dir, cluster_dir.find_operator_cert(tls, node), None if node is None else cluster_dir.require_node(node)
+    )
 
 
 async def _fetch_history(cluster: ClusterClient) -> ClusterHistory:
@@ -173,7 +177,7 @@ async def _fetch_history(cluster: ClusterClient) -> ClusterHistory:
 
 
 async def _find_incident(
-    here: ClusterDir, cluster: ClusterClient, at_s: float | None, zone: tzinfo, everything: bool
+    cluster_dir: ClusterDir, cluster: ClusterClient, at_s: float | None, zone: tzinfo, everything: bool
 ) -> _FoundIncident:
     async with cluster:
         history = await ClusterHistory.fetch(cluster)
@@ -185,26 +189,31 @@ async def _find_incident(
                 merged, None, (*describe_unknown_time(merged, zone, around), *history.clock_skew_notes)
             )
         merged = await history.fetch_with_all_counts(cluster, chosen)
-    answer_s = here.config.alerts.escalate_after_s
-    whole = summarize_incident(merged, chosen, policy_of(here.config), answer_s, everything=everything)
+    answer_s = cluster_dir.config.alerts.escalate_after_s
+    whole = summarize_incident(merged, chosen, policy_of(cluster_dir.config), answer_s, everything=everything)
     notes = (*whole.gaps, *history.clock_skew_notes)
     others = tuple(each for each in every if each.ongoing and each is not chosen)
     return _FoundIncident(merged, replace(whole, gaps=notes), notes, others)
 
 
 async def _write_incident_bundle(
-    here: ClusterDir, tls: tuple[Path, str], cluster: ClusterClient, file: Path | None, at_s: float | None, json: bool
+    cluster_dir: ClusterDir,
+    tls: tuple[Path, str],
+    cluster: ClusterClient,
+    file: Path | None,
+    at_s: float | None,
+    json: bool,
 ) -> None:
     # Imported here, because SSH takes long to import.
     from flightmode.cli.incident_bundle import write_incident_bundle
 
     zone = local_zone()
     try:
-        found = await _find_incident(here, cluster, at_s, zone, everything=True)
+        found = await _find_incident(cluster_dir, cluster, at_s, zone, everything=True)
         whole, notes = found.story, ("No incident is recorded.", *found.notes)
     except FlightmodeError as failure:
         whole, notes = None, (failure.message,)
-    await write_incident_bundle(here, tls, file, (whole, notes), at_s, zone, in_json=json)
+    await write_incident_bundle(cluster_dir, tls, file, (whole, notes), at_s, zone, in_json=json)
 
 
 def _print_incident_list(history: ClusterHistory, zone: tzinfo, json: bool) -> None:

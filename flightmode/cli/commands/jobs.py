@@ -12,11 +12,11 @@ from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import out, print_json
 from flightmode.config.cron_schedule import format_local_time
 from flightmode.errors import RequestWrong, shell_quote
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.jobs import JobRun, JobRunState, JobRunWithOutput, JobStatus
 from flightmode.model.printable import escape_unprintable
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.node_addresses import DEFAULT_CONFIG, QuickConfig
 from flightmode.parts.jobs.operations.job_status import fetch_job_runs, parse_jobs_report
 from flightmode.parts.jobs.rules.findings import JobFinding, describe_outcome, list_job_findings
@@ -38,21 +38,21 @@ def jobs(
     Exit status: 0 nothing needs attention; 1 a job has failed, was cut off or was missed, or its
     runs can't be read; 69 no node answers.
     """
-    here = QuickConfig(config)
-    if name is not None and name not in here.jobs:
-        known = f"the jobs are {', '.join(here.jobs)}" if here.jobs else "there are no jobs"
-        text = f"{here.path} has no [jobs.{escape_unprintable(name)}]: {known}"
-        raise RequestWrong(text, hint=f"flightmode jobs --config {shell_quote(here.path)}")
+    cluster_dir = QuickConfig(config)
+    if name is not None and name not in cluster_dir.jobs:
+        known = f"the jobs are {', '.join(cluster_dir.jobs)}" if cluster_dir.jobs else "there are no jobs"
+        text = f"{cluster_dir.path} has no [jobs.{escape_unprintable(name)}]: {known}"
+        raise RequestWrong(text, hint=f"flightmode jobs --config {shell_quote(cluster_dir.path)}")
 
     async def look() -> tuple[_Shown, list[JobFinding], float]:
-        async with operator_client(here, here.find_operator_cert(tls, None), None) as cluster:
-            return await _fetch_jobs(cluster, here.jobs if name is None else (name,))
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None), None) as cluster:
+            return await _fetch_jobs(cluster, cluster_dir.jobs if name is None else (name,))
 
-    shown, findings, wall_s = asyncio.run(look()) if here.jobs else ([], [], 0.0)
+    shown, findings, wall_s = asyncio.run(look()) if cluster_dir.jobs else ([], [], 0.0)
     if json:
         print_json({"jobs": [_job_to_json(*each) for each in shown], "findings": [*map(asdict, findings)]})
-    elif not here.jobs:
-        out.print(Text(f"There are no jobs. Add [jobs.NAME] to {here.path}."))
+    elif not cluster_dir.jobs:
+        out.print(Text(f"There are no jobs. Add [jobs.NAME] to {cluster_dir.path}."))
     else:
         for job, runs in shown:
             for line in _render_job(job, runs, wall_s, in_full=name is not None):

@@ -102,15 +102,15 @@ def _parse_period(since: str | None, lines: int | None) -> LogPeriod:
 
 
 def _show_local_log(
-    here: ClusterDir, source: LogSource, node: str | None, period: LogPeriod, *, follow: bool, json: bool
+    cluster_dir: ClusterDir, source: LogSource, node: str | None, period: LogPeriod, *, follow: bool, json: bool
 ) -> None:
     path: Path | None = None
     if source.name in _OF_A_NODE:
-        asked = here.resolve_node(node)
-        path = local.find_log_file(here, asked, source.name)
-        local.refuse_remote_node(here, asked, source.name)
+        asked = cluster_dir.resolve_node(node)
+        path = local.find_log_file(cluster_dir, asked, source.name)
+        local.refuse_remote_node(cluster_dir, asked, source.name)
     else:
-        local.refuse_missing_log(here, source, node)
+        local.refuse_missing_log(cluster_dir, source, node)
     if path is None:
         local.exec_journalctl(source.filters, period, follow=follow, json=json)
     elif follow:

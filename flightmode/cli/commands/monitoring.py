@@ -7,7 +7,7 @@ import typer
 from flightmode.cli.options import ConfigPath, TlsDirectory
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.operations.monitoring import grafana as of_grafana
-from flightmode.operations.monitoring import prometheus
+from flightmode.operations.monitoring import prometheus_rules_and_jobs
 
 monitoring = typer.Typer(name="monitoring", help="Print the files for Prometheus and Grafana.", no_args_is_help=True)
 
@@ -15,14 +15,16 @@ monitoring = typer.Typer(name="monitoring", help="Print the files for Prometheus
 @monitoring.command()
 def scrape(config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None) -> None:
     """Print this cluster's jobs for prometheus.yml."""
-    here = load_cluster_dir(config)
-    print(prometheus.render_scrape_jobs(here, here.find_operator_cert(tls, None)[0]), end="")
+    cluster_dir = load_cluster_dir(config)
+    print(
+        prometheus_rules_and_jobs.render_scrape_jobs(cluster_dir, cluster_dir.find_operator_cert(tls, None)[0]), end=""
+    )
 
 
 @monitoring.command()
 def rules() -> None:
     """Print alerting rules for Prometheus."""
-    print(prometheus.render_alert_rules(), end="")
+    print(prometheus_rules_and_jobs.render_alert_rules(), end="")
 
 
 @monitoring.command()

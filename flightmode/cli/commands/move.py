@@ -10,8 +10,8 @@ from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.progress import make_progress_printer
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir, read_config_text
-from flightmode.operations.nodes.move import move_cluster
-from flightmode.operations.rollout.cluster_access import NETWORK
+from flightmode.operations.nodes.move_cluster import move_cluster
+from flightmode.operations.rollout.machine_access_interface import NETWORK
 
 
 def move(
@@ -28,8 +28,8 @@ def move(
     the end, flightmode.toml matches the new file. The new nodes need new names, bare machines, and
     the same SSH login. If the command is interrupted, run it again.
     """
-    here = load_cluster_dir(config)
-    asyncio.run(require_no_flight(here, during_flight=during_flight))
+    cluster_dir = load_cluster_dir(config)
+    asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
     text = read_config_text(to)
     report = make_progress_printer(json=json)
-    asyncio.run(move_cluster(here, text, str(to), NETWORK, wait_s=wait_s, report=report))
+    asyncio.run(move_cluster(cluster_dir, text, str(to), NETWORK, wait_s=wait_s, report=report))

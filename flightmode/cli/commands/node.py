@@ -12,11 +12,11 @@ from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import NotConfirmed, RequestWrong
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
-from flightmode.operations.local.pending_changes import list_reinstall_records, list_replace_records
-from flightmode.operations.nodes.destroy import destroy_cluster
+from flightmode.operations.local.unfinished_node_replacements import list_reinstall_records, list_replace_records
 from flightmode.operations.nodes.replace import NodeReplacer
 from flightmode.operations.nodes.replacement_plan import plan_replacement, plan_swap_to_witness, plan_third_database
-from flightmode.operations.rollout.cluster_access import NETWORK
+from flightmode.operations.nodes.uninstall_cluster import destroy_cluster
+from flightmode.operations.rollout.machine_access_interface import NETWORK
 from flightmode.provision.desired_state import ETC, DesiredHost
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
 
@@ -43,9 +43,9 @@ def add(
     A cluster has three nodes: with a fourth, it would still survive the loss of only one. The
     witness's machine leaves the cluster; `node remove` brings a witness back.
     """
-    here = load_cluster_dir(config)
-    asyncio.run(require_no_flight(here, during_flight=during_flight))
-    _run_replacement(here, plan_third_database(here, node), wait_s=wait_s, json=json)
+    cluster_dir = load_cluster_dir(config)
+    asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    _run_replacement(cluster_dir, plan_third_database(cluster_dir, node), wait_s=wait_s, json=json)
 
 
 @node.command()
@@ -63,9 +63,9 @@ def remove(
 
     If the node is the primary, it hands over first. Its data stays on its disk, under another name.
     """
-    here = load_cluster_dir(config)
-    asyncio.run(require_no_flight(here, during_flight=during_flight))
-    _run_replacement(here, plan_swap_to_witness(here, name, witness), wait_s=wait_s, json=json)
+    cluster_dir = load_cluster_dir(config)
+    asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    _run_replacement(cluster_dir, plan_swap_to_witness(cluster_dir, name, witness), wait_s=wait_s, json=json)
 
 
 @node.command()
@@ -88,14 +88,14 @@ def replace(
     flightmode.toml. A node that still reports is left alone. Any etcd data on an old disk there is
     moved aside.
     """
-    here = load_cluster_dir(config)
-    asyncio.run(require_no_flight(here, during_flight=during_flight))
-    kind = here.config.nodes[here.require_node(name)].kind
+    cluster_dir = load_cluster_dir(config)
+    asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    kind = cluster_dir.config.nodes[cluster_dir.require_node(name)].kind
     if by is None:
-        replacing = NodeReplacer(here.path, wait_s=wait_s, report=make_progress_printer(json=json))
+        replacing = NodeReplacer(cluster_dir.path, wait_s=wait_s, report=make_progress_printer(json=json))
         asyncio.run(replacing.reinstall(name, force=force))
     else:
-        _run_replacement(here, plan_replacement(here, name, by, kind), wait_s=wait_s, json=json)
+        _run_replacement(cluster_dir, plan_replacement(cluster_dir, name, by, kind), wait_s=wait_s, json=json)
 
 
 @node.command()
@@ -111,8 +111,10 @@ def finish(config: ConfigPath = DEFAULT_CONFIG, wait_s: WaitWhole = 300.0, json:
     asyncio.run(NodeReplacer(path, wait_s=wait_s, report=make_progress_printer(json=json)).finish_pending())
 
 
-def _run_replacement(here: ClusterDir, exchange: NodeExchange, *, wait_s: float, json: bool) -> None:
-    asyncio.run(NodeReplacer(here.path, wait_s=wait_s, report=make_progress_printer(json=json)).replace_node(exchange))
+def _run_replacement(cluster_dir: ClusterDir, exchange: NodeExchange, *, wait_s: float, json: bool) -> None:
+    asyncio.run(
+        NodeReplacer(cluster_dir.path, wait_s=wait_s, report=make_progress_printer(json=json)).replace_node(exchange)
+    )
 
 
 def destroy(
@@ -139,34 +141,38 @@ def destroy(
     lists them. Debian's packages stay too. If a machine does not answer, nothing is done. Skip a
     dead machine with --without; the output says what remains on it.
     """
-    here = load_cluster_dir(config)
+    cluster_dir = load_cluster_dir(config)
     left_out = without or []
-    if here.select_machines(left_out) == here.machines:
+    if cluster_dir.select_machines(left_out) == cluster_dir.machines:
         text = "that leaves out every machine: there is nothing to take down"
         raise RequestWrong(text, hint="flightmode destroy --help")
-    asked = here.config.cluster.name
+    asked = cluster_dir.config.cluster.name
     if not name:
-        machines = ", ".join(f"{each} ({here.host_of(each)})" for each in here.machines)
-        err.print(f"{here.path.absolute()} lists these machines: {machines}")
+        machines = ", ".join(f"{each} ({cluster_dir.host_of(each)})" for each in cluster_dir.machines)
+        err.print(f"{cluster_dir.path.absolute()} lists these machines: {machines}")
     said = name or typer.prompt(f"Type the cluster's name ({asked}) to take it down", err=True)
     if said.strip() != asked:
         raise NotConfirmed("that is not the cluster's name; nothing was done")
     done = asyncio.run(
         destroy_cluster(
-            here, NETWORK, without=left_out, directory_is_lost=lost_directory, report=make_progress_printer(json=json)
+            cluster_dir,
+            NETWORK,
+            without=left_out,
+            directory_is_lost=lost_directory,
+            report=make_progress_printer(json=json),
         )
     )
     if json:
         print_json({"steps": done.steps, "kept": done.kept, "left_out": left_out})
     else:
-        print_destroy_leftovers(here, done.left_out)
+        print_destroy_leftovers(cluster_dir, done.left_out)
 
 
-def print_destroy_leftovers(here: ClusterDir, left: Sequence[DesiredHost]) -> None:
+def print_destroy_leftovers(cluster_dir: ClusterDir, left: Sequence[DesiredHost]) -> None:
     """Print what `destroy` left on the skipped machines, and how to remove it later."""
     there = " on those machines" if left else ""
     out.print(f"Flightmode no longer runs{there}; the kept directories are listed above, by host")
-    if here.config.entry.domains:
+    if cluster_dir.config.entry.domains:
         out.print("Your DNS records stay as they are. Change them before you give up the machines.")
     for host in left:
         data = f", PostgreSQL's data in {host.data_dir}" if host.data_dir else ""
@@ -176,4 +182,4 @@ def print_destroy_leftovers(here: ClusterDir, left: Sequence[DesiredHost]) -> No
             f"{ETC}{data}"
         )
     if left:
-        out.print(f"when it is back: flightmode destroy --config {here.path}")
+        out.print(f"when it is back: flightmode destroy --config {cluster_dir.path}")

@@ -7,11 +7,11 @@ from typing import Annotated, Final
 
 import typer
 
+from flightmode.cli.cluster_request_helpers import submit_and_print
 from flightmode.cli.commands.switchover import Wait
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import format_time
-from flightmode.cli.requests import submit_and_print
-from flightmode.operations.clients.requests import OperatorRequest, operator_client
+from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
 _UNITS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600}
@@ -49,11 +49,13 @@ def resume(
     _send_request(config, tls, OperatorRequest("/resume", {}, wait), json=json)
 
 
-def _send_request(config: ConfigPath, tls: TlsDirectory, wish: OperatorRequest, *, json: bool, done: str = "") -> None:
-    here = load_cluster_dir(config)
+def _send_request(
+    config: ConfigPath, tls: TlsDirectory, request: OperatorRequest, *, json: bool, done: str = ""
+) -> None:
+    cluster_dir = load_cluster_dir(config)
 
     async def go() -> None:
-        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
-            await submit_and_print(cluster, wish, json=json, done=done)
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
+            await submit_and_print(cluster, request, json=json, done=done)
 
     asyncio.run(go())

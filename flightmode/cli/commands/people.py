@@ -20,7 +20,7 @@ from flightmode.operations.alert_recipients import (
     send_test_alert,
     send_test_message,
 )
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 
 people = typer.Typer(name="people", help="Choose who gets alerts, and how.", no_args_is_help=True)
@@ -63,16 +63,16 @@ def add(
     Without --address, the command prompts for one, so that no token ends up in your shell history.
     Addresses are kept in secrets/ next to flightmode.toml, never in the file itself.
     """
-    here = load_cluster_dir(config)
+    cluster_dir = load_cluster_dir(config)
     deputy = deputy or who == "deputy"
     person = build_person(name, deputy=deputy)
     addresses = address or _prompt_for_address()
-    was_deputy = who in here.config.people and here.config.people[who].deputy
-    add_person(here, who, person, addresses)
-    greeted = asyncio.run(send_test_message(here.config.cluster.name, addresses)) if greeting else ()
+    was_deputy = who in cluster_dir.config.people and cluster_dir.config.people[who].deputy
+    add_person(cluster_dir, who, person, addresses)
+    greeted = asyncio.run(send_test_message(cluster_dir.config.cluster.name, addresses)) if greeting else ()
     if greeting:
         _warn_of_broken_buttons(load_cluster_dir(config), [who])
-    given = hand_over_to_deputy(here, who) if deputy else None
+    given = hand_over_to_deputy(cluster_dir, who) if deputy else None
     if json:
         file = None if given is None else {"path": str(given[0]), "password": given[1]}
         print_json({"who": who, "greeted": list(greeted), "deputy": file})
@@ -80,15 +80,15 @@ def add(
     for label in greeted:
         out.print(f"a message is on its way via {label}")
     if given is not None:
-        out.print(render_deputy_guide(here, name or who, *given))
+        out.print(render_deputy_guide(cluster_dir, name or who, *given))
     if given is not None and was_deputy:
         out.print(f"The earlier files of {who} still work. If one is lost, first type:")
         out.print(f"  flightmode people remove {who}")
-    out.print(f"now apply it to the nodes: flightmode provision --config {here.path}")
+    out.print(f"now apply it to the nodes: flightmode provision --config {cluster_dir.path}")
 
 
-def _warn_of_broken_buttons(here: ClusterDir, who: Iterable[str]) -> None:
-    for problem in asyncio.run(find_broken_bot_buttons(here, who)).values():
+def _warn_of_broken_buttons(cluster_dir: ClusterDir, who: Iterable[str]) -> None:
+    for problem in asyncio.run(find_broken_bot_buttons(cluster_dir, who)).values():
         err.print(f"warning: {problem}. The link in each alarm still works.")
         err.print(f"  type: flightmode explain {ButtonBroken.code}")
 
@@ -101,9 +101,9 @@ def _prompt_for_address() -> list[str]:
 @people.command("list")
 def listed(config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
     """List the people in the order in which they are called. Tokens in addresses are not shown."""
-    here = load_cluster_dir(config)
-    people = here.config.people
-    by = {key: redacted_addresses(here, key) for key in people}
+    cluster_dir = load_cluster_dir(config)
+    people = cluster_dir.config.people
+    by = {key: redacted_addresses(cluster_dir, key) for key in people}
     if json:
         told = [{"who": key, **each.model_dump(), "by": by[key]} for key, each in people.items()]
         print_json(told)
@@ -123,9 +123,9 @@ def remove(who: Key, config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) 
     It takes effect on each node when `flightmode provision` reaches that node. If you add the
     person again, they get a new file, and the old one stays shut out.
     """
-    here = load_cluster_dir(config)
-    remove_person(here, who)
-    command = f"flightmode provision --config {shell_quote(here.path)}"
+    cluster_dir = load_cluster_dir(config)
+    remove_person(cluster_dir, who)
+    command = f"flightmode provision --config {shell_quote(cluster_dir.path)}"
     if json:
         print_json({"removed": who, "shut_out": False, "next": command})
         return
@@ -149,11 +149,11 @@ def tested(
     `flightmode preflight` requires an answer from each person within the last month.
     Exit status: 0 everybody has answered; 75 somebody has not.
     """
-    here = load_cluster_dir(config)
-    _warn_of_broken_buttons(here, here.config.people)
+    cluster_dir = load_cluster_dir(config)
+    _warn_of_broken_buttons(cluster_dir, cluster_dir.config.people)
 
     async def go() -> list[dict[str, Any]]:
-        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
             return await send_test_alert(cluster, wait, lambda who: err.print(f"{who} has answered"), err.print)
 
     answers = asyncio.run(go())

@@ -15,17 +15,21 @@ from flightmode.cli.provision_progress import compact_progress
 from flightmode.cli.time_option import parse_at_option
 from flightmode.errors import AppSecretsWrong, FileUnsafe, ProjectUnfit, RequestWrong, shell_quote
 from flightmode.model.plural import format_count
-from flightmode.operations.backups.backup import require_backups_configured
+from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.backups.parse_time import format_utc, local_zone_name
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
-from flightmode.operations.local.pending_changes import require_nothing_pending
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
 from flightmode.operations.rollout.provision import preview_plans
 from flightmode.operations.rollout.provision import provision as bring
 from flightmode.parts.app.operations.project_check import check_app
-from flightmode.provision.from_backup import BackupStartPoint, refuse_scheduled_jobs, refuse_traffic_steering
 from flightmode.provision.plan import HostPlan, summarize_plans
-from flightmode.provision.rollout.host_order import format_rolling_steps
+from flightmode.provision.plan_cluster_from_backup import (
+    BackupStartPoint,
+    refuse_scheduled_jobs,
+    refuse_traffic_steering,
+)
+from flightmode.provision.rollout.host_restart_order import format_rolling_steps
 
 Only = Annotated[list[str] | None, typer.Option("--only", metavar="NAME", help="Only this machine; may be repeated.")]
 At = Annotated[str | None, typer.Option("--at", metavar="TIME", help="With --from-backup: as in `flightmode restore`.")]
@@ -83,22 +87,22 @@ def provision(
     flags = {"--take-web-traffic": takes_traffic or None, "--run-jobs": runs_jobs or None}
     if not from_backup:
         _refuse_backup_options({"--at": at, "--backups-of": backups_of, **flags})
-    here = load_cluster_dir(config)
-    require_nothing_pending(here)
-    names, report = here.select_machines(only or here.machines), make_progress_printer(json=json)
-    backup = _parse_backup_options(here, at, backups_of) if from_backup else None
+    cluster_dir = load_cluster_dir(config)
+    require_nothing_pending(cluster_dir)
+    names, report = cluster_dir.select_machines(only or cluster_dir.machines), make_progress_printer(json=json)
+    backup = _parse_backup_options(cluster_dir, at, backups_of) if from_backup else None
     if from_backup and not takes_traffic:
-        refuse_traffic_steering(here.config)
+        refuse_traffic_steering(cluster_dir.config)
     if from_backup and not runs_jobs:
-        refuse_scheduled_jobs(here.config)
-    _warn_about_project(here, report)
+        refuse_scheduled_jobs(cluster_dir.config)
+    _warn_about_project(cluster_dir, report)
     if plan:
-        show_plan(asyncio.run(preview_plans(here, names, report)), json=json)
+        show_plan(asyncio.run(preview_plans(cluster_dir, names, report)), json=json)
         return
     asks = updates is None and not json and sys.stdin.isatty() and sys.stderr.isatty()
     with nullcontext(report) if verbose or json else compact_progress(out, report) as show:
         run = bring(
-            here,
+            cluster_dir,
             names,
             backup=backup,
             updates=_confirm_os_updates if asks else (lambda _: True) if updates else None,
@@ -110,14 +114,14 @@ def provision(
     if is_new and updates is None and not asks:
         report(
             "Debian's security updates were not installed. To install them: "
-            f"flightmode upgrade --system --config {shell_quote(here.path)}"
+            f"flightmode upgrade --system --config {shell_quote(cluster_dir.path)}"
         )
 
 
-def _warn_about_project(here: ClusterDir, report: Report) -> None:
+def _warn_about_project(cluster_dir: ClusterDir, report: Report) -> None:
     """Say at once what `check` knows.  The machines must be repairable without the project."""
     try:
-        warnings = check_app(here.config, here.path.absolute().parent)
+        warnings = check_app(cluster_dir.config, cluster_dir.path.absolute().parent)
     except ProjectUnfit as unfit:
         warnings = [f"`flightmode deploy` will fail with {unfit.code}: {unfit.message}"]
     except (AppSecretsWrong, FileUnsafe):
@@ -141,10 +145,10 @@ def _refuse_backup_options(given: dict[str, object]) -> None:
         raise RequestWrong(f"{option} needs --from-backup", hint="flightmode provision --help")
 
 
-def _parse_backup_options(here: ClusterDir, at: str | None, backups_of: str | None) -> BackupStartPoint:
+def _parse_backup_options(cluster_dir: ClusterDir, at: str | None, backups_of: str | None) -> BackupStartPoint:
     """Validate the options for a cluster from a backup.  Raises NoBackups, MomentUnclear."""
-    require_backups_configured(here)
-    wall_s = parse_at_option(at, here)
+    require_backups_configured(cluster_dir)
+    wall_s = parse_at_option(at, cluster_dir)
     return BackupStartPoint(None if wall_s is None else format_utc(wall_s), backups_of, local_zone_name())
 
 

@@ -12,7 +12,7 @@ from flightmode.config import policy_of
 from flightmode.daemon.json_logging import configure_json_logging
 from flightmode.model.plural import format_count
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
-from flightmode.proxy.settings import ProxyPaths
+from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.proxy.socket_dir import check_socket_dir
 
 app = typer.Typer(
@@ -53,12 +53,12 @@ def proxy(
     # Imported here, so that the other verbs work without the Rust extension.
     from flightmode import _native
     from flightmode.daemon.proxy import run_proxy
-    from flightmode.proxy.config_file_copies import use_file_copies
+    from flightmode.proxy.fetch_unreadable_referenced_files import use_file_copies
 
-    here = load_cluster_dir(config)
+    cluster_dir = load_cluster_dir(config)
     configure_json_logging(logging.DEBUG if debug else logging.INFO)
     _native.log_to_stderr("debug" if debug else "info")
-    places = _proxy_paths(here, tls)
+    places = _proxy_paths(cluster_dir, tls)
     run_proxy(lambda: use_file_copies(load_cluster_dir(config).config, places.run_dir), places, take_over=take_over)
 
 
@@ -72,9 +72,9 @@ def check(config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: A
     from flightmode.cli.output import out, print_json
     from flightmode.daemon.proxy import check_proxy_can_start
 
-    here = load_cluster_dir(config)
-    settings = check_proxy_can_start(here.config, _proxy_paths(here, tls))
-    mine = here.config.proxy
+    cluster_dir = load_cluster_dir(config)
+    settings = check_proxy_can_start(cluster_dir.config, _proxy_paths(cluster_dir, tls))
+    mine = cluster_dir.config.proxy
     if mine.socket_dir is not None:
         check_socket_dir(mine.socket_dir, mine.port)
     if json:
@@ -83,15 +83,15 @@ def check(config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: A
     out.print(f"the proxy can start: it will listen on {mine.host}:{mine.port}")
     if mine.socket_dir is not None:
         out.print(f"its Unix socket will be in {mine.socket_dir}")
-    servers = ", ".join(policy_of(here.config).database_nodes)
+    servers = ", ".join(policy_of(cluster_dir.config).database_nodes)
     size = format_count(mine.pool_size, "server")
     out.print(f"servers: {servers}; {mine.pool_mode} pooling, {size} per pool")
     out.print(f"clients are held for {mine.hold_for_s:g} s while no node accepts writes")
 
 
-def _proxy_paths(here: ClusterDir, tls: Path | None) -> ProxyPaths:
+def _proxy_paths(cluster_dir: ClusterDir, tls: Path | None) -> ProxyPaths:
     """Return the paths of the proxy's files.  On a node, the proxy uses that node's paths."""
-    node = here.find_own_node()
-    directory, stem = here.find_operator_cert(tls, node)
-    locations = here.node_locations(node or "proxy")
+    node = cluster_dir.find_own_node()
+    directory, stem = cluster_dir.find_operator_cert(tls, node)
+    locations = cluster_dir.node_locations(node or "proxy")
     return ProxyPaths(directory, stem, locations.secrets_dir, locations.run_dir)

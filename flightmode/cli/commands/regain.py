@@ -7,7 +7,7 @@ import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
 from flightmode.cli.output import out, print_json
-from flightmode.operations.credentials.regain_directory import rebuild_cluster_dir
+from flightmode.operations.credentials.rebuild_operator_directory import rebuild_cluster_dir
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
 
@@ -26,9 +26,9 @@ def regain(
     certs renew` there. The machines get new certificates, one at a time, and then no longer trust
     the lost key.
     """
-    here = load_cluster_dir(config)
-    name = here.resolve_node(node)
-    made = rebuild_cluster_dir(here, name, directory)
+    cluster_dir = load_cluster_dir(config)
+    name = cluster_dir.resolve_node(node)
+    made = rebuild_cluster_dir(cluster_dir, name, directory)
     steps = [
         f"copy {directory} to your own machine: anybody who has it owns the cluster",
         "check provision.ssh_key in its flightmode.toml: it must name a key on your machine",

@@ -5,12 +5,12 @@ from typing import Annotated
 
 import typer
 
+from flightmode.cli.cluster_request_helpers import submit_and_print
 from flightmode.cli.commands.switchover import Wait
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
-from flightmode.cli.requests import submit_and_print
 from flightmode.errors import NotConfirmed
 from flightmode.model.member import NodeKind
-from flightmode.operations.clients.requests import OperatorRequest, await_all_requests, operator_client
+from flightmode.operations.clients.submit_and_await_request import OperatorRequest, await_all_requests, operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 
 Node = Annotated[str, typer.Argument(help="The database node.", metavar="NODE")]
@@ -38,9 +38,9 @@ def reload(
     No client is disconnected. If other changes in the file need a restart of the agent, the command
     says so.
     """
-    here = load_cluster_dir(config)
-    nodes = _database_nodes(here) if node is None else (node,)
-    _request_for_each_node(here, tls, "/reload", nodes, wait, json=json)
+    cluster_dir = load_cluster_dir(config)
+    nodes = _database_nodes(cluster_dir) if node is None else (node,)
+    _request_for_each_node(cluster_dir, tls, "/reload", nodes, wait, json=json)
 
 
 def reinit(
@@ -56,24 +56,24 @@ def reinit(
     Use it if the standby's data is damaged or too far behind. The old directory is kept next to the
     new one. This node can't take over until the copy is complete.
     """
-    here = load_cluster_dir(config)
-    name = here.require_node(node)
+    cluster_dir = load_cluster_dir(config)
+    name = cluster_dir.require_node(node)
     if not yes and not typer.confirm(f"Copy all data to {name} again?", err=True):
         raise NotConfirmed("nothing was done")
-    _request_for_each_node(here, tls, "/reinit", (name,), wait, json=json)
+    _request_for_each_node(cluster_dir, tls, "/reinit", (name,), wait, json=json)
 
 
-def _database_nodes(here: ClusterDir) -> tuple[str, ...]:
-    nodes = here.config.nodes.items()
+def _database_nodes(cluster_dir: ClusterDir) -> tuple[str, ...]:
+    nodes = cluster_dir.config.nodes.items()
     return tuple(name for name, each in nodes if each.kind is NodeKind.DATABASE)
 
 
 def _request_for_each_node(
-    here: ClusterDir, tls: TlsDirectory, path: str, nodes: tuple[str, ...], wait: float, *, json: bool
+    cluster_dir: ClusterDir, tls: TlsDirectory, path: str, nodes: tuple[str, ...], wait: float, *, json: bool
 ) -> None:
     async def go() -> None:
-        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
-            wishes = [OperatorRequest(path, {"node": here.require_node(name)}, wait) for name in nodes]
-            await await_all_requests(submit_and_print(cluster, each, json=json) for each in wishes)
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
+            requests = [OperatorRequest(path, {"node": cluster_dir.require_node(name)}, wait) for name in nodes]
+            await await_all_requests(submit_and_print(cluster, each, json=json) for each in requests)
 
     asyncio.run(go())

@@ -8,14 +8,15 @@ from typing import Annotated
 import typer
 
 from flightmode.backup.time_parsing import format_full_time
+from flightmode.cli.cancel_on_signal import run_cancellable
+from flightmode.cli.cluster_request_helpers import confirm_cluster_name
 from flightmode.cli.exit_status import DONE_IN_PART
 from flightmode.cli.options import AsJson, BackupsOf, ConfigPath, NodeName
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.cli.requests import confirm_cluster_name
 from flightmode.cli.restored_tables_report import show_tables, tables_json
-from flightmode.cli.signals import run_cancellable
 from flightmode.cli.time_option import parse_at_option
+from flightmode.daemon.in_place_restore_factory import restore_cluster_in_place
 from flightmode.daemon.restore_factories import (
     act_as_postgres_user,
     build_backup_chooser,
@@ -23,17 +24,16 @@ from flightmode.daemon.restore_factories import (
     local_node_name,
     restore_node,
 )
-from flightmode.daemon.restore_in_place import restore_cluster_in_place
 from flightmode.errors import shell_quote
-from flightmode.operations.backups.backup import require_backups_configured
+from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.backups.parse_time import local_zone
-from flightmode.operations.backups.restore import NodeRestore, RestoreTarget
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
 from flightmode.operations.backups.restore_in_place import validate_in_place_options
 from flightmode.operations.backups.restore_into_empty_node import RestoredDatabase
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
-from flightmode.postgres.restore.outcome import TableRestoreOutcome
 from flightmode.postgres.restore.scratch_server import ScratchServer
-from flightmode.steward.backups.recover import CompletedRestore
+from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
+from flightmode.steward.backups.restore_and_replay import CompletedRestore
 
 At = Annotated[
     str | None,
@@ -75,23 +75,23 @@ def restore(
     Run --table on the primary's machine.
     Exit status: 0 done; 3 the tables are back, but something that belongs to them is missing.
     """
-    here = load_cluster_dir(config)
-    require_backups_configured(here)
-    me = local_node_name(here, node, "restore")
-    with act_as_postgres_user(here):
-        doing = build_locked_restore(here, me, make_progress_printer(json=json, words=err))
+    cluster_dir = load_cluster_dir(config)
+    require_backups_configured(cluster_dir)
+    me = local_node_name(cluster_dir, node, "restore")
+    with act_as_postgres_user(cluster_dir):
+        doing = build_locked_restore(cluster_dir, me, make_progress_printer(json=json, words=err))
         if remove:
             run_cancellable(doing.scratch.remove())
             return
-        wall_s = parse_at_option(at, here)
-        choosing = build_backup_chooser(here, me, doing.scratch, doing.report, backups_of)
+        wall_s = parse_at_option(at, cluster_dir)
+        choosing = build_backup_chooser(cluster_dir, me, doing.scratch, doing.report, backups_of)
         if first:
-            _print_restored_database(run_cancellable(restore_node(here, me, doing, choosing, wall_s)), json=json)
+            _print_restored_database(run_cancellable(restore_node(cluster_dir, me, doing, choosing, wall_s)), json=json)
             return
         if in_place:
             wall_s = validate_in_place_options(wall_s, table)
             choosing.check_in_place_restore(wall_s)
-            _restore_in_place(here, me, replace(doing, elsewhere=None), wall_s, yes=yes, json=json)
+            _restore_in_place(cluster_dir, me, replace(doing, elsewhere=None), wall_s, yes=yes, json=json)
             return
         doing = replace(doing, elsewhere=choosing.find_other_archive)
         _restore_beside_cluster(doing, RestoreTarget(wall_s, tuple(table or ()), database, into), json=json)
@@ -133,15 +133,17 @@ def _print_restored_database(made: RestoredDatabase, *, json: bool) -> None:
         out.print(line)
 
 
-def _restore_in_place(here: ClusterDir, me: str, doing: NodeRestore, wall_s: float, *, yes: bool, json: bool) -> None:
+def _restore_in_place(
+    cluster_dir: ClusterDir, me: str, doing: NodeRestore, wall_s: float, *, yes: bool, json: bool
+) -> None:
     """Explain the in-place restore, ask for confirmation, run it, and say where the old data is."""
     err.print(
         "All nodes go back to that moment. The cluster loses all later writes, including those "
         "made during the restore. They are kept in a directory next to the restored data."
     )
     if not yes:
-        confirm_cluster_name(here.config.cluster.name)
-    restored, kept = run_cancellable(restore_cluster_in_place(here, me, doing, wall_s, doing.report))
+        confirm_cluster_name(cluster_dir.config.cluster.name)
+    restored, kept = run_cancellable(restore_cluster_in_place(cluster_dir, me, doing, wall_s, doing.report))
     if json:
         print_json({**_restore_times_json(wall_s, restored), "psql": None, "tables": [], "kept": str(kept)})
         return

@@ -6,11 +6,11 @@ from typing import Annotated
 
 import typer
 
+from flightmode.cli.cancel_on_signal import run_cancellable
 from flightmode.cli.exit_status import CommandExit
 from flightmode.cli.options import ConfigPath
 from flightmode.cli.output import err
 from flightmode.cli.progress import make_progress_printer
-from flightmode.cli.signals import run_cancellable
 from flightmode.errors import RequestWrong
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, is_installed, load_cluster_dir
 from flightmode.parts.app.operations.one_off import run_command

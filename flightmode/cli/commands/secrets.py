@@ -13,8 +13,8 @@ from flightmode.cli.progress import make_progress_printer
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.credentials.renew_secrets import SecretRenewal, UnrenewedSecret, list_manual_secrets
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
-from flightmode.operations.local.progress import Caution
-from flightmode.operations.rollout.cluster_access import NETWORK
+from flightmode.operations.local.progress_events import Caution
+from flightmode.operations.rollout.machine_access_interface import NETWORK
 
 _FINISH = "Refuse the old passwords, also for clients that Flightmode does not run."
 _SSH_FIRST = "If your SSH key was lost too, replace it first: it would read every new secret."
@@ -46,24 +46,24 @@ def renew(
     old secrets are refused, and lists those that you must renew at your providers. It exits with 3
     if an old secret still works. If it is interrupted, run it again.
     """
-    here, report = load_cluster_dir(config), make_progress_printer(json=json, words=err)
-    renewal = SecretRenewal(here, NETWORK, wait_s, report, clients_are_ready=finish)
+    cluster_dir, report = load_cluster_dir(config), make_progress_printer(json=json, words=err)
+    renewal = SecretRenewal(cluster_dir, NETWORK, wait_s, report, clients_are_ready=finish)
     steps = [each.title for each in renewal.list_steps()]
     if plan:
         left = renewal.list_not_renewed()
     else:
         if not renewal.is_resumed:
-            asyncio.run(require_no_flight(here, during_flight=during_flight))
+            asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
             report(Caution(_SSH_FIRST))
         left = asyncio.run(renewal.run())
     if json:
-        yours = [{"secret": x.title, "how": x.by_hand} for x in list_manual_secrets(here)]
+        yours = [{"secret": x.title, "how": x.by_hand} for x in list_manual_secrets(cluster_dir)]
         told = {"steps": steps, "not_renewed": [asdict(x) for x in left], "by_hand": yours}
         print_json({**told, "began_wall_s": renewal.record.began_wall_s})
     elif plan:
         for number, title in enumerate((*steps, "check that the old secrets are refused"), 1):
             out.print(f"{number}. {title}")
-        _print_manual_renewals(here, left)
+        _print_manual_renewals(cluster_dir, left)
     else:
         _show_outcome(renewal, left)
     if left and not plan:
@@ -71,22 +71,22 @@ def renew(
 
 
 def _show_outcome(renewal: SecretRenewal, left: list[UnrenewedSecret]) -> None:
-    here, but = renewal.here, ", except as said below" if left else ""
+    cluster_dir, but = renewal.cluster_dir, ", except as said below" if left else ""
     if renewal.is_resumed:
         out.print(f"Flightmode's own secrets from before {renewal.start_time_text} are refused{but}.")
         out.print("If you have lost a later copy of this directory, finish this and renew again.")
     else:
         out.print(f"Flightmode's own secrets are new, and the old ones are refused{but}.")
     out.print("Replace every copy of this directory: the older ones no longer work.")
-    if here.config.backup.kind is not None:
-        path = here.path.parent / "secrets" / "backup-passphrase"
+    if cluster_dir.config.backup.kind is not None:
+        path = cluster_dir.path.parent / "secrets" / "backup-passphrase"
         out.print(f"Keep a copy of {path} away from your machines. It opens all backups.")
-    _print_manual_renewals(here, left)
+    _print_manual_renewals(cluster_dir, left)
 
 
-def _print_manual_renewals(here: ClusterDir, left: list[UnrenewedSecret]) -> None:
+def _print_manual_renewals(cluster_dir: ClusterDir, left: list[UnrenewedSecret]) -> None:
     out.print("\nOnly you can renew these:")
-    for secret in list_manual_secrets(here):
+    for secret in list_manual_secrets(cluster_dir):
         out.print(f"  - {secret.title}. {secret.by_hand}.")
     for each in left:
         out.print(f"\n{each.text}.\nNext: {each.hint}")

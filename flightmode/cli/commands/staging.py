@@ -6,19 +6,19 @@ from typing import Annotated, Any
 
 import typer
 
+from flightmode.cli.cancel_on_signal import run_cancellable
 from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.output import err, format_size, format_time, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.cli.signals import run_cancellable
 from flightmode.cli.time_option import parse_at_option
 from flightmode.daemon.restore_factories import act_as_postgres_user, build_staging_factory
 from flightmode.errors import FlightmodeError
-from flightmode.operations.backups.backup import require_backups_configured
+from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.backups.parse_time import parse_deadline
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
-from flightmode.parts.staging.operations import copy as copies
-from flightmode.parts.staging.operations.copy import StagingUpOptions, read_scrub_sql
-from flightmode.parts.staging.postgres.copy import StagingContentOptions
+from flightmode.parts.staging.operations import manage_copies
+from flightmode.parts.staging.operations.manage_copies import StagingUpOptions, read_scrub_sql
+from flightmode.parts.staging.postgres.build_copy import StagingContentOptions
 
 staging = typer.Typer(name="staging", help="A copy of production for trying things out.", no_args_is_help=True)
 
@@ -87,17 +87,17 @@ def up(
     passwords. It runs as a system user of its own. It needs free space of 1.2 times the
     database's size. Its own proxy pools connections as in production.
     """
-    here = load_cluster_dir(config)
-    require_backups_configured(here)
+    cluster_dir = load_cluster_dir(config)
+    require_backups_configured(cluster_dir)
     until_s = parse_deadline(lasts)
-    wishes = StagingContentOptions(read_scrub_sql(scrub), database, tuple(role or ()))
-    order = StagingUpOptions(until_s, parse_at_option(at, here), wishes, port, proxy_port)
+    requests = StagingContentOptions(read_scrub_sql(scrub), database, tuple(role or ()))
+    order = StagingUpOptions(until_s, parse_at_option(at, cluster_dir), requests, port, proxy_port)
     report = make_progress_printer(json=json, words=err)
     report(f"{on} is making the copy")
-    making = copies.create_copy_on_node(
-        here, on, order, build_staging_factory(here, report), copies.format_cli_options(order)
+    making = manage_copies.create_copy_on_node(
+        cluster_dir, on, order, build_staging_factory(cluster_dir, report), manage_copies.format_cli_options(order)
     )
-    with _drop_privileges(here, on):
+    with _drop_privileges(cluster_dir, on):
         found = run_cancellable(making)
     if json:
         print_json(found)
@@ -127,16 +127,16 @@ def listed(
     json: AsJson = False,
 ) -> None:
     """List the staging copies."""
-    here = load_cluster_dir(config)
-    hands = build_staging_factory(here, make_progress_printer(json=json, words=err))
-    found = asyncio.run(copies.list_copies(here, on, hands))
+    cluster_dir = load_cluster_dir(config)
+    hands = build_staging_factory(cluster_dir, make_progress_printer(json=json, words=err))
+    found = asyncio.run(manage_copies.list_copies(cluster_dir, on, hands))
     silent = {name: each for name, each in found.items() if isinstance(each, FlightmodeError)}
     there = {name: each for name, each in found.items() if isinstance(each, dict)}
     if json:
         print_json({"copies": there, "silent": {name: str(each) for name, each in silent.items()}})
         return
     for name, each in there.items():
-        out.print(f"{name}: {_describe_copy(each, here.config.postgres.staging_user)}")
+        out.print(f"{name}: {_describe_copy(each, cluster_dir.config.postgres.staging_user)}")
     for name, failure in silent.items():
         err.print(f"can't query {name}: {failure.message}")
     if not there and not silent:
@@ -161,11 +161,11 @@ def _describe_copy(copy: dict[str, Any], user: str) -> str:
 @staging.command()
 def down(on: On, config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
     """Delete the copy on that node now."""
-    here = load_cluster_dir(config)
-    with _drop_privileges(here, on):
+    cluster_dir = load_cluster_dir(config)
+    with _drop_privileges(cluster_dir, on):
         gone = asyncio.run(
-            copies.delete_copy_on_node(
-                here, on, build_staging_factory(here, make_progress_printer(json=json, words=err))
+            manage_copies.delete_copy_on_node(
+                cluster_dir, on, build_staging_factory(cluster_dir, make_progress_printer(json=json, words=err))
             )
         )
     if json:
@@ -174,7 +174,7 @@ def down(on: On, config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> N
         out.print("the copy is deleted" if gone else f"there is no copy on {on}")
 
 
-def _drop_privileges(here: ClusterDir, on: str) -> AbstractContextManager[None]:
+def _drop_privileges(cluster_dir: ClusterDir, on: str) -> AbstractContextManager[None]:
     """For another machine, the command that runs there does this."""
-    copies.check_node_eligible(here, on)
-    return act_as_postgres_user(here) if copies.is_local_node(here, on) else nullcontext()
+    manage_copies.check_node_eligible(cluster_dir, on)
+    return act_as_postgres_user(cluster_dir) if manage_copies.is_local_node(cluster_dir, on) else nullcontext()

@@ -15,9 +15,9 @@ from flightmode.errors import FlightmodeError
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.printable import escape_unprintable
 from flightmode.model.status import FullStatus
-from flightmode.operations.checks.status_concerns import are_customers_affected, list_concerns
+from flightmode.operations.checks.not_green_reasons import are_customers_affected, list_concerns
 from flightmode.operations.clients.api import ClusterClient, decode_status
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.node_addresses import DEFAULT_CONFIG, QuickConfig
 from flightmode.operations.status import fetch_full_status
 
@@ -39,15 +39,15 @@ def status(
     can't save, or the primary is silent; 69 no node answers. With --strict, the status is 1 unless
     all is green.
     """
-    here = QuickConfig(config)
-    only = None if node is None else here.require_node(node)
-    cluster_tls = here.find_operator_cert(tls, node)
+    cluster_dir = QuickConfig(config)
+    only = None if node is None else cluster_dir.require_node(node)
+    cluster_tls = cluster_dir.find_operator_cert(tls, node)
 
     async def look() -> bool:
-        async with operator_client(here, cluster_tls, only) as cluster:
+        async with operator_client(cluster_dir, cluster_tls, only) as cluster:
             if watch:
-                return await _watch_status(here, cluster, json=json)
-            seen = await fetch_full_status(here, cluster)
+                return await _watch_status(cluster_dir, cluster, json=json)
+            seen = await fetch_full_status(cluster_dir, cluster)
         if json:
             print_json(seen)
         else:
@@ -60,13 +60,13 @@ def status(
         raise typer.Exit(1)
 
 
-async def _watch_status(here: QuickConfig, cluster: ClusterClient, *, json: bool) -> bool:
+async def _watch_status(cluster_dir: QuickConfig, cluster: ClusterClient, *, json: bool) -> bool:
     """Refresh the status until interrupted.  If no node answers, show the error and try again."""
     picture: RenderableType
     with Live(console=out, auto_refresh=False) as live:
         while True:
             try:
-                seen = await fetch_full_status(here, cluster)
+                seen = await fetch_full_status(cluster_dir, cluster)
             except FlightmodeError as failure:
                 seen, picture = (
                     {"error": str(failure)},

@@ -8,9 +8,9 @@ import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import out, print_json
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
-from flightmode.parts.history.operations.status_page import fetch_and_render_page, open_status_bucket, save_page
+from flightmode.parts.history.operations.publish_status_page import fetch_and_render_page, open_status_bucket, save_page
 
 status_page = typer.Typer(
     name="status-page", help="Preview or push the status page for customers.", no_args_is_help=True
@@ -30,8 +30,13 @@ def preview(
 
     Exit status: 0 it was written; 69 no node answers.
     """
-    here = load_cluster_dir(config)
-    save_page(asyncio.run(fetch_and_render_page(here, operator_client(here, here.find_operator_cert(tls, None)))), file)
+    cluster_dir = load_cluster_dir(config)
+    save_page(
+        asyncio.run(
+            fetch_and_render_page(cluster_dir, operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)))
+        ),
+        file,
+    )
     if json:
         print_json({"file": str(file)})
     else:
@@ -44,9 +49,13 @@ def push(config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: As
 
     Exit status: 0 the bucket took it; 69 no node answers, or the bucket did not take it.
     """
-    here = load_cluster_dir(config)
-    bucket = open_status_bucket(here)
-    bucket.put(asyncio.run(fetch_and_render_page(here, operator_client(here, here.find_operator_cert(tls, None)))))
+    cluster_dir = load_cluster_dir(config)
+    bucket = open_status_bucket(cluster_dir)
+    bucket.put(
+        asyncio.run(
+            fetch_and_render_page(cluster_dir, operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)))
+        )
+    )
     if json:
         print_json({"bucket": bucket.place.bucket, "path": bucket.place.path})
     else:

@@ -7,11 +7,11 @@ from typing import Annotated
 
 import typer
 
+from flightmode.cli.cluster_request_helpers import submit_and_print
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import err
-from flightmode.cli.requests import submit_and_print
 from flightmode.errors import NotConfirmed
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.operations.switchover import USUAL_S, build_switchover_request, list_switchover_losses
 
@@ -38,15 +38,15 @@ def switchover(
     Logical replication consumers continue on the new primary if it has their slots. The command
     lists the other consumers, and asks for confirmation. In a script it does not ask.
     """
-    here = load_cluster_dir(config)
-    target = None if to is None else here.require_node(to)
+    cluster_dir = load_cluster_dir(config)
+    target = None if to is None else cluster_dir.require_node(to)
 
     async def go() -> None:
-        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
-            wish, leads_next = await build_switchover_request(cluster, target, wait)
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
+            request, leads_next = await build_switchover_request(cluster, target, wait)
             if not json:
                 _confirm_side_effects(await list_switchover_losses(cluster, leads_next), yes=yes)
-            await submit_and_print(cluster, wish, json=json)
+            await submit_and_print(cluster, request, json=json)
 
     asyncio.run(go())
 

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from flightmode.cli import major_upgrade
+from flightmode.cli import major_upgrade_dialog
 from flightmode.cli.commands.provision import show_rolling_plan
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.output import err, out, print_json
@@ -17,7 +17,7 @@ from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.rollout.close_etcd_to_apps import list_apps_with_etcd_access
 from flightmode.operations.rollout.rolling_update import RollingUpdate
-from flightmode.operations.rollout.upgrade import (
+from flightmode.operations.rollout.upgrade_release_or_os import (
     plan_stale_proxies,
     prepare_os_upgrade,
     prepare_release_upgrade,
@@ -90,27 +90,27 @@ def upgrade(
         raise typer.BadParameter("use either --postgres or --system")
     if postgres is None and (yes or give_up_after_s is not None):
         raise typer.BadParameter("--yes and --give-up-after need --postgres")
-    here = load_cluster_dir(config)
+    cluster_dir = load_cluster_dir(config)
     if not plan:
-        asyncio.run(require_no_flight(here, during_flight=during_flight))
+        asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
     if postgres is not None:
-        command = major_upgrade.build_upgrade_command(here, postgres, wait_s=wait_s, json=json)
+        command = major_upgrade_dialog.build_upgrade_command(cluster_dir, postgres, wait_s=wait_s, json=json)
         if plan:
-            return major_upgrade.show_plan(command, give_up_after_s, json=json)
-        return major_upgrade.run_major_upgrade(command, give_up_after_s, yes=yes, json=json)
+            return major_upgrade_dialog.show_plan(command, give_up_after_s, json=json)
+        return major_upgrade_dialog.run_major_upgrade(command, give_up_after_s, yes=yes, json=json)
     run = _upgrade_os_packages if system else _upgrade_flightmode
-    asyncio.run(run(here, wait_s=wait_s, only_plan=plan, json=json))
+    asyncio.run(run(cluster_dir, wait_s=wait_s, only_plan=plan, json=json))
 
 
-async def _upgrade_flightmode(here: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
+async def _upgrade_flightmode(cluster_dir: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
     began_s = time.monotonic()
     report = make_progress_printer(json=json, words=err)
-    rolling, release = await prepare_release_upgrade(here, wait_s=wait_s, report=report)
+    rolling, release = await prepare_release_upgrade(cluster_dir, wait_s=wait_s, report=report)
     if only_plan:
-        last = [HostPlan(name, (), (_CLOSE_ETCD,)) for name in list_apps_with_etcd_access(here)]
-        await _print_upgrade_plan(rolling, await plan_stale_proxies(here, rolling), last, json=json)
+        last = [HostPlan(name, (), (_CLOSE_ETCD,)) for name in list_apps_with_etcd_access(cluster_dir)]
+        await _print_upgrade_plan(rolling, await plan_stale_proxies(cluster_dir, rolling), last, json=json)
         return
-    steps = await upgrade_and_verify(here, rolling, release, wait_s=wait_s, report=report)
+    steps = await upgrade_and_verify(cluster_dir, rolling, release, wait_s=wait_s, report=report)
     took_s = time.monotonic() - began_s
     if json:
         print_json({"release": release, "steps": steps, "took_s": round(took_s, 1)})
@@ -120,16 +120,16 @@ async def _upgrade_flightmode(here: ClusterDir, *, wait_s: float, only_plan: boo
         out.print(f"all machines have {release}; this took {took_s:.0f} s")
 
 
-async def _upgrade_os_packages(here: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
+async def _upgrade_os_packages(cluster_dir: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
     began_s = time.monotonic()
-    rolling, found = prepare_os_upgrade(here, wait_s=wait_s, report=make_progress_printer(json=json, words=err))
+    rolling, found = prepare_os_upgrade(cluster_dir, wait_s=wait_s, report=make_progress_printer(json=json, words=err))
     if only_plan:
         await _print_upgrade_plan(rolling, json=json)
-        _report_pending_reboots(here, found)
+        _report_pending_reboots(cluster_dir, found)
         return
     steps = await rolling.update_all(primary_last=True)
     took_s = time.monotonic() - began_s
-    _report_pending_reboots(here, found)
+    _report_pending_reboots(cluster_dir, found)
     if steps and not json:
         err.print("If PostgreSQL was updated, indexes may need a rebuild: flightmode explain FM627")
     held_back = {name: age.held_back for name, age in found.items() if age.held_back}
@@ -146,10 +146,10 @@ async def _upgrade_os_packages(here: ClusterDir, *, wait_s: float, only_plan: bo
         out.print(f"all machines have Debian's newest packages; this took {took_s:.0f} s")
 
 
-def _report_pending_reboots(here: ClusterDir, found: Mapping[str, OutdatedSoftware]) -> None:
+def _report_pending_reboots(cluster_dir: ClusterDir, found: Mapping[str, OutdatedSoftware]) -> None:
     """Name the reboots that are the user's.  Raises RequestUnfinished if a source was not read."""
     for name, age in found.items():
-        if age.reboot and name in here.config.provision.apps:
+        if age.reboot and name in cluster_dir.config.provision.apps:
             err.print(f"{name} needs a reboot. Your application runs there, so reboot it yourself")
     unread = [f"{name}: {', '.join(age.unread)}" for name, age in found.items() if age.unread]
     if unread:

@@ -7,10 +7,10 @@ import typer
 
 from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.output import err, print_json
-from flightmode.config.databases import database_owner
+from flightmode.config.database_owner_rules import database_owner
 from flightmode.errors import RequestWrong
-from flightmode.operations.checks.outdated_directory import is_directory_current
-from flightmode.operations.database_access import database_url, default_database, open_psql_on_primary
+from flightmode.operations.checks.stale_local_passwords import is_directory_current
+from flightmode.operations.database_url_and_shell import database_url, default_database, open_psql_on_primary
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.parts.cache.operations.url import cache_url_for
 from flightmode.postgres.settings import SUPERUSER
@@ -34,21 +34,21 @@ def url(
     The command prints nothing else on standard output. It refuses if the nodes report that another
     copy of the cluster's directory has changed a password.
     """
-    here = load_cluster_dir(config)
+    cluster_dir = load_cluster_dir(config)
     if cache and queue:
         raise RequestWrong("choose either --cache or --queue", hint="flightmode url --queue")
     if cache or queue:
         of_database = socket or database is not None
-        found = cache_url_for(here, machine, of_database=of_database, of_queue=queue)
+        found = cache_url_for(cluster_dir, machine, of_database=of_database, of_queue=queue)
     else:
-        found = database_url(here, machine, database or default_database(here.config), socket=socket)
-        if not asyncio.run(is_directory_current(here)):
+        found = database_url(cluster_dir, machine, database or default_database(cluster_dir.config), socket=socket)
+        if not asyncio.run(is_directory_current(cluster_dir)):
             err.print("No database node could confirm that this password is the newest.")
     if json:
         print_json({"url": found})
     else:
         typer.echo(found)
-    if not (cache or queue) and here.config.proxy.users_file is not None:
+    if not (cache or queue) and cluster_dir.config.proxy.users_file is not None:
         err.print("This URL works only if proxy.users_file has the same user and password.")
 
 
@@ -71,10 +71,10 @@ def psql(
     standard input: `flightmode psql shop < report.sql`. A failover ends the session.
     Exit status: that of psql; 69 the primary can't be reached.
     """
-    here, arguments = load_cluster_dir(config), [*(words or ())]
+    cluster_dir, arguments = load_cluster_dir(config), [*(words or ())]
     if arguments and not arguments[0].startswith("-"):
         database = arguments.pop(0)
     else:
-        database = default_database(here.config, otherwise=HOME)
-    role = SUPERUSER if superuser else database_owner(here.config, database)
-    raise typer.Exit(asyncio.run(open_psql_on_primary(here, database, role, arguments)))
+        database = default_database(cluster_dir.config, otherwise=HOME)
+    role = SUPERUSER if superuser else database_owner(cluster_dir.config, database)
+    raise typer.Exit(asyncio.run(open_psql_on_primary(cluster_dir, database, role, arguments)))

@@ -33,8 +33,8 @@ def why(
     node's regular writes to etcd, appear only with --all or --json. The changes of DNS
     are listed too, and --count applies to them separately.
     """
-    here, every = load_cluster_dir(config), json or all_
-    shown, silent = asyncio.run(fetch_last_decisions(here, tls, node, count, every=every))
+    cluster_dir, every = load_cluster_dir(config), json or all_
+    shown, silent = asyncio.run(fetch_last_decisions(cluster_dir, tls, node, count, every=every))
     for failure in silent:
         err.print(f"not included: {failure.message}", style="yellow")
     if json:

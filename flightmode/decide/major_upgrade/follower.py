@@ -10,8 +10,8 @@ from flightmode.decide.major_upgrade.shared_rules import (
     may_try_step,
     wait_during_upgrade,
 )
+from flightmode.decide.operator_requests import build_planned_stop
 from flightmode.decide.primary_permission import cluster_state_of
-from flightmode.decide.requests import build_planned_stop
 from flightmode.decide.unusable_data import is_pre_upgrade_data
 from flightmode.model.decision import Decision
 from flightmode.model.major_upgrade import IN_BETWEEN, SWAPPED, MajorUpgradeRecord, UpgradePhase, UpgradeStepKind

@@ -8,7 +8,6 @@ version compare with the same key, so at most one of them happens.
 from dataclasses import replace
 
 from flightmode.decide.builders import SOON_S, make_decision
-from flightmode.decide.forced_failover import yield_to_forced_failover
 from flightmode.decide.major_upgrade import begin
 from flightmode.decide.major_upgrade.shared_rules import (
     WAITS_S,
@@ -22,15 +21,16 @@ from flightmode.decide.major_upgrade.shared_rules import (
     wait_during_upgrade,
 )
 from flightmode.decide.member_freshness import is_member_fresh
+from flightmode.decide.operator_requests import build_planned_stop, find_request
 from flightmode.decide.primary_permission import (
     build_renewal,
     cluster_state_of,
     is_state_confirmed,
     permission_deadline_s,
 )
-from flightmode.decide.requests import build_planned_stop, find_request
 from flightmode.decide.sync_set import is_standby_alive
 from flightmode.decide.unusable_data import unusable_data_reason
+from flightmode.decide.yield_to_forced_failover import yield_to_forced_failover
 from flightmode.model.action import KillRemnants, Prepare, StartPostgres
 from flightmode.model.cluster_state import CommitMode, RequestKind
 from flightmode.model.decision import Decision

@@ -15,12 +15,12 @@ from flightmode.config import Config, etcd_endpoints, parse_config, policy_of
 from flightmode.config.derived_values import locations_of
 from flightmode.config.etcd_command import etcd_argv, etcd_initial_cluster
 from flightmode.demo.cluster.config_files import DemoClusterOptions, chown_to_node_user, node_user, write_cluster_files
+from flightmode.demo.cluster.create_replication_origins import create_origins
 from flightmode.demo.cluster.fault_runner import BootProgram, LabFaultConfig, LabFaultNode, start_runner
 from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
-from flightmode.demo.cluster.replication_origins import create_origins
-from flightmode.demo.cluster.sd_notify import SdNotifyListener
+from flightmode.demo.cluster.sd_notify_listener import SdNotifyListener
 from flightmode.demo.lab.cpu_priority import raise_cpu_priority
-from flightmode.demo.lab.port import Lab
+from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.lab.run_commands import run_in_thread
 from flightmode.errors import RehearsalFailed, StoreError
 from flightmode.model.cluster_state import ClusterState, CommitMode

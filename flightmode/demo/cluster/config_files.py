@@ -15,7 +15,7 @@ from flightmode.notify.build_channels import addresses_secret_name
 from flightmode.pki import SECRETS, CertificateAuthority, app_certificates, create_missing_secrets
 from flightmode.pki.private_files import APPS, write_private, write_public
 from flightmode.postgres.system.bin_dir import read_programs_major
-from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE
+from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, PASSPHRASE
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,11 +18,11 @@ from typing import Final
 import psutil
 
 from flightmode.demo.cluster.config_files import node_user
+from flightmode.demo.lab.cleanup_record import MARK, record_for_directory
 from flightmode.demo.lab.cpu_priority import raise_cpu_priority
+from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.namespace_lab import NamespaceLab
-from flightmode.demo.lab.port import Lab
-from flightmode.demo.lab.run_record import MARK, record_for_directory
 from flightmode.demo.lab.spawn import spawn
 from flightmode.errors import FaultUnknown, RehearsalFailed
 from flightmode.model.drill_fault import DrillFaultKind, FaultOrder, Obstacles

@@ -11,9 +11,9 @@ from pathlib import Path
 from types import MappingProxyType, TracebackType
 from typing import Self
 
+from flightmode.demo.lab.cleanup_record import MARK, LabRunRecord
 from flightmode.demo.lab.kill_processes import find_marked_pids, kill_until_none
-from flightmode.demo.lab.port import LabHost
-from flightmode.demo.lab.run_record import MARK, LabRunRecord
+from flightmode.demo.lab.lab_interface import LabHost
 from flightmode.demo.lab.spawn import spawn
 from flightmode.errors import RehearsalFailed
 

@@ -23,10 +23,10 @@ from types import MappingProxyType, TracebackType
 from typing import Self
 
 from flightmode.demo.lab.cgroup import LabCgroups
+from flightmode.demo.lab.cleanup_record import MARK, LabRunRecord
 from flightmode.demo.lab.kill_processes import find_marked_pids, is_alive, kill_until_none
-from flightmode.demo.lab.port import LabHost
+from flightmode.demo.lab.lab_interface import LabHost
 from flightmode.demo.lab.run_commands import run, run_all, run_in_thread
-from flightmode.demo.lab.run_record import MARK, LabRunRecord
 from flightmode.demo.lab.spawn import spawn
 from flightmode.errors import RehearsalFailed
 

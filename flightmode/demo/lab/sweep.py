@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
 from flightmode.demo.lab import loopback_lab, namespace_lab
-from flightmode.demo.lab.run_record import LabRunRecord, list_records
+from flightmode.demo.lab.cleanup_record import LabRunRecord, list_records
 from flightmode.errors import RequestWrong
 from flightmode.signals import reset_signals
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from flightmode.backup.stanzas import (
+from flightmode.backup.stanza_naming import (
     ambiguous_cluster_error,
     children_without_backup,
     choose_cluster_to_restore,
@@ -15,9 +15,9 @@ from flightmode.backup.stanzas import (
 from flightmode.errors import BeforeUpgrade, RequestWrong, shell_quote
 from flightmode.model.stanza import StoredCluster
 from flightmode.operations.backups.parse_time import format_utc, local_zone
-from flightmode.operations.local.progress import Report
+from flightmode.operations.local.progress_events import Report
+from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.repository.port import BackupArchive
-from flightmode.repository.stanzas import StanzaFinder
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,17 +10,17 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from flightmode.backup.restorable_periods import backups_on_timeline, earliest_restore_time
-from flightmode.backup.stanzas import new_cluster_ancestry
+from flightmode.backup.stanza_naming import new_cluster_ancestry
 from flightmode.backup.wal_gaps import gap_cause_by_segment
 from flightmode.errors import ArchiveError, ArchiveUnreachable, RequestWrong
 from flightmode.model.backup_archive import ArchiveGapCause, BackupKind, BaseBackup, expected_segments
 from flightmode.model.stanza import Ancestry, ClusterOrigin
-from flightmode.postgres.wal.retention import LocalWal, WalWritePosition
-from flightmode.repository import ancestry_file
-from flightmode.repository.inherited_wal import copy_segment, list_stored_segments
-from flightmode.repository.passphrases import decrypt_old_passphrase, encrypt_old_passphrase
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWritePosition
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.copy_previous_stanza_wal import copy_segment, list_stored_segments
+from flightmode.repository.old_passphrase_chain import decrypt_old_passphrase, encrypt_old_passphrase
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig, with_passphrase
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig, with_passphrase
 
 _POLL_S: Final = 0.5
 
@@ -37,7 +37,7 @@ class StanzaRekeying:
 
     async def fill_new_stanza(self, passphrase: str, began_wall_s: float) -> Ancestry:
         """Fill the new stanza, and return the ancestry with which the nodes change over to it."""
-        own, present = (ancestry_file.read_full_ancestry(self.config), self.config.secrets[PASSPHRASE])
+        own, present = (stanza_ancestry_file.read_full_ancestry(self.config), self.config.secrets[PASSPHRASE])
         if passphrase == present:
             raise RequestWrong("this node has the new passphrase, but the directory has not")
         birth = replace(
@@ -60,7 +60,7 @@ class StanzaRekeying:
     async def finish(self, stanza: str) -> None:
         """Copy the last WAL, and check that the steward and only the new passphrase use it."""
         config = self.config
-        own, last = (ancestry_file.read_full_ancestry(config), (config.renewed or (ClusterOrigin(""),))[-1])
+        own, last = (stanza_ancestry_file.read_full_ancestry(config), (config.renewed or (ClusterOrigin(""),))[-1])
         before = decrypt_old_passphrase(last, config.secrets[PASSPHRASE])
         if last.stanza != stanza or before is None:
             raise ArchiveError(f"this node stores its backups as {own[-1].stanza}, not as {stanza}")

@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from flightmode.backup.time_parsing import parse_future_time
 from flightmode.errors import MomentUnclear, RequestWrong
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 
 if TYPE_CHECKING:
     from flightmode.operations.local.cluster_dir import ClusterDir
@@ -28,14 +28,14 @@ def parse_deadline(text: str) -> float:
     return parse_future_time(text, time.time(), local_zone())
 
 
-async def resolve_before_failover(here: "ClusterDir", text: str) -> float | None:
+async def resolve_before_failover(cluster_dir: "ClusterDir", text: str) -> float | None:
     """If the text means "before the last failover", return that failover's time.  Otherwise None.
 
     Raises MomentUnclear if there was no such change, or NodeUnreachable.
     """
     if _BEFORE_CHANGE.fullmatch(text.strip()) is None:
         return None
-    async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+    async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
         return last_failover_time((await cluster.get_best(f"/history?count={_ASKED}")).body)
 
 

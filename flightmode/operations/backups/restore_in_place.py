@@ -29,9 +29,9 @@ from flightmode.errors import (
     StoreUnknown,
 )
 from flightmode.model.cluster_state import ClusterState, CommitMode, LeaderChange
-from flightmode.operations.backups.restore import NodeRestore
-from flightmode.operations.local.progress import Report
-from flightmode.steward.backups.recover import CompletedRestore
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
+from flightmode.operations.local.progress_events import Report
+from flightmode.steward.backups.restore_and_replay import CompletedRestore
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store
 

@@ -11,18 +11,18 @@ from dataclasses import dataclass, replace
 from datetime import tzinfo
 from functools import partial
 
-from flightmode.backup.stanzas import new_cluster_ancestry
+from flightmode.backup.stanza_naming import new_cluster_ancestry
 from flightmode.backup.time_parsing import format_full_time
 from flightmode.errors import BeforeUpgrade, DataDirNotEmpty, StoreError, shell_quote
 from flightmode.model.cluster_state import ClusterState
 from flightmode.model.stanza import Ancestry, ClusterOrigin
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.parse_time import local_zone
-from flightmode.operations.backups.restore import NodeRestore
-from flightmode.postgres.datadir.system_identifier import change_system_identifier
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
+from flightmode.postgres.datadir.replace_system_identifier import change_system_identifier
 from flightmode.postgres.settings import STARTED, PostgresConfig
-from flightmode.postgres.system import files
-from flightmode.repository import ancestry_file
+from flightmode.postgres.system import durable_file_operations
+from flightmode.repository import stanza_ancestry_file
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 
@@ -91,7 +91,7 @@ async def restore_into_empty_node(
         if known is not None:
             await scratch.move_into_data_dir()
             return RestoredDatabase(source, source, restored.wall_s, leader=known.leader)
-        parent = ancestry_file.read_ancestry(scratch.data_dir, stanzas.name)
+        parent = stanza_ancestry_file.read_ancestry(scratch.data_dir, stanzas.name)
         recorded = await stanzas.read_ancestry(ClusterOrigin(source))
         if any(each.sealed_passphrase for each in recorded):
             # The data knows nothing of the stanzas that new passphrases have begun.
@@ -116,9 +116,9 @@ def _check_major_version(source: str, theirs: int | None, ours: int) -> None:
 async def _assign_new_identity(ancestry: Ancestry, copy: PostgresConfig) -> None:
     """Give the stopped copy its identity.  pgBackRest then refuses its WAL in any other stanza."""
     await change_system_identifier(copy)
-    path = copy.data_dir / ancestry_file.NAME
-    await asyncio.to_thread(files.write_durably, copy, path, ancestry_file.dump(ancestry))
-    await asyncio.to_thread(files.remove, copy.data_dir / STARTED)
+    path = copy.data_dir / stanza_ancestry_file.NAME
+    await asyncio.to_thread(durable_file_operations.write_durably, copy, path, stanza_ancestry_file.dump(ancestry))
+    await asyncio.to_thread(durable_file_operations.remove, copy.data_dir / STARTED)
 
 
 def _find_earlier_restore(choosing: StanzaChooser, wall_s: float | None) -> RestoredDatabase | None:

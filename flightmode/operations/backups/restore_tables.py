@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from flightmode.errors import FlightmodeError
-from flightmode.postgres.restore.outcome import TableRestoreOutcome
+from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
 from flightmode.postgres.restore.tables import TableRestore, TableRestorePlan
 
 

@@ -6,16 +6,21 @@ from typing import Final
 from flightmode.errors import ConfigError, FlightmodeError, RequestWrong, StoreUnknown
 from flightmode.hooks import load_hooks
 from flightmode.operations.clients.api import NodeResponse
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.hooks import ReportHooks
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
 
 _SILENT: Final = "etcd, which stores the flight, does not answer"
 
 
 async def require_no_flight(
-    here: ClusterDir, *, during_flight: bool, is_new: bool = False, tls: Path | None = None, during_drill: bool = False
+    cluster_dir: ClusterDir,
+    *,
+    during_flight: bool,
+    is_new: bool = False,
+    tls: Path | None = None,
+    during_drill: bool = False,
 ) -> None:
     """Raise RequestWrong if the owner is flying, or if that can't be checked.
 
@@ -24,34 +29,34 @@ async def require_no_flight(
     """
     if during_flight:
         return
-    unknown = await _refuse_during_flight(here, tls)
-    if unknown and here.config.people and not is_new:
+    unknown = await _refuse_during_flight(cluster_dir, tls)
+    if unknown and cluster_dir.config.people and not is_new:
         text = (
             "can't check whether the owner is flying, so nothing was changed. To repair the "
             f"cluster anyway, add --during-flight. Cause: {unknown.message}"
         )
         raise RequestWrong(text, hint=unknown.hint_text)
     if not unknown and not during_drill:
-        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
-            for part in load_hooks(ReportHooks, here.config):
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
+            for part in load_hooks(ReportHooks, cluster_dir.config):
                 await part.refuse_change(cluster)
 
 
-async def refuse_known_flight(here: ClusterDir, *, during_flight: bool, report: Report) -> None:
+async def refuse_known_flight(cluster_dir: ClusterDir, *, during_flight: bool, report: Report) -> None:
     """Raise RequestWrong if the owner is flying.  In an emergency, a failed check only warns."""
     if during_flight:
         return
     try:
-        unknown = await _refuse_during_flight(here, None)
+        unknown = await _refuse_during_flight(cluster_dir, None)
     except ConfigError as failure:
         unknown = failure
-    if unknown and here.config.people:
+    if unknown and cluster_dir.config.people:
         report(Caution(f"Skipping the check whether the owner is flying. Cause: {unknown.message}"))
 
 
-async def _refuse_during_flight(here: ClusterDir, tls: Path | None) -> FlightmodeError | None:
+async def _refuse_during_flight(cluster_dir: ClusterDir, tls: Path | None) -> FlightmodeError | None:
     """Raise RequestWrong if the owner is flying.  Return why that is unknown, if it is."""
-    async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+    async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
         try:
             best = await cluster.get_best("/alerts", lambda each: not _knows_flight_state(each))
         except FlightmodeError as failure:

@@ -6,8 +6,8 @@ from itertools import combinations, product
 from flightmode.config import Config, policy_of
 from flightmode.errors import HostUnfit
 from flightmode.health.latency_checks import check_timing_vs_latency
-from flightmode.model.network_latency import NEAR_S, describe_commit_latency
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.model.latency_timing_rules import NEAR_S, describe_commit_latency
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.provision.port_check import PortRoundTrip
 
 

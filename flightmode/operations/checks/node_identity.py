@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 from flightmode.errors import FlightmodeError, HostUnfit, RequestWrong, shell_quote
 from flightmode.operations.clients.ssh import tunnel_to_etcd
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.provision.rollout.etcd_members import (
+from flightmode.provision.rollout.reconcile_etcd_members import (
     ETCD_DATA,
     describe_moved_nodes,
     find_member_id,
@@ -28,7 +28,7 @@ _AGREE_WITHIN_S = 3.0
 _POLL_S = 0.5
 
 
-async def check_no_node_moved(here: ClusterDir, lost: Collection[str] = ()) -> Sequence[EtcdMember]:
+async def check_no_node_moved(cluster_dir: ClusterDir, lost: Collection[str] = ()) -> Sequence[EtcdMember]:
     """Check flightmode.toml against etcd's members before any change, and return the members.
 
     The list is empty if no etcd answers: then there is no cluster, or none that can be asked.
@@ -42,10 +42,10 @@ async def check_no_node_moved(here: ClusterDir, lost: Collection[str] = ()) -> S
     found: Mapping[str, str] = {}
     gone: list[str] = []
     while True:
-        known = await _fetch_etcd_members(here, until_s)
+        known = await _fetch_etcd_members(cluster_dir, until_s)
         if known:
-            found = describe_moved_nodes(known, here.config)
-            gone = sorted(nodes_without_member(known, here.config) - {*lost})
+            found = describe_moved_nodes(known, cluster_dir.config)
+            gone = sorted(nodes_without_member(known, cluster_dir.config) - {*lost})
         now_s = time.monotonic()
         if agreed_s is None:
             agreed_s = now_s + _AGREE_WITHIN_S
@@ -58,7 +58,7 @@ async def check_no_node_moved(here: ClusterDir, lost: Collection[str] = ()) -> S
             f"etcd runs without {' and '.join(gone)}: nothing was changed. A removed member of "
             "etcd can't start again: replace each of these nodes"
         )
-        hint = f"flightmode node replace {gone[0]} --config {shell_quote(here.path)}"
+        hint = f"flightmode node replace {gone[0]} --config {shell_quote(cluster_dir.path)}"
         raise RequestWrong(text, hint=hint)
     return known
 
@@ -88,7 +88,7 @@ _EMPTY = f"[ -e {ETCD_DATA}/member ] || echo empty"
 
 
 async def check_etcd_data_present(
-    here: ClusterDir, known: Sequence[EtcdMember], remotes: Mapping[str, RemoteHost]
+    cluster_dir: ClusterDir, known: Sequence[EtcdMember], remotes: Mapping[str, RemoteHost]
 ) -> None:
     """Raise HostUnfit if a machine in `remotes` was a member of etcd and has lost its data.
 
@@ -102,13 +102,13 @@ async def check_etcd_data_present(
                 "machine was reinstalled, or its disk was wiped. It can't start as the old member: "
                 "replace the node"
             )
-            hint = f"flightmode node replace {name} --config {shlex.quote(str(here.path))}"
+            hint = f"flightmode node replace {name} --config {shlex.quote(str(cluster_dir.path))}"
             raise HostUnfit(text, hint=hint)
 
 
-async def _fetch_etcd_members(here: ClusterDir, until_s: float) -> Sequence[EtcdMember]:
+async def _fetch_etcd_members(cluster_dir: ClusterDir, until_s: float) -> Sequence[EtcdMember]:
     """Return etcd's members from the first host that answers.  Empty if none does."""
-    asking = [asyncio.create_task(_fetch_members_from_host(here, name)) for name in here.config.nodes]
+    asking = [asyncio.create_task(_fetch_members_from_host(cluster_dir, name)) for name in cluster_dir.config.nodes]
     try:
         for answer in asyncio.as_completed(asking, timeout=max(until_s - time.monotonic(), 0.1)):
             known = await answer
@@ -123,13 +123,13 @@ async def _fetch_etcd_members(here: ClusterDir, until_s: float) -> Sequence[Etcd
     return ()
 
 
-async def _fetch_members_from_host(here: ClusterDir, name: str) -> Sequence[EtcdMember]:
+async def _fetch_members_from_host(cluster_dir: ClusterDir, name: str) -> Sequence[EtcdMember]:
     """Return the member list from this host's etcd, or an empty list on any FlightmodeError.
 
     Steps that need the host report its errors themselves.
     """
     try:
-        async with tunnel_to_etcd(here, [name]) as store:
+        async with tunnel_to_etcd(cluster_dir, [name]) as store:
             # Check health first: it fails at once on a host without etcd, while `list` would retry.
             (health,) = (await store.members.health()).values()
             return await store.members.list() if isinstance(health, EtcdHealth) else ()

@@ -6,7 +6,7 @@ from http import HTTPStatus
 from typing import Any
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.processes import AGENT, PROXY, node_process_names
+from flightmode.model.host_process_releases import AGENT, PROXY, node_process_names
 from flightmode.model.status import FullStatus, StatusNode
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 

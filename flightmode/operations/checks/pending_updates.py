@@ -3,7 +3,7 @@
 from typing import Any
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.pending_updates import describe_pending_update
+from flightmode.model.describe_pending_updates import describe_pending_update
 from flightmode.model.status import Status
 from flightmode.operations.clients.api import ClusterClient
 

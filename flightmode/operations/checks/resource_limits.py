@@ -7,7 +7,7 @@ from flightmode.health.finding import Finding, Level
 from flightmode.health.resource_shortages import UNKNOWN, Shortage, find_cluster_shortages, judge_missing_report
 from flightmode.model.status import Status
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.store.limit_reports import decode_limit_reports
+from flightmode.store.decode_resource_limit_reports import decode_limit_reports
 
 
 async def fetch_limit_findings(cluster: ClusterClient, status: Status) -> list[Finding]:

@@ -7,9 +7,9 @@ from flightmode.errors import FlightmodeError, shell_quote
 from flightmode.health.finding_codes import CustomersUnseen, ProxySilent
 from flightmode.model.status import Status
 from flightmode.operations.clients.api import fetch_statuses
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.polling import Poll
 
 _WITHIN_S: Final = 45.0
@@ -17,18 +17,18 @@ _WITHIN_S: Final = 45.0
 _POLL_S: Final = 0.5
 
 
-async def wait_for_proxies(here: ClusterDir, names: Collection[str], wait_s: float, report: Report) -> None:
+async def wait_for_proxies(cluster_dir: ClusterDir, names: Collection[str], wait_s: float, report: Report) -> None:
     """Wait until no node misses the proxy of an application's machine among `names`.
 
     If one stays unheard, this reports it and returns.  The caller may be in the middle of a repair,
     such as the replacement of a node, which must not stop for that.
     """
-    apps = here.config.provision.apps.keys() & set(names)
+    apps = cluster_dir.config.provision.apps.keys() & set(names)
     if not apps:
         return
     async for _ in Poll(min(wait_s, _WITHIN_S), _POLL_S):
         try:
-            async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+            async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
                 answers = await fetch_statuses(cluster)
             missed = describe_missing_proxies((each.status for each in answers), apps)
         except FlightmodeError as failure:
@@ -36,7 +36,7 @@ async def wait_for_proxies(here: ClusterDir, names: Collection[str], wait_s: flo
         if not missed:
             return
     for text in missed:
-        report(Caution(f"{text}. Next: flightmode status --config {shell_quote(here.path)}"))
+        report(Caution(f"{text}. Next: flightmode status --config {shell_quote(cluster_dir.path)}"))
 
 
 def describe_missing_proxies(statuses: Iterable[Status], apps: Collection[str]) -> list[str]:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import h11
 
-from flightmode.model.node_contact import bracket_ipv6
+from flightmode.model.api_and_ssh_address import bracket_ipv6
 
 _PIECE_BYTES = 65536
 

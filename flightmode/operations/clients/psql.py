@@ -39,15 +39,17 @@ class SuperuserPsql:
         return json.loads(await self.run_script(f"list the {what}", query, database))
 
 
-async def open_psql_shell(here: ClusterDir, node: str, database: str, role: str, arguments: Sequence[str]) -> int:
+async def open_psql_shell(
+    cluster_dir: ClusterDir, node: str, database: str, role: str, arguments: Sequence[str]
+) -> int:
     """Run psql on a node with our terminal, and return its exit status.
 
     Raises HostUnreachable, HostRefused, HostKeyChanged.
     """
-    host = await SshHost.connect(node, here.host_of(node), ssh_login_of(here))
+    host = await SshHost.connect(node, cluster_dir.host_of(node), ssh_login_of(cluster_dir))
     try:
         return await run_on_terminal(
-            host, psql_commands.interactive_psql_command(here.config, node, database, role, arguments)
+            host, psql_commands.interactive_psql_command(cluster_dir.config, node, database, role, arguments)
         )
     finally:
         await host.close()

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, shell_quote
-from flightmode.operations.clients.requests import operator_tls_context
+from flightmode.operations.clients.submit_and_await_request import operator_tls_context
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.provision.desired_state import DesiredHost, HostRole
 from flightmode.remote.port import RemoteHost
@@ -16,17 +16,19 @@ from flightmode.store.etcd import EtcdStore
 _ETCD_DEADLINE_S = 5.0
 
 
-def ssh_login_of(here: ClusterDir) -> SshLogin:
+def ssh_login_of(cluster_dir: ClusterDir) -> SshLogin:
     """Return the SSH login that flightmode.toml configures."""
-    settings = here.config.provision
-    known = here.path.absolute().parent / "known_hosts"
+    settings = cluster_dir.config.provision
+    known = cluster_dir.path.absolute().parent / "known_hosts"
     return SshLogin(settings.ssh_user, settings.ssh_port, settings.ssh_key, known)
 
 
 @asynccontextmanager
-async def connect_to_hosts(here: ClusterDir, hosts: Sequence[DesiredHost]) -> AsyncIterator[Mapping[str, RemoteHost]]:
+async def connect_to_hosts(
+    cluster_dir: ClusterDir, hosts: Sequence[DesiredHost]
+) -> AsyncIterator[Mapping[str, RemoteHost]]:
     """Connect to each host.  The first contact pins its key beside flightmode.toml."""
-    login = ssh_login_of(here)
+    login = ssh_login_of(cluster_dir)
     async with AsyncExitStack() as stack:
         links = await asyncio.gather(
             *(SshHost.connect(each.name, each.host, login) for each in hosts), return_exceptions=True
@@ -36,13 +38,13 @@ async def connect_to_hosts(here: ClusterDir, hosts: Sequence[DesiredHost]) -> As
                 stack.push_async_callback(link.close)
         for each, link in zip(hosts, links, strict=True):
             if isinstance(link, HostKeyChanged) and each.role is not HostRole.APP:
-                raise _host_key_changed_error(here, each.name, link)
+                raise _host_key_changed_error(cluster_dir, each.name, link)
             if isinstance(link, BaseException):
                 raise link
         yield {link.name: link for link in links if isinstance(link, SshHost)}
 
 
-def _host_key_changed_error(here: ClusterDir, name: str, found: HostKeyChanged) -> HostKeyChanged:
+def _host_key_changed_error(cluster_dir: ClusterDir, name: str, found: HostKeyChanged) -> HostKeyChanged:
     """Build the error for a node whose host key changed.
 
     If its disk was wiped, it has forgotten its votes in etcd,
@@ -52,27 +54,28 @@ def _host_key_changed_error(here: ClusterDir, name: str, found: HostKeyChanged) 
         f"{found.message}. If its machine was reinstalled, replace the node. If there is no "
         f"cluster yet, forget the key: `{found.hint_text}`"
     )
-    return HostKeyChanged(text, hint=f"flightmode node replace {name} --config {shell_quote(here.path)}")
+    return HostKeyChanged(text, hint=f"flightmode node replace {name} --config {shell_quote(cluster_dir.path)}")
 
 
 @asynccontextmanager
-async def tunnel_to_etcd(here: ClusterDir, through: Sequence[str]) -> AsyncIterator[EtcdStore]:
+async def tunnel_to_etcd(cluster_dir: ClusterDir, through: Sequence[str]) -> AsyncIterator[EtcdStore]:
     """Connect to etcd through those of these nodes that answer.  Firewalls block direct access.
 
     Raises HostUnreachable, HostRefused or HostKeyChanged if none answers.
     """
-    login = ssh_login_of(here)
+    login = ssh_login_of(cluster_dir)
     async with AsyncExitStack() as stack:
         urls: list[str] = []
         # Connect in parallel, because a host that is off costs a whole timeout.
         links = await asyncio.gather(
-            *(SshHost.connect(name, here.config.nodes[name].host, login) for name in through), return_exceptions=True
+            *(SshHost.connect(name, cluster_dir.config.nodes[name].host, login) for name in through),
+            return_exceptions=True,
         )
         for link in links:
             if isinstance(link, SshHost):
                 stack.push_async_callback(link.close)
         for name, link in zip(through, links, strict=True):
-            node = here.config.nodes[name]
+            node = cluster_dir.config.nodes[name]
             if isinstance(link, SshHost):
                 forward = link.forward_port(node.host, node.etcd_client_port)
                 urls.append(f"https://127.0.0.1:{await stack.enter_async_context(forward)}")
@@ -82,7 +85,7 @@ async def tunnel_to_etcd(here: ClusterDir, through: Sequence[str]) -> AsyncItera
             raise links[-1]
         store = EtcdStore(
             tuple(urls),
-            operator_tls_context(here, here.find_operator_cert(None, None)),
+            operator_tls_context(cluster_dir, cluster_dir.find_operator_cert(None, None)),
             clock=time.monotonic,
             deadline_s=_ETCD_DEADLINE_S,
         )

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, ClassVar
 from flightmode.config import Config
 
 if TYPE_CHECKING:
-    from flightmode.operations.credentials.old_secret_checks import OldSecretChecks, SecretTrial
     from flightmode.operations.credentials.renew_secrets import SecretRenewal
+    from flightmode.operations.credentials.verify_old_secrets_refused import OldSecretChecks, SecretTrial
 
 
 async def _do_nothing(_: object) -> None:

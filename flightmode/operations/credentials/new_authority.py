@@ -4,7 +4,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from flightmode.operations.credentials.certificates import issue_certificates
+from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.credentials.renewal_record import RenewalRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki import BEFORE, CertificateAuthority, write_private, write_public
@@ -15,19 +15,19 @@ _NAME_LETTERS: Final = 16
 """A common name has at most 64 characters."""
 
 
-def create_authorities(here: ClusterDir, record: RenewalRecord) -> None:
+def create_authorities(cluster_dir: ClusterDir, record: RenewalRecord) -> None:
     """Replace each CA of the record once.  May be repeated until a machine has been changed."""
     if not record.authorities:
         return
-    home = here.path.absolute().parent
+    home = cluster_dir.path.absolute().parent
     # Some verifiers find the issuer by its name, so each CA needs another one.
     stamp = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(record.began_wall_s))
     for folder, old in sorted(record.authorities.items()):
         if (home / folder / "ca.crt").read_text() == old:
             write_public(home / folder / BEFORE, old)
-            name = f"{here.config.cluster.name[:_NAME_LETTERS]} {stamp} {folder}"
+            name = f"{cluster_dir.config.cluster.name[:_NAME_LETTERS]} {stamp} {folder}"
             CertificateAuthority.create(name).save(home / folder)
-    issue_certificates(here)
+    issue_certificates(cluster_dir)
     # No machine trusts the new CA yet.
     certificate, key = record.operator
     write_private(home / "operator" / "client.key", key)

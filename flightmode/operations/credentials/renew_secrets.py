@@ -17,26 +17,30 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.databases import app_login_roles, database_owner, password_file_name
-from flightmode.config.machines import app_machines
+from flightmode.config.app_machine_selection import app_machines
+from flightmode.config.database_owner_rules import app_login_roles, database_owner, password_file_name
 from flightmode.config.schema import APP
 from flightmode.errors import FlightmodeError, OldSecretWorks, PasswordChangeOpen, RequestWrong, shell_quote
 from flightmode.hooks import load_all_hooks, load_hooks
 from flightmode.model import cache, staging_site
-from flightmode.operations.checks.health import list_health_problems
-from flightmode.operations.credentials.app_password import PasswordChange, check_changeable
-from flightmode.operations.credentials.backup_passphrase import PassphraseChange
-from flightmode.operations.credentials.certificates import issue_certificates
+from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.credentials.hooks import CredentialHooks
-from flightmode.operations.credentials.internal_passwords import renew_passwords
 from flightmode.operations.credentials.new_authority import create_authorities, forget_old_authorities
-from flightmode.operations.credentials.old_secret_checks import OldSecretChecks
+from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.credentials.renewal_record import RenewalRecord, begin_record, load_record, write_secret
+from flightmode.operations.credentials.rotate_app_password import PasswordChange, check_changeable
+from flightmode.operations.credentials.rotate_backup_passphrase import PassphraseChange
+from flightmode.operations.credentials.rotate_internal_passwords import renew_passwords
+from flightmode.operations.credentials.verify_old_secrets_refused import OldSecretChecks
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.pending_changes import old_ca_path, record_skipped_nodes, require_nothing_pending
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.operations.local.unfinished_node_replacements import (
+    old_ca_path,
+    record_skipped_nodes,
+    require_nothing_pending,
+)
 from flightmode.operations.nodes.reinstall import load_desired_host
-from flightmode.operations.rollout.cluster_access import ClusterAccess
+from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.operations.rollout.rolling_update import Planner
 from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
@@ -79,7 +83,7 @@ class UnrenewedSecret:
 class SecretRenewal:
     """One run of `flightmode secrets renew`.  Creating it changes nothing."""
 
-    here: ClusterDir
+    cluster_dir: ClusterDir
     access: ClusterAccess
     wait_s: float
     report: Report
@@ -106,7 +110,7 @@ class SecretRenewal:
 
     def list_not_renewed(self) -> list[UnrenewedSecret]:
         """Return what this run leaves out, even if all of its steps succeed."""
-        config, found = self.here.config, []
+        config, found = self.cluster_dir.config, []
         for role in app_login_roles(config):
             if (why := _find_password_obstacle(config, role)) is not None:
                 text = f"The password of {role} stays as it is: {why.message}"
@@ -122,19 +126,19 @@ class SecretRenewal:
 
     async def check_ready(self) -> None:
         """Raise unless the cluster is healthy, and every machine takes this directory's files."""
-        here = self.here
-        require_nothing_pending(here, (old_ca_path(here.path),))
-        if lacking := list_health_problems(await self.access.fetch_status(here)):
+        cluster_dir = self.cluster_dir
+        require_nothing_pending(cluster_dir, (old_ca_path(cluster_dir.path),))
+        if lacking := list_health_problems(await self.access.fetch_status(cluster_dir)):
             text = f"the cluster is not healthy: {'; '.join(lacking)}"
-            raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(here.path)}")
-        for role in app_login_roles(here.config):
+            raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(cluster_dir.path)}")
+        for role in app_login_roles(cluster_dir.config):
             if read_old_and_new_password(self._cluster_dir / "secrets", password_file_name(role)) is not None:
                 text = f"the change of the password of {role} is not finished. Finish it first"
-                hint = f"flightmode passwords finish {role} --config {shell_quote(here.path)}"
+                hint = f"flightmode passwords finish {role} --config {shell_quote(cluster_dir.path)}"
                 raise PasswordChangeOpen(text, hint=hint)
-        hosts = [load_desired_host(here, name) for name in here.machines]
-        async with self.access.connect_to_hosts(here, hosts) as remotes:
-            await plan_all_hosts(here.config, hosts, remotes, None)
+        hosts = [load_desired_host(cluster_dir, name) for name in cluster_dir.machines]
+        async with self.access.connect_to_hosts(cluster_dir, hosts) as remotes:
+            await plan_all_hosts(cluster_dir.config, hosts, remotes, None)
 
     async def run(self) -> list[UnrenewedSecret]:
         """Renew, check the outcome, and return what is not renewed.  May be repeated.
@@ -168,7 +172,7 @@ class SecretRenewal:
         return left
 
     def _list_all_steps(self) -> Iterator[RenewalStep]:
-        here, access, wait_s, report = self.here, self.access, self.wait_s, self.report
+        cluster_dir, access, wait_s, report = self.cluster_dir, self.access, self.wait_s, self.report
         title = "make every machine accept new certificates and passwords beside the old ones"
         yield RenewalStep("trust", title, self._accept_old_and_new)
         files = ", ".join(f"secrets/{name}" for name in _KEYS if name in self.record.old)
@@ -179,13 +183,13 @@ class SecretRenewal:
         title += "and restart PostgreSQL with one switchover"
         title += "" if self._must_wait_for_clients else f"; {retires}"
         yield RenewalStep(_DISTRUST, title, self._refuse_old)
-        orders = OrderKeyChange(here, report, access.connect_to_hosts, access.sign_records_again)
+        orders = OrderKeyChange(cluster_dir, report, access.connect_to_hosts, access.sign_records_again)
         yield RenewalStep("orders", "renew the key that signs orders", orders.renew_key)
         if _DISTRUST in self.record.done and not self._must_wait_for_clients:
             yield RenewalStep(_RETIRE, retires, self._retire_old_passwords)
-        if here.config.backup.kind is not None:
+        if cluster_dir.config.backup.kind is not None:
             title = "take a full backup with a new passphrase, and go on with that one"
-            renewal = PassphraseChange(here, access, self.record, wait_s, report)
+            renewal = PassphraseChange(cluster_dir, access, self.record, wait_s, report)
             yield RenewalStep(_PASSPHRASE, title, renewal.run)
 
     async def _accept_old_and_new(self) -> None:
@@ -203,7 +207,7 @@ class SecretRenewal:
         # A part that flightmode.toml has dropped may still have its secret.
         for part in load_all_hooks(CredentialHooks):
             part.write_old_and_new(self)
-        await asyncio.to_thread(create_authorities, self.here, self.record)
+        await asyncio.to_thread(create_authorities, self.cluster_dir, self.record)
 
     async def _switch_to_new(self) -> None:
         await self._do_once("new values", self._write_new)
@@ -215,8 +219,8 @@ class SecretRenewal:
             await change.set_on_role()
 
     async def _write_new(self) -> None:
-        record_skipped_nodes(self.here.path, ())
-        issue_certificates(self.here)
+        record_skipped_nodes(self.cluster_dir.path, ())
+        issue_certificates(self.cluster_dir)
         for name in _KEYS:
             old = self.record.old.get(name)
             if old is not None and read_secret(self._cluster_dir / "secrets", name) == old:
@@ -226,12 +230,12 @@ class SecretRenewal:
             await change.write_new()
 
     async def _prepare_clients(self) -> None:
-        for part in load_hooks(CredentialHooks, self.here.config):
+        for part in load_hooks(CredentialHooks, self.cluster_dir.config):
             await part.prepare_clients(self)
 
     async def _refuse_old(self) -> None:
         async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:
-            plans = await plan_all_hosts(self.here.config, hosts, remotes, None, fence_too=True)
+            plans = await plan_all_hosts(self.cluster_dir.config, hosts, remotes, None, fence_too=True)
             return [replace(each, app=AppWork.NOTHING) for each in plans]
 
         forget_old_authorities(self._cluster_dir)
@@ -243,11 +247,11 @@ class SecretRenewal:
             await self._do_once(_RETIRE, self._check_old_passwords_fail)
 
     async def _renew_role_passwords(self) -> None:
-        await renew_passwords(self.here, self.access, wait_s=self.wait_s, report=self.report)
+        await renew_passwords(self.cluster_dir, self.access, wait_s=self.wait_s, report=self.report)
 
     async def _retire_old_passwords(self) -> None:
         await self._do_once(_FORGET, self._forget_old_passwords)
-        await self._roll_out(partial(plan_all_hosts, self.here.config, release=None))
+        await self._roll_out(partial(plan_all_hosts, self.cluster_dir.config, release=None))
         await self._check_old_passwords_fail()
 
     async def _forget_old_passwords(self) -> None:
@@ -274,26 +278,26 @@ class SecretRenewal:
     async def _check_old_secrets_fail(self) -> None:
         self.report("check that the old secrets are refused")
         with_cache = _RETIRE in self.record.done and cache.SECRET in self.record.old
-        refusals = OldSecretChecks(self.here, self.access, self.record, with_cache)
+        refusals = OldSecretChecks(self.cluster_dir, self.access, self.record, with_cache)
         for _ in range(_CHECKS):
             if not (problems := await refusals.find_problems()):
                 return
         text = "\n  ".join(("nothing shows yet that all old secrets are refused:", *problems))
-        hint = f"flightmode provision --config {shell_quote(self.here.path)}"
+        hint = f"flightmode provision --config {shell_quote(self.cluster_dir.path)}"
         raise OldSecretWorks(f"{text}\nRun `provision`, and then this command again.", hint=hint)
 
     async def _roll_out_adapted_hosts(self, adapt: Callable[[DesiredHost], DesiredHost]) -> None:
         async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:
-            return await plan_all_hosts(self.here.config, [*map(adapt, hosts)], remotes, None)
+            return await plan_all_hosts(self.cluster_dir.config, [*map(adapt, hosts)], remotes, None)
 
         await self._roll_out(planner)
 
     async def _roll_out(self, planner: Planner, *, primary_last: bool = False) -> None:
         await self.access.roll_out(
-            self.here,
+            self.cluster_dir,
             planner,
             lost=(),
-            goes_on=(old_ca_path(self.here.path),),
+            goes_on=(old_ca_path(self.cluster_dir.path),),
             wait_s=self.wait_s,
             report=self.report,
             with_app=True,
@@ -301,22 +305,22 @@ class SecretRenewal:
         )
 
     def _list_password_changes(self) -> list[PasswordChange]:
-        config = self.here.config
+        config = self.cluster_dir.config
         roles = (role for role in app_login_roles(config) if _find_password_obstacle(config, role) is None)
-        return [PasswordChange(self.here, self.access, x, self.wait_s, self.report) for x in roles]
+        return [PasswordChange(self.cluster_dir, self.access, x, self.wait_s, self.report) for x in roles]
 
     @property
     def _must_wait_for_clients(self) -> bool:
-        has_passwords = self.here.config.cache.memory_mb is not None or bool(self._list_password_changes())
-        is_safe = self.clients_are_ready or _is_app_the_only_client(self.here.config)
+        has_passwords = self.cluster_dir.config.cache.memory_mb is not None or bool(self._list_password_changes())
+        is_safe = self.clients_are_ready or _is_app_the_only_client(self.cluster_dir.config)
         return has_passwords and not is_safe and _FORGET not in self.record.done
 
     def _renew_command(self, options: str = "") -> str:
-        return f"flightmode secrets renew{options} --config {shell_quote(self.here.path)}"
+        return f"flightmode secrets renew{options} --config {shell_quote(self.cluster_dir.path)}"
 
     @property
     def _cluster_dir(self) -> Path:
-        return self.here.path.absolute().parent
+        return self.cluster_dir.path.absolute().parent
 
 
 def _skip_unit_restart(host: DesiredHost, unit: str, *endings: str) -> DesiredHost:
@@ -344,9 +348,9 @@ def _is_app_the_only_client(config: Config) -> bool:
     return bool(machines) and not has_others
 
 
-def list_manual_secrets(here: ClusterDir) -> list[SecretKind]:
+def list_manual_secrets(cluster_dir: ClusterDir) -> list[SecretKind]:
     """Return the secrets in this directory that only the operator can renew."""
-    home, app = here.path.absolute().parent, here.config.app
+    home, app = cluster_dir.path.absolute().parent, cluster_dir.config.app
 
     def is_here(secret: SecretKind) -> bool:
         if secret is APP_SECRETS:

@@ -9,8 +9,8 @@ from pathlib import Path
 from flightmode.config import Config, NodePaths, locations_of, parse_config
 from flightmode.config.derived_values import contacts_of, ssh_login_for_host
 from flightmode.errors import NodeUnnamed, RequestWrong
-from flightmode.model.node_contact import NodeContact, canonical_host
-from flightmode.model.processes import CURRENT
+from flightmode.model.api_and_ssh_address import NodeContact, canonical_host
+from flightmode.model.host_process_releases import CURRENT
 from flightmode.operations.local.config_file import DEFAULT_CONFIG, locate_operator_cert, read_config_text, require_node
 
 __all__ = ["DEFAULT_CONFIG", "ClusterDir", "is_installed", "load_cluster_dir", "read_config_text"]

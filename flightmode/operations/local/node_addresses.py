@@ -10,7 +10,14 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
-from flightmode.model.node_contact import API_PORT, SSH_PORT, SSH_USER, TLS_DIRECTORY, NodeContact, ssh_login_arguments
+from flightmode.model.api_and_ssh_address import (
+    API_PORT,
+    SSH_PORT,
+    SSH_USER,
+    TLS_DIRECTORY,
+    NodeContact,
+    ssh_login_arguments,
+)
 from flightmode.operations.local.config_file import DEFAULT_CONFIG, locate_operator_cert, read_config_text, require_node
 
 if TYPE_CHECKING:

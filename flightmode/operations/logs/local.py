@@ -12,64 +12,64 @@ from typing import IO, Final
 from flightmode.config.derived_values import ssh_login_for_host
 from flightmode.errors import FileMissing, ProgramMissing, RequestWrong, shell_quote
 from flightmode.model import app_paths
-from flightmode.model.entry_settings import DIRECTORY
+from flightmode.model.entry_controller_settings import DIRECTORY
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.logs.postgres_file import read_lines
 from flightmode.operations.logs.sources import LogPeriod, LogSource, choose_machines
-from flightmode.process.file_rights import find_directory_owner
-from flightmode.process.guarded_path import OwnerPath
+from flightmode.process.drop_root_file_rights import find_directory_owner
+from flightmode.process.symlink_safe_path import OwnerPath
 from flightmode.provision.systemd_units import PROGRAM
 
 _DIRECTORIES: Final = {"app": app_paths.DIRECTORY, "entry": DIRECTORY}
 
 
-def _is_remote_node(here: ClusterDir, asked: str) -> bool:
+def _is_remote_node(cluster_dir: ClusterDir, asked: str) -> bool:
     """Whether that node's logs are on another machine.
 
     All machines use the same path for logs, unless several nodes share one machine.
     """
-    mine, state_dir = here.find_own_node(), here.node_locations(asked).state_dir
+    mine, state_dir = cluster_dir.find_own_node(), cluster_dir.node_locations(asked).state_dir
     if mine in (None, asked):
         return mine is None and not state_dir.exists()
-    return not state_dir.exists() or state_dir == here.node_locations(mine).state_dir
+    return not state_dir.exists() or state_dir == cluster_dir.node_locations(mine).state_dir
 
 
-def refuse_remote_node(here: ClusterDir, asked: str, what: str) -> None:
+def refuse_remote_node(cluster_dir: ClusterDir, asked: str, what: str) -> None:
     """Raise RequestWrong if that node's logs are on another machine."""
-    if _is_remote_node(here, asked):
-        login = ssh_login_for_host(here.config, here.config.nodes[asked].host)
+    if _is_remote_node(cluster_dir, asked):
+        login = ssh_login_for_host(cluster_dir.config, cluster_dir.config.nodes[asked].host)
         text = f"the logs of {asked} are on its own machine, not on this one"
         option = "" if what == "agent" else f" --{what}"
         raise RequestWrong(text, hint=f"ssh {login} {PROGRAM} logs{option}")
 
 
-def is_operator_machine(here: ClusterDir, source: LogSource, asked: str | None) -> bool:
+def is_operator_machine(cluster_dir: ClusterDir, source: LogSource, asked: str | None) -> bool:
     """Whether this machine is none of the cluster's, and so reads their logs over SSH."""
-    if here.is_installed or here.find_own_node() is not None:
+    if cluster_dir.is_installed or cluster_dir.find_own_node() is not None:
         return False
     if source.name in _DIRECTORIES:
         return not os.path.exists(_DIRECTORIES[source.name])
-    nodes = [each for each in here.config.nodes if asked in (None, each)]
-    return not any(here.node_locations(each).state_dir.exists() for each in nodes)
+    nodes = [each for each in cluster_dir.config.nodes if asked in (None, each)]
+    return not any(cluster_dir.node_locations(each).state_dir.exists() for each in nodes)
 
 
-def refuse_missing_log(here: ClusterDir, source: LogSource, asked: str | None) -> None:
+def refuse_missing_log(cluster_dir: ClusterDir, source: LogSource, asked: str | None) -> None:
     """Raise RequestWrong unless this machine has that log, and is `asked` if that is given."""
     name = choose_machines(source, asked)[0]
-    mine = here.find_own_machine()
-    could_be = [mine] if mine is not None else list(here.config.provision.apps)
+    mine = cluster_dir.find_own_machine()
+    could_be = [mine] if mine is not None else list(cluster_dir.config.provision.apps)
     directory = _DIRECTORIES.get(source.name)
     has_it = os.path.exists(directory) if directory else {*could_be} & {*source.machines}
     if not has_it or mine not in (None, *source.machines) or asked not in (None, *could_be):
         what = "application" if source.name == "app" else source.name
         text = f"the logs of the {what} on {name} are on its own machine, not on this one"
-        login = here.ssh_arguments(here.host_of(name))
+        login = cluster_dir.ssh_arguments(cluster_dir.host_of(name))
         raise RequestWrong(text, hint=f"ssh {login} {PROGRAM} logs {source.option}")
 
 
-def find_log_file(here: ClusterDir, node: str, what: str) -> Path | None:
+def find_log_file(cluster_dir: ClusterDir, node: str, what: str) -> Path | None:
     """Return the log's file, or None if it goes to journald, as under systemd."""
-    locations = here.node_locations(node)
+    locations = cluster_dir.node_locations(node)
     if what == "postgres":
         return locations.postgres_log
     places = [locations.state_dir, locations.state_dir / "log", locations.state_dir.parent]

@@ -13,7 +13,7 @@ from typing import Any, Final
 from flightmode.errors import FlightmodeError, HostKeyChanged, HostUnreachable, KeyUnusable, LogsIncomplete
 from flightmode.operations.clients.ssh import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.logs import sources
 from flightmode.operations.logs.sources import LogPeriod, LogSource
 from flightmode.remote.ssh import SSH_ERRORS, SshHost
@@ -43,15 +43,15 @@ Show = Callable[[LogLine], None]
 class MachineLog:
     """One machine's log, and how far it has been read."""
 
-    def __init__(self, here: ClusterDir, source: LogSource, name: str, report: Report) -> None:
-        self._here, self._source, self.name, self._report = here, source, name, report
+    def __init__(self, cluster_dir: ClusterDir, source: LogSource, name: str, report: Report) -> None:
+        self._cluster_dir, self._source, self.name, self._report = cluster_dir, source, name, report
         self._host: SshHost | None = None
         self._cursor: str | None = None
         self.failure: FlightmodeError | None = None
 
     async def read_past(self, period: LogPeriod) -> AsyncGenerator[LogLine, None]:
         """Yield the period's lines.  If that ends early, `failure` says why."""
-        command = sources.past_lines_command(self._here.config, self._source, self.name, period)
+        command = sources.past_lines_command(self._cluster_dir.config, self._source, self.name, period)
         try:
             async with aclosing(self._read_log_lines(command, _SILENT_S)) as lines:
                 async for line in lines:
@@ -62,7 +62,7 @@ class MachineLog:
 
     async def follow(self, since_s: float, take: Show) -> None:
         """Pass on each new line, also after a reboot.  Returns only if no retry can help."""
-        config = self._here.config
+        config = self._cluster_dir.config
         while not isinstance(self.failure, HostKeyChanged | KeyUnusable):
             if self.failure is not None:
                 is_refused = not isinstance(self.failure, HostUnreachable | LogsIncomplete)
@@ -108,7 +108,7 @@ class MachineLog:
     async def _read_output(self, command: str, silent_s: float | None) -> AsyncGenerator[bytes, None]:
         """Yield the complete lines of a command.  Raises an error unless it ends well."""
         if self._host is None:
-            address, login = self._here.host_of(self.name), ssh_login_of(self._here)
+            address, login = self._cluster_dir.host_of(self.name), ssh_login_of(self._cluster_dir)
             self._host = await SshHost.connect(self.name, address, login)
             if self.failure is not None and not isinstance(self.failure, LogsIncomplete):
                 self._report(Caution(f"{self.name} answers again."))

@@ -7,12 +7,12 @@ from shlex import join
 from typing import Final
 
 from flightmode.config import Config, locations_of
-from flightmode.config.entry_site import entry_machines
-from flightmode.config.machines import app_machines, cache_client_machines
+from flightmode.config.app_machine_selection import app_machines, cache_client_machines
+from flightmode.config.derive_entry_site import entry_machines
 from flightmode.errors import NoEntry, RequestWrong
-from flightmode.model import cache, nginx
+from flightmode.model import cache, nginx_paths
 from flightmode.model.app_paths import STAGING
-from flightmode.model.entry_settings import CONTROLLER, HAPROXY
+from flightmode.model.entry_controller_settings import CONTROLLER, HAPROXY
 from flightmode.model.member import NodeKind
 from flightmode.operations.logs import postgres_file
 from flightmode.provision.desired_state import AGENT, ETCD, FENCE, PROXY, STEWARD
@@ -62,7 +62,7 @@ def find_source(config: Config, name: str, worker: str | None = None) -> LogSour
         "fence": (databases, (FENCE,)),
         "postgres": (databases, ()),
         "proxy": (proxies or databases, (PROXY,)),
-        "entry": (entry_machines(config), (nginx.UNIT, HAPROXY, CONTROLLER)),
+        "entry": (entry_machines(config), (nginx_paths.UNIT, HAPROXY, CONTROLLER)),
         "cache": (caches, (cache.SERVER, cache.SENTINEL, cache.PROXY)),
         "jobs": (apps if config.jobs else (), ()),
     }[name]

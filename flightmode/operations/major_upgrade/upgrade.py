@@ -14,16 +14,16 @@ from flightmode.errors import FlightmodeError, InterfaceError, MajorGivenUp, Maj
 from flightmode.model.major_upgrade import ENDED, HOLDING, PREPARES_S, SWAPPED, MajorUpgradeRecord, UpgradePhase
 from flightmode.model.printable import escape_unprintable
 from flightmode.model.upgrade_disk_state import UpgradeObstacle
-from flightmode.operations.backups.backup import WaitClock
+from flightmode.operations.backups.list_and_request import WaitClock
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir, read_config_text
-from flightmode.operations.local.progress import Caution, Report
-from flightmode.operations.major_upgrade.forecast import (
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.operations.major_upgrade.downtime_and_rollback_messages import (
     DowntimeForecast,
     find_config_obstacles,
     proxy_hold_s,
     refuse_if_obstacles,
 )
-from flightmode.operations.major_upgrade.nodes import MajorUpgradeNodes, MajorUpgradeState, PrimaryVersion
+from flightmode.operations.major_upgrade.remote_node_calls import MajorUpgradeNodes, MajorUpgradeState, PrimaryVersion
 from flightmode.pki.private_files import replace_file_text
 
 _POLL_S: Final = 0.3
@@ -45,7 +45,7 @@ class MajorUpgradeResult:
 class MajorUpgradeCommand:
     """One run of `flightmode upgrade --postgres`."""
 
-    here: ClusterDir
+    cluster_dir: ClusterDir
     major: int
     nodes: MajorUpgradeNodes
     wait_s: float
@@ -92,7 +92,7 @@ class MajorUpgradeCommand:
     @property
     def todo_path(self) -> Path:
         """The file that lists what is left to the operator, who deletes it in the end."""
-        return self.here.path.with_name(f"after-postgres-{self.major}.txt")
+        return self.cluster_dir.path.with_name(f"after-postgres-{self.major}.txt")
 
     def read_manual_tasks(self) -> list[str]:
         """Return what is left to the operator."""
@@ -136,7 +136,7 @@ class MajorUpgradeCommand:
 
     async def _check_obstacles(self, running: int) -> None:
         """Each check needs the one before it.  Only the last needs the new version's programs."""
-        refuse_if_obstacles(list(find_config_obstacles(self.here.config, running, self.major)), self.major)
+        refuse_if_obstacles(list(find_config_obstacles(self.cluster_dir.config, running, self.major)), self.major)
         self.report("checking the machines")
         refuse_if_obstacles(await self.nodes.find_early_obstacles(self.major), self.major)
         await self.nodes.install_new_version(self.major)
@@ -145,7 +145,7 @@ class MajorUpgradeCommand:
 
     async def _rehearse(self, running: int) -> DowntimeForecast:
         size, took_s, left = await self.nodes.rehearse_upgrade(self.major)
-        return DowntimeForecast(running, self.major, size, took_s, proxy_hold_s(self.here.config), left)
+        return DowntimeForecast(running, self.major, size, took_s, proxy_hold_s(self.cluster_dir.config), left)
 
     async def _follow_phases(self, ours: str) -> MajorUpgradeRecord:
         """Report each phase, and return the record at its good end.  Nodes may fail meanwhile."""
@@ -182,7 +182,7 @@ class MajorUpgradeCommand:
         return upgrade.phase is UpgradePhase.DONE
 
     def _write_major_to_config(self) -> None:
-        path = self.here.path
+        path = self.cluster_dir.path
         if load_cluster_dir(path).config.cluster.postgres_major != self.major:
             replace_file_text(path.resolve(), set_postgres_major(read_config_text(path), self.major))
             self.report(f"{path} now says postgres_major = {self.major}")

@@ -21,21 +21,21 @@ from flightmode.errors import (
     shell_quote,
 )
 from flightmode.model.status import Status
-from flightmode.operations.checks.locales import check_locales
+from flightmode.operations.checks.missing_locales import check_locales
 from flightmode.operations.checks.node_identity import check_etcd_data_present, refuse_moved_nodes
-from flightmode.operations.checks.ports import check_ports
+from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.operations.clients.ssh import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.pending_changes import mark_replaced, reinstall_record_path, write_record
-from flightmode.operations.local.progress import Caution, Report
-from flightmode.operations.rollout.cluster_access import ClusterAccess
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.operations.local.unfinished_node_replacements import mark_replaced, reinstall_record_path, write_record
+from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.operations.rollout.trust_new_ca import report_remaining_commands
 from flightmode.provision.apply import plan_all_hosts, run_plans
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.provision.rollout.etcd_members import (
+from flightmode.provision.rollout.reconcile_etcd_members import (
     HELD,
     OFFERED,
     add_member,
@@ -56,7 +56,7 @@ _NONE = "none"
 
 
 async def begin_reinstall(
-    here: ClusterDir, name: str, access: ClusterAccess, *, force: bool, wait_s: float, report: Report
+    cluster_dir: ClusterDir, name: str, access: ClusterAccess, *, force: bool, wait_s: float, report: Report
 ) -> None:
     """Begin or resume a reinstall, and finish it.
 
@@ -66,37 +66,37 @@ async def begin_reinstall(
     Raises RequestWrong, CertificateInvalid, HostUnfit, HostUnreachable,
     and what `provision` raises.
     """
-    record = reinstall_record_path(here.path, name)
-    status = None if record.exists() else await access.fetch_status(here)
+    record = reinstall_record_path(cluster_dir.path, name)
+    status = None if record.exists() else await access.fetch_status(cluster_dir)
     if status is not None:
         check_replaceable(status, name, force=force)
-    list_expiry_warnings(here.config, here.path.absolute(), here.config.nodes)
-    with _accept_new_host_key(here, name):
-        there, _ = await probe_nodes(access, here, name)
-        async with access.connect_to_etcd(here, there) as members:
+    list_expiry_warnings(cluster_dir.config, cluster_dir.path.absolute(), cluster_dir.config.nodes)
+    with _accept_new_host_key(cluster_dir, name):
+        there, _ = await probe_nodes(access, cluster_dir, name)
+        async with access.connect_to_etcd(cluster_dir, there) as members:
             known = await list_members(members)
         if status is not None:
-            check_quorum_without(status, known, here, name)
+            check_quorum_without(status, known, cluster_dir, name)
             # The new node clones from the primary, so the primary's machine must be updated too.
             there.append(str(status.writes))
-        others = [each for each in here.config.nodes if each in there and find_member_id(known, each)]
-        await check_new_machine(access, here, name, others, report)
+        others = [each for each in cluster_dir.config.nodes if each in there and find_member_id(known, each)]
+        await check_new_machine(access, cluster_dir, name, others, report)
         if status is not None:
             gone = find_member_id(known, name)
             write_record(record, _NONE if gone is None else f"{gone:x}")
-    await finish_reinstall(here, name, access, wait_s=wait_s, report=report)
+    await finish_reinstall(cluster_dir, name, access, wait_s=wait_s, report=report)
 
 
 @contextmanager
-def _accept_new_host_key(here: ClusterDir, name: str) -> Iterator[None]:
+def _accept_new_host_key(cluster_dir: ClusterDir, name: str) -> Iterator[None]:
     """Accept the machine's new host key, and restore the old one if the block fails.
 
     Otherwise a later `provision` would mistake the new machine for the old one.
     """
-    login = ssh_login_of(here)
+    login = ssh_login_of(cluster_dir)
     known = login.known_hosts
     before = known.read_text() if known.exists() else ""
-    forget_host_key(known, here.config.nodes[name].host, login.port)
+    forget_host_key(known, cluster_dir.config.nodes[name].host, login.port)
     try:
         yield
     except BaseException:
@@ -105,67 +105,67 @@ def _accept_new_host_key(here: ClusterDir, name: str) -> Iterator[None]:
 
 
 async def finish_reinstall(
-    here: ClusterDir, name: str, access: ClusterAccess, *, wait_s: float, report: Report
+    cluster_dir: ClusterDir, name: str, access: ClusterAccess, *, wait_s: float, report: Report
 ) -> None:
     """Finish a reinstall that has begun.  May be repeated after any failure."""
-    record = reinstall_record_path(here.path, here.require_node(name))
+    record = reinstall_record_path(cluster_dir.path, cluster_dir.require_node(name))
     said = record.read_text().strip()
     gone = None if said == _NONE else int(said, 16)
-    held = await read_etcd_member_id(access, here, name)
-    there, away = await probe_nodes(access, here, name)
-    apps = await list_reachable_apps(access, here, report=report)
-    async with access.connect_to_etcd(here, there) as members:
+    held = await read_etcd_member_id(access, cluster_dir, name)
+    there, away = await probe_nodes(access, cluster_dir, name)
+    apps = await list_reachable_apps(access, cluster_dir, report=report)
+    async with access.connect_to_etcd(cluster_dir, there) as members:
         if gone is not None and gone == find_member_id(await list_members(members), name):
             # Check again: the node may have become the primary since the command began.
-            check_replaceable(await access.fetch_status(here), name, force=True)
-        member = await add_member(members, here.config, name, gone=gone, held=held)
+            check_replaceable(await access.fetch_status(cluster_dir), name, force=True)
+        member = await add_member(members, cluster_dir.config, name, gone=gone, held=held)
         known = await list_members(members)
     report(f"{name}: etcd now expects it as a new member")
-    await clear_old_etcd_state(access, here, {name: member}, report=report)
-    lost = nodes_without_member(known, here.config)
+    await clear_old_etcd_state(access, cluster_dir, {name: member}, report=report)
+    lost = nodes_without_member(known, cluster_dir.config)
     report_skipped_machines({each: why for each, why in away.items() if each not in lost}, report)
-    names = [each for each in here.config.nodes if each in {name, *there} - lost]
-    extra = {name: (build_join_drop_in(member, known, here.config),)}
-    await access.provision(here, [*names, *apps], extra=extra, wait_s=wait_s, report=report)
-    mark_replaced(here.path, name)
+    names = [each for each in cluster_dir.config.nodes if each in {name, *there} - lost]
+    extra = {name: (build_join_drop_in(member, known, cluster_dir.config),)}
+    await access.provision(cluster_dir, [*names, *apps], extra=extra, wait_s=wait_s, report=report)
+    mark_replaced(cluster_dir.path, name)
     record.unlink()
-    report_lost_nodes(here, lost, report)
+    report_lost_nodes(cluster_dir, lost, report)
 
 
-def report_lost_nodes(here: ClusterDir, lost: Collection[str], report: Report) -> None:
+def report_lost_nodes(cluster_dir: ClusterDir, lost: Collection[str], report: Report) -> None:
     """Report the commands that replace the nodes that are still lost."""
     for name in sorted(lost):
-        next_ = f"flightmode node replace {name} --config {shell_quote(here.path)}"
+        next_ = f"flightmode node replace {name} --config {shell_quote(cluster_dir.path)}"
         report(Caution(f"{name} is still lost. Once it has a new machine: {next_}"))
-    report_remaining_commands(here, report)
+    report_remaining_commands(cluster_dir, report)
 
 
-async def read_etcd_member_id(access: ClusterAccess, here: ClusterDir, name: str) -> int | None:
+async def read_etcd_member_id(access: ClusterAccess, cluster_dir: ClusterDir, name: str) -> int | None:
     """Return the ID of the etcd member whose data the machine has, if any.
 
     Raises HostUnreachable.
     """
-    async with access.connect_to_hosts(here, [load_desired_host(here, name)]) as remotes:
+    async with access.connect_to_hosts(cluster_dir, [load_desired_host(cluster_dir, name)]) as remotes:
         return parse_member_id((await remotes[name].run(HELD)).out)
 
 
-async def list_reachable_apps(access: ClusterAccess, here: ClusterDir, *, report: Report) -> list[str]:
+async def list_reachable_apps(access: ClusterAccess, cluster_dir: ClusterDir, *, report: Report) -> list[str]:
     """Return the application machines that answer.
 
     One that is off is skipped, and updated later.
     """
-    there, away = await _probe_machines(access, here, [*here.config.provision.apps])
+    there, away = await _probe_machines(access, cluster_dir, [*cluster_dir.config.provision.apps])
     report_skipped_machines(away, report)
     return there
 
 
-async def probe_nodes(access: ClusterAccess, here: ClusterDir, but: str | None = None) -> "_Answering":
+async def probe_nodes(access: ClusterAccess, cluster_dir: ClusterDir, but: str | None = None) -> "_Answering":
     """Return which nodes' machines answer, except `but`, and the errors of the others.
 
     Raises HostUnreachable, HostRefused or HostKeyChanged if none answers.
     """
-    others = [each for each in here.config.nodes if each != but]
-    there, away = await _probe_machines(access, here, others)
+    others = [each for each in cluster_dir.config.nodes if each != but]
+    there, away = await _probe_machines(access, cluster_dir, others)
     if not there:
         raise away[others[-1]]
     return there, away
@@ -175,10 +175,10 @@ _Answering = tuple[list[str], Mapping[str, FlightmodeError]]
 """The machines that answer, and the errors of the others."""
 
 
-async def _probe_machines(access: ClusterAccess, here: ClusterDir, names: Sequence[str]) -> _Answering:
+async def _probe_machines(access: ClusterAccess, cluster_dir: ClusterDir, names: Sequence[str]) -> _Answering:
     async def look(name: str) -> FlightmodeError | None:
         try:
-            async with access.connect_to_hosts(here, [load_desired_host(here, name)]):
+            async with access.connect_to_hosts(cluster_dir, [load_desired_host(cluster_dir, name)]):
                 return None
         except (HostUnreachable, HostRefused, HostKeyChanged) as away:
             return away
@@ -196,30 +196,30 @@ def report_skipped_machines(away: Mapping[str, FlightmodeError], report: Report)
 
 
 async def check_new_machine(
-    access: ClusterAccess, here: ClusterDir, name: str, others: Sequence[str], report: Report
+    access: ClusterAccess, cluster_dir: ClusterDir, name: str, others: Sequence[str], report: Report
 ) -> None:
     """Check the new machine, and all that must be updated for it, as `provision` will.
 
     Also checks that its etcd version can join, because the old member is removed before the new one
     starts, and gets their release ready.  Raises HostUnfit, HostUnreachable, StepFailed.
     """
-    hosts = [load_desired_host(here, each) for each in (name, *others)]
-    apps, _ = await _probe_machines(access, here, [*here.config.provision.apps])
-    with_apps = [*hosts, *(load_desired_host(here, each) for each in apps)]
-    list_expiry_warnings(here.config, here.path.absolute(), [each.name for each in with_apps])
-    async with access.connect_to_etcd(here, others) as members:
+    hosts = [load_desired_host(cluster_dir, each) for each in (name, *others)]
+    apps, _ = await _probe_machines(access, cluster_dir, [*cluster_dir.config.provision.apps])
+    with_apps = [*hosts, *(load_desired_host(cluster_dir, each) for each in apps)]
+    list_expiry_warnings(cluster_dir.config, cluster_dir.path.absolute(), [each.name for each in with_apps])
+    async with access.connect_to_etcd(cluster_dir, others) as members:
         health = await members.health()
         # A member that answers has not lost its data.
         is_well = all(isinstance(each, EtcdHealth) for each in health.values())
         known = () if is_well else await list_members(members)
-    async with access.connect_to_hosts(here, with_apps) as remotes:
-        await plan_all_hosts(here.config, with_apps, remotes, NOTHING_NEW)
-        await check_etcd_data_present(here, known, {each: remotes[each] for each in others})
-        await check_ports(here.config, with_apps, remotes, report)
-        await check_locales(here.config, name, others, remotes, report)
+    async with access.connect_to_hosts(cluster_dir, with_apps) as remotes:
+        await plan_all_hosts(cluster_dir.config, with_apps, remotes, NOTHING_NEW)
+        await check_etcd_data_present(cluster_dir, known, {each: remotes[each] for each in others})
+        await check_ports(cluster_dir.config, with_apps, remotes, report)
+        await check_locales(cluster_dir.config, name, others, remotes, report)
         await check_etcd_version(name, remotes[name], health.values())
     # Now, because a build may take minutes or fail, and the old node is still there.
-    await access.prepare_release(here, with_apps, report)
+    await access.prepare_release(cluster_dir, with_apps, report)
 
 
 async def check_etcd_version(name: str, remote: RemoteHost, health: Iterable[object]) -> None:
@@ -230,20 +230,20 @@ async def check_etcd_version(name: str, remote: RemoteHost, health: Iterable[obj
 
 
 async def clear_old_etcd_state(
-    access: ClusterAccess, here: ClusterDir, newcomers: Mapping[str, int], *, report: Report
+    access: ClusterAccess, cluster_dir: ClusterDir, newcomers: Mapping[str, int], *, report: Report
 ) -> None:
     """Clear away old state that would keep these new etcd members from starting."""
-    hosts = [load_desired_host(here, name) for name in newcomers]
+    hosts = [load_desired_host(cluster_dir, name) for name in newcomers]
     plans = [plan_data_cleanup(name, member) for name, member in newcomers.items()]
-    async with access.connect_to_hosts(here, hosts) as remotes:
+    async with access.connect_to_hosts(cluster_dir, hosts) as remotes:
         await run_plans(plans, remotes, NOTHING_NEW, report)
 
 
-def check_quorum_without(status: Status, known: Sequence[EtcdMember], here: ClusterDir, name: str) -> None:
+def check_quorum_without(status: Status, known: Sequence[EtcdMember], cluster_dir: ClusterDir, name: str) -> None:
     """Raise RequestWrong if etcd would lose its quorum without that member,
     or another node has moved."""
-    theirs = describe_moved_nodes(known, here.config)
-    if {each.name for each in known if each.name} <= here.config.nodes.keys():
+    theirs = describe_moved_nodes(known, cluster_dir.config)
+    if {each.name for each in known if each.name} <= cluster_dir.config.nodes.keys():
         # This node may change its address.  But if etcd has a node that the file lacks, an edit has
         # renamed it, and the new member would be one too many.
         theirs = {each: how for each, how in theirs.items() if each != name}
@@ -253,7 +253,7 @@ def check_quorum_without(status: Status, known: Sequence[EtcdMember], here: Clus
     if needed:
         text = f"no answer from {' and '.join(needed)}, and etcd can't lose {name} as well: "
         text += "start that machine first"
-        raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(here.path)}")
+        raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(cluster_dir.path)}")
 
 
 def check_replaceable(status: Status, name: str, *, force: bool) -> None:
@@ -284,6 +284,8 @@ def check_replaceable(status: Status, name: str, *, force: bool) -> None:
         raise RequestWrong(text, hint="flightmode node replace --help")
 
 
-def load_desired_host(here: ClusterDir, name: str) -> DesiredHost:
+def load_desired_host(cluster_dir: ClusterDir, name: str) -> DesiredHost:
     """Return the desired state of that node's or application's machine."""
-    return build_desired_host(here.config, name, load_host_bundle(here.config, here.path.absolute(), name))
+    return build_desired_host(
+        cluster_dir.config, name, load_host_bundle(cluster_dir.config, cluster_dir.path.absolute(), name)
+    )

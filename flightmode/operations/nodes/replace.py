@@ -22,14 +22,15 @@ from flightmode.errors import (
     shell_quote,
 )
 from flightmode.hooks import load_all_hooks
+from flightmode.model.api_and_ssh_address import canonical_host
 from flightmode.model.member import NodeKind
-from flightmode.model.node_contact import canonical_host
 from flightmode.model.status import Status
-from flightmode.operations.checks.extensions import check_standby_extensions, primary_and_standbys
-from flightmode.operations.clients.requests import OperatorRequest
+from flightmode.operations.checks.extensions_before_switchover import check_standby_extensions, primary_and_standbys
 from flightmode.operations.clients.ssh import ssh_login_of
+from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir, read_config_text
-from flightmode.operations.local.pending_changes import (
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.operations.local.unfinished_node_replacements import (
     list_reinstall_records,
     list_replace_records,
     list_tolerated_records,
@@ -40,7 +41,6 @@ from flightmode.operations.local.pending_changes import (
     require_nothing_pending,
     write_record,
 )
-from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.nodes.reinstall import (
     begin_reinstall,
     check_new_machine,
@@ -52,25 +52,25 @@ from flightmode.operations.nodes.reinstall import (
     report_lost_nodes,
 )
 from flightmode.operations.nodes.replacement_plan import config_text_after_exchange, warn_if_entry_is_lost
-from flightmode.operations.rollout.cluster_access import NETWORK, ClusterAccess
 from flightmode.operations.rollout.hooks import RolloutHooks, drain_leaving, end_drains
+from flightmode.operations.rollout.machine_access_interface import NETWORK, ClusterAccess
 from flightmode.operations.rollout.rolling_update import SWITCHOVER_WITHIN_S
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
 from flightmode.pki import CertificateAuthority
 from flightmode.pki.private_files import replace_file_text
 from flightmode.polling import Poll
 from flightmode.provision.apply import plan_all_hosts, run_plans
+from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle
-from flightmode.provision.node_secrets import copy_secrets_to_node_dir
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.provision.rollout.etcd_members import (
+from flightmode.provision.rollout.node_replacement_order import NodeExchange
+from flightmode.provision.rollout.reconcile_etcd_members import (
     add_member,
     build_join_drop_in,
     list_members,
     nodes_without_member,
     remove_stray_member,
 )
-from flightmode.provision.rollout.node_replacement_order import NodeExchange
 from flightmode.provision.uninstall import plan_uninstall
 from flightmode.remote.ssh import forget_host_key
 from flightmode.store.etcd_members import EtcdMember
@@ -101,13 +101,13 @@ class NodeReplacer:
         `target` is the file at the end of a move.
         Raises RequestWrong, ConfigInvalid, and what `provision` raises.
         """
-        here = self.cluster_dir
-        begun = self._list_outgoing_nodes(here)
-        self._check_can_begin(here, exchange, begun)
+        cluster_dir = self.cluster_dir
+        begun = self._list_outgoing_nodes(cluster_dir)
+        self._check_can_begin(cluster_dir, exchange, begun)
         if not begun:  # Otherwise etcd may know either the old or the new node.
-            await self._access.check_no_node_moved(here, lost=here.config.nodes)
+            await self._access.check_no_node_moved(cluster_dir, lost=cluster_dir.config.nodes)
         text = read_config_text(self._path)
-        new_text = config_text_after_exchange(text, here.config, exchange, target)
+        new_text = config_text_after_exchange(text, cluster_dir.config, exchange, target)
         base = self._path.absolute().parent
         new = ClusterDir(parse_config(new_text, base=base, name=str(self._path)), self._path)
         self._report_progress(f"replacing {exchange.out} with {exchange.name}")
@@ -125,29 +125,29 @@ class NodeReplacer:
             await plan_all_hosts(new.config, staying, remotes, None)
         await check_new_machine(self._access, new, exchange.name, others, self._report)
         if status.writes == exchange.out:
-            hosts = [load_desired_host(here, name) for name in primary_and_standbys(status, exchange.out)]
-            async with self._access.connect_to_hosts(here, hosts) as remotes:
-                await check_standby_extensions(here.config, exchange.out, remotes)
+            hosts = [load_desired_host(cluster_dir, name) for name in primary_and_standbys(status, exchange.out)]
+            async with self._access.connect_to_hosts(cluster_dir, hosts) as remotes:
+                await check_standby_extensions(cluster_dir.config, exchange.out, remotes)
         # A lost machine serves no customers.
-        async with drain_leaving(here, [*heard & {exchange.out}], self._access, self._report):
+        async with drain_leaving(cluster_dir, [*heard & {exchange.out}], self._access, self._report):
             if status.writes == exchange.out:
-                await self._switch_over(here, exchange.out)
+                await self._switch_over(cluster_dir, exchange.out)
             write_record(replace_record_path(self._path, exchange.out), text)
             replace_file_text(self._path, new_text)
         await self.finish_pending()
-        for words in warn_if_entry_is_lost(here.config, new.config, exchange):
+        for words in warn_if_entry_is_lost(cluster_dir.config, new.config, exchange):
             self._report(Caution(words))
 
     async def finish_pending(self) -> None:
         """Finish every replacement that has begun.  May be repeated after any failure."""
-        here = self.cluster_dir
+        cluster_dir = self.cluster_dir
         for record in list_reinstall_records(self._path):
-            if record.stem in here.config.nodes:
-                await finish_reinstall(here, record.stem, self._access, wait_s=self._wait_s, report=self._report)
+            if record.stem in cluster_dir.config.nodes:
+                await finish_reinstall(cluster_dir, record.stem, self._access, wait_s=self._wait_s, report=self._report)
             else:
                 # Another node replaces it after all.
                 record.unlink()
-        gone = self._list_outgoing_nodes(here)
+        gone = self._list_outgoing_nodes(cluster_dir)
         for record in list_replace_records(self._path):
             if record.stem not in gone:
                 # The record is written before flightmode.toml, so nothing else has changed yet.
@@ -155,17 +155,17 @@ class NodeReplacer:
                 record.unlink()
                 self._report_progress(f"{record.stem} stays: its replacement had not started")
         if gone:
-            await self._finish_replacement(here, gone)
+            await self._finish_replacement(cluster_dir, gone)
 
     async def reinstall(self, name: str, *, force: bool) -> None:
         """Reinstall that node at the same address.  Raises like `begin_reinstall` and `finish_pending`."""
-        here = self.cluster_dir
+        cluster_dir = self.cluster_dir
         if self._is_incoming_node(name):
             return await self._resume_after_reinstall(name)
         require_nothing_pending(
-            here, [reinstall_record_path(self._path, name), *list_tolerated_records(self._path, name)]
+            cluster_dir, [reinstall_record_path(self._path, name), *list_tolerated_records(self._path, name)]
         )
-        await begin_reinstall(here, name, self._access, force=force, wait_s=self._wait_s, report=self._report)
+        await begin_reinstall(cluster_dir, name, self._access, force=force, wait_s=self._wait_s, report=self._report)
 
     async def _resume_after_reinstall(self, name: str) -> None:
         """Resume a replacement whose incoming machine was reinstalled,
@@ -176,36 +176,38 @@ class NodeReplacer:
 
     def _is_incoming_node(self, name: str) -> bool:
         """Whether it is the incoming node of the unfinished replacement."""
-        here = self.cluster_dir
-        gone = self._list_outgoing_nodes(here)
+        cluster_dir = self.cluster_dir
+        gone = self._list_outgoing_nodes(cluster_dir)
         return (
-            bool(gone) and name in here.config.nodes.keys() - self._config_with_outgoing(here, gone).config.nodes.keys()
+            bool(gone)
+            and name
+            in cluster_dir.config.nodes.keys() - self._config_with_outgoing(cluster_dir, gone).config.nodes.keys()
         )
 
-    def _list_outgoing_nodes(self, here: ClusterDir) -> list[str]:
+    def _list_outgoing_nodes(self, cluster_dir: ClusterDir) -> list[str]:
         """Return the outgoing nodes of the unfinished replacement.
 
         There are two if the first one's successor was lost before it had joined.
         """
-        return [each.stem for each in list_replace_records(self._path) if each.stem not in here.config.nodes]
+        return [each.stem for each in list_replace_records(self._path) if each.stem not in cluster_dir.config.nodes]
 
-    def _check_can_begin(self, here: ClusterDir, exchange: NodeExchange, begun: list[str]) -> None:
+    def _check_can_begin(self, cluster_dir: ClusterDir, exchange: NodeExchange, begun: list[str]) -> None:
         """Raise RequestWrong if an unrelated replacement is unfinished,
         or the new name or address is taken."""
         out = exchange.out
         mine = (replace_record_path(self._path, out), reinstall_record_path(self._path, out))
         theirs = [replace_record_path(self._path, name) for name in begun]
-        require_nothing_pending(here, but=(*mine, *theirs, *list_tolerated_records(self._path, out, *begun)))
-        before = self._config_with_outgoing(here, begun).config.nodes if begun else {}
+        require_nothing_pending(cluster_dir, but=(*mine, *theirs, *list_tolerated_records(self._path, out, *begun)))
+        before = self._config_with_outgoing(cluster_dir, begun).config.nodes if begun else {}
         if out in before:
-            require_nothing_pending(here)
+            require_nothing_pending(cluster_dir)
         if exchange.name in begun:
             text = f"{exchange.name} is being removed: give the new node a different name"
             raise RequestWrong(text, hint="flightmode node replace --help")
-        for name, node in {**before, **here.config.nodes}.items():
+        for name, node in {**before, **cluster_dir.config.nodes}.items():
             if canonical_host(node.host) == canonical_host(exchange.settings.host):
                 text = f"{node.host} is the address of {name}: the new machine needs a different address"
-                if name in here.config.nodes:
+                if name in cluster_dir.config.nodes:
                     text += f"; for a fresh machine at the same address, run `node replace {name}` without --by"
                 raise RequestWrong(text, hint="flightmode node replace --help")
 
@@ -223,19 +225,19 @@ class NodeReplacer:
         text += f"put back the file that the replacement wrote ({told})"
         raise RequestWrong(text, hint=f"flightmode node finish --config {shell_quote(self._path)}")
 
-    async def _finish_replacement(self, here: ClusterDir, gone: list[str]) -> None:
-        old = self._config_with_outgoing(here, gone)
-        self._check_certificates(here)
+    async def _finish_replacement(self, cluster_dir: ClusterDir, gone: list[str]) -> None:
+        old = self._config_with_outgoing(cluster_dir, gone)
+        self._check_certificates(cluster_dir)
         await self._switch_over_if_outgoing(old, gone)
-        newcomers, known = await self._update_etcd_members(here, old)
-        lost = nodes_without_member(known, here.config)
-        nodes = [name for name in here.config.nodes if name not in lost]
+        newcomers, known = await self._update_etcd_members(cluster_dir, old)
+        lost = nodes_without_member(known, cluster_dir.config)
+        nodes = [name for name in cluster_dir.config.nodes if name not in lost]
         stayers = [name for name in nodes if name in old.config.nodes]
-        apps = await list_reachable_apps(self._access, here, report=self._report)
+        apps = await list_reachable_apps(self._access, cluster_dir, report=self._report)
         for name in (*stayers, *apps):
             await self._switch_over_if_outgoing(old, gone)
             try:
-                await self._push_config_to_machine(here, name, stayers)
+                await self._push_config_to_machine(cluster_dir, name, stayers)
             except HostUnfit:
                 if name not in apps:
                     raise
@@ -243,11 +245,13 @@ class NodeReplacer:
         for name in gone:
             await self._wait_until_out_of_sync_set(name)
             await self._uninstall_outgoing(old, name)
-        await clear_old_etcd_state(self._access, here, newcomers, report=self._report)
-        extra = {name: (build_join_drop_in(member, known, here.config),) for name, member in newcomers.items()}
-        await self._access.provision(here, [*nodes, *apps], extra=extra, wait_s=self._wait_s, report=self._report)
+        await clear_old_etcd_state(self._access, cluster_dir, newcomers, report=self._report)
+        extra = {name: (build_join_drop_in(member, known, cluster_dir.config),) for name, member in newcomers.items()}
+        await self._access.provision(
+            cluster_dir, [*nodes, *apps], extra=extra, wait_s=self._wait_s, report=self._report
+        )
         for name in gone:
-            await end_drains(here, name, again="", wait_s=self._wait_s, report=self._report)
+            await end_drains(cluster_dir, name, again="", wait_s=self._wait_s, report=self._report)
             mark_replaced(self._path, name)
             # Delete the record first: a resumed run would need the node's directory.
             replace_record_path(self._path, name).unlink()
@@ -255,7 +259,7 @@ class NodeReplacer:
             for part in load_all_hooks(RolloutHooks):
                 for folder in part.list_machine_dirs(self._path.parent, name):
                     shutil.rmtree(folder, ignore_errors=True)
-        report_lost_nodes(here, lost, self._report)
+        report_lost_nodes(cluster_dir, lost, self._report)
 
     def _load_previous_config(self, gone: str) -> ClusterDir:
         """Return the configuration from before that replacement,
@@ -263,11 +267,11 @@ class NodeReplacer:
         record, base = replace_record_path(self._path, gone), self._path.absolute().parent
         return ClusterDir(parse_config(record.read_text(), base=base, name=str(record)), self._path)
 
-    def _config_with_outgoing(self, here: ClusterDir, gone: list[str]) -> ClusterDir:
+    def _config_with_outgoing(self, cluster_dir: ClusterDir, gone: list[str]) -> ClusterDir:
         """Return the configuration with all outgoing nodes, and without the incoming ones."""
         befores = [self._load_previous_config(name).config for name in gone]
         nodes = {name: node for each in befores for name, node in each.nodes.items()}
-        return ClusterDir(befores[0].model_copy(update={"nodes": nodes}), here.path)
+        return ClusterDir(befores[0].model_copy(update={"nodes": nodes}), cluster_dir.path)
 
     def _check_certificates(self, new: ClusterDir) -> None:
         """Check all machines' certificates now, so that the last step doesn't fail on one.
@@ -285,12 +289,12 @@ class NodeReplacer:
 
         Raises RequestWrong.
         """
-        here = self.cluster_dir
-        status = await self._access.fetch_status(here)
+        cluster_dir = self.cluster_dir
+        status = await self._access.fetch_status(cluster_dir)
         silent = [n.name for n in status.nodes if not n.heard and n.name not in without]
         if silent and status.writes is not None:
-            async with self._access.connect_to_etcd(here, [*here.config.nodes]) as members:
-                lost = nodes_without_member(await list_members(members), here.config)
+            async with self._access.connect_to_etcd(cluster_dir, [*cluster_dir.config.nodes]) as members:
+                lost = nodes_without_member(await list_members(members), cluster_dir.config)
             silent = [name for name in silent if name not in lost]
         if status.writes is None or silent:
             told = f"; no answer from {', '.join(silent)}" if silent else ""
@@ -298,16 +302,16 @@ class NodeReplacer:
             raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(self._path)}")
         return status
 
-    async def _switch_over(self, here: ClusterDir, primary: str) -> None:
+    async def _switch_over(self, cluster_dir: ClusterDir, primary: str) -> None:
         """Switch over to another node.  Raises RequestRefused, RequestUnfinished."""
 
         def led_by_another(status: Status) -> bool:
             return status.writes not in (None, primary)
 
         self._report_progress(f"switchover: {primary} is the primary")
-        wish = OperatorRequest("/switchover", {}, SWITCHOVER_WITHIN_S, led_by_another)
-        await self._access.submit_request(here, wish)
-        if (await self._access.fetch_status(here)).writes == primary:
+        request = OperatorRequest("/switchover", {}, SWITCHOVER_WITHIN_S, led_by_another)
+        await self._access.submit_request(cluster_dir, request)
+        if (await self._access.fetch_status(cluster_dir)).writes == primary:
             raise RequestRefused(f"{primary} is the primary again", hint="flightmode why")
 
     async def _switch_over_if_outgoing(self, old: ClusterDir, gone: list[str]) -> None:
@@ -332,15 +336,15 @@ class NodeReplacer:
             hint = f"flightmode node finish --config {shell_quote(self._path)}"
             raise RequestRefused(text, hint=hint) from None
 
-    async def _push_config_to_machine(self, here: ClusterDir, name: str, stayers: list[str]) -> None:
+    async def _push_config_to_machine(self, cluster_dir: ClusterDir, name: str, stayers: list[str]) -> None:
         """Give the new flightmode.toml to one remaining machine,
         and wait until the nodes are healthy."""
-        host = load_desired_host(here, name)
+        host = load_desired_host(cluster_dir, name)
         if old_ca_path(self._path).exists():
             # A new certificate restarts etcd, so it must wait until the new member has its vote.
             host = with_ca_files_only(host)
-        async with self._access.connect_to_hosts(here, [host]) as remotes:
-            plans = await plan_all_hosts(here.config, [host], remotes, None)
+        async with self._access.connect_to_hosts(cluster_dir, [host]) as remotes:
+            plans = await plan_all_hosts(cluster_dir.config, [host], remotes, None)
             await run_plans(plans, remotes, NOTHING_NEW, self._report)
 
         def well(status: Status) -> bool:
@@ -348,13 +352,13 @@ class NodeReplacer:
             return status.writes is not None and heard.issuperset(stayers)
 
         await self._wait_for_status(well, f"{', '.join(stayers)} to be healthy again")
-        node = here.config.nodes.get(name)
+        node = cluster_dir.config.nodes.get(name)
         if node is not None and node.kind is NodeKind.DATABASE:
             # Its pg_hba.conf lists the nodes.
-            await self._access.submit_request(here, OperatorRequest("/reload", {"node": name}, self._wait_s))
+            await self._access.submit_request(cluster_dir, OperatorRequest("/reload", {"node": name}, self._wait_s))
 
     async def _update_etcd_members(
-        self, here: ClusterDir, old: ClusterDir
+        self, cluster_dir: ClusterDir, old: ClusterDir
     ) -> tuple[Mapping[str, int], Sequence[EtcdMember]]:
         """Update etcd's membership.  Return the new members' IDs by name, and all members.
 
@@ -362,20 +366,20 @@ class NodeReplacer:
         Raises HostUnreachable or HostRefused if the incoming machine is lost.
         """
         held = {
-            name: await self._read_etcd_member_id(here, name)
-            for name in here.config.nodes.keys() - old.config.nodes.keys()
+            name: await self._read_etcd_member_id(cluster_dir, name)
+            for name in cluster_dir.config.nodes.keys() - old.config.nodes.keys()
         }
         async with self._access.connect_to_etcd(old, [*old.config.nodes]) as members:
-            await remove_stray_member(members, here.config)
+            await remove_stray_member(members, cluster_dir.config)
             newcomers = {
-                name: await add_member(members, here.config, name, held=number) for name, number in held.items()
+                name: await add_member(members, cluster_dir.config, name, held=number) for name, number in held.items()
             }
             return newcomers, await list_members(members)
 
-    async def _read_etcd_member_id(self, here: ClusterDir, name: str) -> int | None:
+    async def _read_etcd_member_id(self, cluster_dir: ClusterDir, name: str) -> int | None:
         """Return the ID of the etcd member whose data the incoming machine has, if any."""
         try:
-            return await read_etcd_member_id(self._access, here, name)
+            return await read_etcd_member_id(self._access, cluster_dir, name)
         except HostUnreachable as away:
             text = (
                 f"{away.message}. If {name} is lost, replace it with another machine: `node "

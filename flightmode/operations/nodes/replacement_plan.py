@@ -1,15 +1,15 @@
 """Plans which node leaves and which machine comes, and the flightmode.toml after that."""
 
 from flightmode.config import Config
+from flightmode.config.derive_entry_site import entry_machines
 from flightmode.config.edit import replace_node
 from flightmode.config.entry_edit import entry_for_new_node, update_entry_machines
-from flightmode.config.entry_site import entry_machines
 from flightmode.config.schema import NodeSettings
 from flightmode.config.validation_rules import is_ip_address
 from flightmode.errors import RequestWrong
 from flightmode.model.member import NodeKind
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.pending_changes import list_tolerated_records, require_nothing_pending
+from flightmode.operations.local.unfinished_node_replacements import list_tolerated_records, require_nothing_pending
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
 
 
@@ -34,7 +34,7 @@ def warn_if_entry_is_lost(before: Config, after: Config, exchange: NodeExchange)
     ]
 
 
-def plan_replacement(here: ClusterDir, gone: str, text: str, kind: NodeKind) -> NodeExchange:
+def plan_replacement(cluster_dir: ClusterDir, gone: str, text: str, kind: NodeKind) -> NodeExchange:
     """Build a replacement from `text`, the new machine as NAME=HOST.  Raises RequestWrong."""
     name, equals, host = text.partition("=")
     if not (equals and name and host):
@@ -42,40 +42,40 @@ def plan_replacement(here: ClusterDir, gone: str, text: str, kind: NodeKind) -> 
     if not is_ip_address(host):
         text = f"{host!r} is not an IP address: etcd can't listen on a host name"
         raise RequestWrong(text, hint="flightmode node --help")
-    if name in here.config.nodes:
+    if name in cluster_dir.config.nodes:
         raise RequestWrong(f"node {name} already exists: give the new node a different name")
-    settings = _template_node(here, gone, kind).model_copy(update={"kind": kind, "host": host})
+    settings = _template_node(cluster_dir, gone, kind).model_copy(update={"kind": kind, "host": host})
     return NodeExchange(gone, name, settings)
 
 
-def _template_node(here: ClusterDir, gone: str, kind: NodeKind) -> NodeSettings:
+def _template_node(cluster_dir: ClusterDir, gone: str, kind: NodeKind) -> NodeSettings:
     """Return the node whose ports the new one inherits: the outgoing one, or another of that kind.
 
     Clients expect PostgreSQL on the port that they know.
     """
-    nodes = here.config.nodes
+    nodes = cluster_dir.config.nodes
     return next((n for n in (nodes[gone], *nodes.values()) if n.kind is kind), nodes[gone])
 
 
-def plan_third_database(here: ClusterDir, text: str) -> NodeExchange:
+def plan_third_database(cluster_dir: ClusterDir, text: str) -> NodeExchange:
     """Plan to replace the witness with a database node, NAME=HOST.  Raises RequestWrong."""
-    witness = _find_witness(here)
-    require_nothing_pending(here, () if witness is None else list_tolerated_records(here.path, witness))
+    witness = _find_witness(cluster_dir)
+    require_nothing_pending(cluster_dir, () if witness is None else list_tolerated_records(cluster_dir.path, witness))
     if witness is None:
         text = "there are already three database nodes, and a cluster has exactly three nodes"
         raise RequestWrong(text, hint="flightmode node replace --help")
-    return plan_replacement(here, witness, text, NodeKind.DATABASE)
+    return plan_replacement(cluster_dir, witness, text, NodeKind.DATABASE)
 
 
-def plan_swap_to_witness(here: ClusterDir, gone: str, text: str) -> NodeExchange:
+def plan_swap_to_witness(cluster_dir: ClusterDir, gone: str, text: str) -> NodeExchange:
     """Plan to replace a database node with a witness, NAME=HOST.  Raises RequestWrong."""
-    require_nothing_pending(here, list_tolerated_records(here.path, gone))
-    if _find_witness(here) is not None:
+    require_nothing_pending(cluster_dir, list_tolerated_records(cluster_dir.path, gone))
+    if _find_witness(cluster_dir) is not None:
         text = "there are only two database nodes: with one, no standby could take over"
         raise RequestWrong(text, hint="flightmode node replace --help")
-    return plan_replacement(here, here.require_node(gone), text, NodeKind.WITNESS)
+    return plan_replacement(cluster_dir, cluster_dir.require_node(gone), text, NodeKind.WITNESS)
 
 
-def _find_witness(here: ClusterDir) -> str | None:
-    nodes = here.config.nodes.items()
+def _find_witness(cluster_dir: ClusterDir) -> str | None:
+    nodes = cluster_dir.config.nodes.items()
     return next((name for name, each in nodes if each.kind is NodeKind.WITNESS), None)

@@ -10,7 +10,7 @@ from flightmode.errors import RequestUnfinished, StepFailed
 from flightmode.model.status import Status
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Report
+from flightmode.operations.local.progress_events import Report
 from flightmode.operations.rollout.create_databases import DatabaseCreator
 from flightmode.operations.rollout.hooks import raise_if_unfinished
 from flightmode.operations.rollout.rolling_update import RollingUpdate
@@ -36,28 +36,30 @@ class AppliedConfig:
 
 
 def config_only_rollout(
-    here: ClusterDir, *, wait_s: float, report: Report, goes_on: Sequence[Path] = (), with_app: bool = False
+    cluster_dir: ClusterDir, *, wait_s: float, report: Report, goes_on: Sequence[Path] = (), with_app: bool = False
 ) -> RollingUpdate:
     """A rolling change of configuration files; each machine keeps its version of Flightmode."""
-    planner = partial(plan_all_hosts, here.config, release=None)
-    return RollingUpdate(here, planner, NOTHING_NEW, wait_s=wait_s, report=report, goes_on=goes_on, with_app=with_app)
+    planner = partial(plan_all_hosts, cluster_dir.config, release=None)
+    return RollingUpdate(
+        cluster_dir, planner, NOTHING_NEW, wait_s=wait_s, report=report, goes_on=goes_on, with_app=with_app
+    )
 
 
-async def apply_settings(here: ClusterDir, *, wait_s: float, report: Report) -> AppliedConfig:
+async def apply_settings(cluster_dir: ClusterDir, *, wait_s: float, report: Report) -> AppliedConfig:
     """Install the file on all machines, then reload and restart.
 
     May be repeated after any failure.
 
     Raises RequestWrong, RequestRefused, RequestUnfinished, StepFailed, EntryUnfinished.
     """
-    rolling = config_only_rollout(here, wait_s=wait_s, report=report, with_app=True)
+    rolling = config_only_rollout(cluster_dir, wait_s=wait_s, report=report, with_app=True)
     # Have every node's PostgreSQL check the settings before the first node gets them.
     await rolling.plan_machines(rolling.order_machines(await rolling.find_healthy_primary()))
-    databases = DatabaseCreator(here, wait_s, report)
+    databases = DatabaseCreator(cluster_dir, wait_s, report)
     await databases.create_before_rollout()
     steps = await rolling.update_all(primary_last=False)
     await reload_all_postgres(rolling)
-    restarts = await _plan_restarts(here, rolling)
+    restarts = await _plan_restarts(cluster_dir, rolling)
     for each in restarts:
         if each.turn is RestartAction.SWITCH_OVER:
             rolling.report_progress(f"switch over from {each.node} to its standby")
@@ -65,7 +67,7 @@ async def apply_settings(here: ClusterDir, *, wait_s: float, report: Report) -> 
         else:
             rolling.report_progress(f"restart PostgreSQL on {each.node}")
             await rolling.submit_node_request("/restart", each.node)
-        _check_settings_took_effect(await rolling.fetch_status(), each.node, here.path)
+        _check_settings_took_effect(await rolling.fetch_status(), each.node, cluster_dir.path)
     left = {name: names for name, names in _pending_restart_settings(await rolling.fetch_status()).items() if names}
     if left:
         text = f"these settings still need a restart: {left}; run the command again to continue"
@@ -97,23 +99,25 @@ def _pending_restart_settings(status: Status) -> dict[str, tuple[str, ...]]:
     return {node.name: node.pending_restart for node in nodes}
 
 
-async def _plan_restarts(here: ClusterDir, rolling: RollingUpdate) -> list[PostgresRestart]:
+async def _plan_restarts(cluster_dir: ClusterDir, rolling: RollingUpdate) -> list[PostgresRestart]:
     """Plan the order of PostgreSQL's restarts.  Raises RequestWrong, StepFailed."""
     primary, waiting = (await rolling.find_healthy_primary(), _pending_restart_settings(await rolling.fetch_status()))
     if not any(waiting.values()):
         return []
     return order_restarts(
-        waiting, primary, primary_first=must_primary_go_first(await _setting_change_directions(here, rolling, primary))
+        waiting,
+        primary,
+        primary_first=must_primary_go_first(await _setting_change_directions(cluster_dir, rolling, primary)),
     )
 
 
-async def _setting_change_directions(here: ClusterDir, rolling: RollingUpdate, primary: str) -> dict[str, int]:
+async def _setting_change_directions(cluster_dir: ClusterDir, rolling: RollingUpdate, primary: str) -> dict[str, int]:
     """Return whether each setting that must not be lower on a standby grows or shrinks."""
-    host, config = rolling.desired_host(primary), here.config
+    host, config = rolling.desired_host(primary), cluster_dir.config
     port = str(config.nodes[primary].postgres_port)
     asked = ["runuser", "-u", config.postgres.user, "--", "psql", "-h", host.socket_dir, "-p", port]
     command = shlex.join([*asked, "-d", f"options='{PINNED}'", "-XqAt", "-F", " ", "-f", "-"])
-    async with connect_to_hosts(here, [host]) as remotes:
+    async with connect_to_hosts(cluster_dir, [host]) as remotes:
         answer = await remotes[primary].run(command, stdin=DIRECTIONS.encode())
     if answer.status != 0:
         raise StepFailed(f"could not ask {primary} which settings change: {answer.err.strip()}")

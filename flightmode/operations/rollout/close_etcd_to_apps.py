@@ -7,17 +7,17 @@ loses track of the leader.
 
 from collections.abc import Awaitable, Callable
 
-from flightmode.operations.checks.release_check import SETTLES_S, wait_for_installed_release
+from flightmode.operations.checks.verify_running_releases import SETTLES_S, wait_for_installed_release
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.rollout.apply_config import config_only_rollout
 from flightmode.pki import app_certificates
 from flightmode.provision.desired_state import OWN_USER, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
-from flightmode.provision.process_releases import describe_outdated
-from flightmode.provision.service_check import PYTHON
+from flightmode.provision.probe_process_releases import describe_outdated
+from flightmode.provision.service_health_scripts import PYTHON
 from flightmode.remote.port import RemoteHost
 
 _LOOK_WITHIN_S = 60.0
@@ -29,7 +29,7 @@ Look = Callable[[str], Awaitable[tuple[str, ...]]]
 """Returns what keeps that application's proxy from following the nodes.  Empty if nothing does."""
 
 
-async def close_etcd_to_apps(here: ClusterDir, *, wait_s: float, report: Report) -> int:
+async def close_etcd_to_apps(cluster_dir: ClusterDir, *, wait_s: float, report: Report) -> int:
     """Close etcd to the applications, and return the number of steps.  May be repeated.
 
     An application that can't reach every node keeps its access, and is reported.
@@ -37,32 +37,34 @@ async def close_etcd_to_apps(here: ClusterDir, *, wait_s: float, report: Report)
     """
 
     async def look(name: str) -> tuple[str, ...]:
-        host = build_desired_host(here.config, name, load_host_bundle(here.config, here.path.absolute(), name))
-        async with connect_to_hosts(here, [host]) as remotes:
+        host = build_desired_host(
+            cluster_dir.config, name, load_host_bundle(cluster_dir.config, cluster_dir.path.absolute(), name)
+        )
+        async with connect_to_hosts(cluster_dir, [host]) as remotes:
             return await find_reasons_to_keep_etcd(remotes[name], host)
 
-    if not await reissue_app_certificates(here, look, report):
+    if not await reissue_app_certificates(cluster_dir, look, report):
         return 0
-    return await config_only_rollout(here, wait_s=wait_s, report=report).update_all(primary_last=False)
+    return await config_only_rollout(cluster_dir, wait_s=wait_s, report=report).update_all(primary_last=False)
 
 
-def list_apps_with_etcd_access(here: ClusterDir) -> list[str]:
+def list_apps_with_etcd_access(cluster_dir: ClusterDir) -> list[str]:
     """The applications that can write to etcd, if this directory can issue other certificates."""
-    home = here.path.absolute().parent
+    home = cluster_dir.path.absolute().parent
     if not (home / "ca" / "ca.key").exists():
         return []
-    return [name for name in here.config.provision.apps if app_certificates.has_etcd_access(home, name)]
+    return [name for name in cluster_dir.config.provision.apps if app_certificates.has_etcd_access(home, name)]
 
 
-async def reissue_app_certificates(here: ClusterDir, look: Look, report: Report) -> tuple[str, ...]:
+async def reissue_app_certificates(cluster_dir: ClusterDir, look: Look, report: Report) -> tuple[str, ...]:
     """Issue certificates without etcd access to the applications that are ready,
     and return their names.
 
     The certificates are only in the operator's directory so far.
     """
-    home = here.path.absolute().parent
+    home = cluster_dir.path.absolute().parent
     anew = []
-    for name in list_apps_with_etcd_access(here):
+    for name in list_apps_with_etcd_access(cluster_dir):
         lacking = await look(name)
         for words in lacking:
             report(Caution(f"{name} can still write to etcd: {words}"))

@@ -5,18 +5,18 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 
-from flightmode.config.databases import app_login_roles, password_file_name
+from flightmode.config.database_owner_rules import app_login_roles, password_file_name
 from flightmode.errors import DatabaseNotMade, ExtensionMissing, HostUnreachable, shell_quote
 from flightmode.model.member import NodeKind
+from flightmode.operations.checks.cluster_health import list_health_problems, poll_for_primary, wait_until_stable
 from flightmode.operations.checks.flight_guard import require_no_flight
-from flightmode.operations.checks.health import list_health_problems, poll_for_primary, wait_until_stable
 from flightmode.operations.clients.psql import SuperuserPsql
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.pki.passwords import read_valid_passwords
 from flightmode.provision import database_sql
-from flightmode.provision.app_logins import read_or_create_password
+from flightmode.provision.app_login_passwords import read_or_create_password
 from flightmode.provision.database_plan import (
     DatabaseChange,
     DatabaseInventory,
@@ -44,7 +44,7 @@ class DatabaseCreator:
     cluster is new, or in need of repair, it runs afterwards.
     """
 
-    here: ClusterDir
+    cluster_dir: ClusterDir
     wait_s: float
     report: Report
     is_due: bool = True
@@ -53,7 +53,7 @@ class DatabaseCreator:
 
     async def create_before_rollout(self, *, during_flight: bool = True) -> None:
         """Create what is missing, if possible now.  Raises ExtensionMissing, RequestWrong."""
-        if self.is_due and self.here.config.databases and await _find_healthy_primary(self.here):
+        if self.is_due and self.cluster_dir.config.databases and await _find_healthy_primary(self.cluster_dir):
             try:
                 await self._create_missing(during_flight=during_flight)
             except DatabaseNotMade as failure:
@@ -64,16 +64,16 @@ class DatabaseCreator:
 
     async def _rollout_brings_extensions(self) -> bool:
         """Whether `postgres.extensions` brings all the files that are missing."""
-        async with _connect_database_nodes(self.here, self.lost) as servers:
-            found = await inspect_databases(self.here, servers, await self._wait_for_primary())
-        return not list_missing_extensions(self.here.config, found, after_rollout=True)
+        async with _connect_database_nodes(self.cluster_dir, self.lost) as servers:
+            found = await inspect_databases(self.cluster_dir, servers, await self._wait_for_primary())
+        return not list_missing_extensions(self.cluster_dir.config, found, after_rollout=True)
 
     async def create_after_rollout(self, *, replaces_node: bool = False) -> int:
         """Create and count what is still missing.  A node's replacement must be able to finish.
 
         Raises ExtensionMissing, DatabaseNotMade, RequestUnfinished, HostUnreachable.
         """
-        if not (self.is_due and self.here.config.databases):
+        if not (self.is_due and self.cluster_dir.config.databases):
             return 0
         try:
             await self._create_missing(during_flight=True)
@@ -85,11 +85,11 @@ class DatabaseCreator:
 
     async def _create_missing(self, *, during_flight: bool) -> None:
         """After a failover in the middle, continue on the new primary."""
-        here, report, primary = self.here, self.report, await self._wait_for_primary()
+        cluster_dir, report, primary = self.cluster_dir, self.report, await self._wait_for_primary()
         while self.is_due:
             try:
-                async with _connect_database_nodes(here, self.lost) as servers:
-                    made = await create_on_primary(here, servers, primary, report, during_flight=during_flight)
+                async with _connect_database_nodes(cluster_dir, self.lost) as servers:
+                    made = await create_on_primary(cluster_dir, servers, primary, report, during_flight=during_flight)
                 self.steps, self.is_due = made, False
             except (DatabaseNotMade, HostUnreachable):
                 before, primary = primary, await self._wait_for_primary()
@@ -98,46 +98,46 @@ class DatabaseCreator:
                 report(f"{primary} is now the primary: continuing there")
 
     async def _wait_for_primary(self) -> str:
-        status = await wait_until_stable(self.here, self.wait_s, partial(list_health_problems, lost=self.lost))
+        status = await wait_until_stable(self.cluster_dir, self.wait_s, partial(list_health_problems, lost=self.lost))
         return str(status.writes)
 
 
-async def plan_databases(here: ClusterDir, report: Report) -> list[HostPlan]:
+async def plan_databases(cluster_dir: ClusterDir, report: Report) -> list[HostPlan]:
     """Return what `DatabaseCreator` would do.  Changes nothing.  Raises ExtensionMissing."""
-    if not here.config.databases:
+    if not cluster_dir.config.databases:
         return []
-    primary = await _find_healthy_primary(here)
+    primary = await _find_healthy_primary(cluster_dir)
     if primary is None:
-        titles = [f"create the database {name}, unless it exists" for name in here.config.databases]
+        titles = [f"create the database {name}, unless it exists" for name in cluster_dir.config.databases]
         return [HostPlan(_ANY, (), tuple(map(ProvisionStep, titles)))]
-    async with _connect_database_nodes(here, ()) as servers:
-        found = await inspect_databases(here, servers, primary)
-    todo = _plan_changes(here, found, after_rollout=True)
-    _report_differences(here, found, report)
+    async with _connect_database_nodes(cluster_dir, ()) as servers:
+        found = await inspect_databases(cluster_dir, servers, primary)
+    todo = _plan_changes(cluster_dir, found, after_rollout=True)
+    _report_differences(cluster_dir, found, report)
     return [HostPlan(_ANY, (), tuple(ProvisionStep(each.title) for each in todo))] if todo else []
 
 
 async def create_on_primary(
-    here: ClusterDir, servers: Servers, primary: str, report: Report, *, during_flight: bool = True
+    cluster_dir: ClusterDir, servers: Servers, primary: str, report: Report, *, during_flight: bool = True
 ) -> int:
     """Make the changes on one primary, and count them.  Raises like `DatabaseCreator.create_after_rollout`."""
-    found = await inspect_databases(here, servers, primary)
-    todo = _plan_changes(here, found)
+    found = await inspect_databases(cluster_dir, servers, primary)
+    todo = _plan_changes(cluster_dir, found)
     if todo:
-        await require_no_flight(here, during_flight=during_flight)
+        await require_no_flight(cluster_dir, during_flight=during_flight)
         for each in todo:
             report(f"{each.title}: {primary}")
             await servers[primary].run_script(each.title, each.script, each.database)
-        found = await inspect_databases(here, servers, primary)
-        if left := _plan_changes(here, found):
+        found = await inspect_databases(cluster_dir, servers, primary)
+        if left := _plan_changes(cluster_dir, found):
             raise DatabaseNotMade(f"{primary} did not keep this change: {left[0].title}")
-    _report_differences(here, found, report)
+    _report_differences(cluster_dir, found, report)
     return len(todo)
 
 
-async def inspect_databases(here: ClusterDir, servers: Servers, primary: str) -> DatabaseInventory:
+async def inspect_databases(cluster_dir: ClusterDir, servers: Servers, primary: str) -> DatabaseInventory:
     """Inspect the primary, and ask every node for its extensions.  Raises DatabaseNotMade."""
-    config, server = here.config, servers[primary]
+    config, server = cluster_dir.config, servers[primary]
     query = database_sql.inventory_query(app_login_roles(config), config.databases)
     said = await server.query_json("databases", query)
     if not said["is_primary"]:
@@ -155,32 +155,36 @@ async def inspect_databases(here: ClusterDir, servers: Servers, primary: str) ->
     return DatabaseInventory(primary, roles, databases, offered)
 
 
-def _plan_changes(here: ClusterDir, found: DatabaseInventory, *, after_rollout: bool = False) -> list[DatabaseChange]:
-    config, home = here.config, here.path.absolute().parent
+def _plan_changes(
+    cluster_dir: ClusterDir, found: DatabaseInventory, *, after_rollout: bool = False
+) -> list[DatabaseChange]:
+    config, home = cluster_dir.config, cluster_dir.path.absolute().parent
     if missing := list_missing_extensions(config, found, after_rollout=after_rollout):
         text = "\n".join([*missing, "Every database node needs the files, or it can't take over."])
-        raise ExtensionMissing(text, hint=f"flightmode provision --config {shell_quote(here.path)}")
+        raise ExtensionMissing(text, hint=f"flightmode provision --config {shell_quote(cluster_dir.path)}")
     return plan_database_changes(
         config, found, {role: read_or_create_password(home, role) for role in app_login_roles(config)}
     )
 
 
-def _report_differences(here: ClusterDir, found: DatabaseInventory, report: Report) -> None:
-    secrets = here.path.absolute().parent / "secrets"
-    passwords = {role: read_valid_passwords(secrets, password_file_name(role)) for role in app_login_roles(here.config)}
-    for words in describe_differences(here.config, found, passwords):
+def _report_differences(cluster_dir: ClusterDir, found: DatabaseInventory, report: Report) -> None:
+    secrets = cluster_dir.path.absolute().parent / "secrets"
+    passwords = {
+        role: read_valid_passwords(secrets, password_file_name(role)) for role in app_login_roles(cluster_dir.config)
+    }
+    for words in describe_differences(cluster_dir.config, found, passwords):
         report(Caution(words))
 
 
-async def _find_healthy_primary(here: ClusterDir) -> str | None:
-    status = await poll_for_primary(here, 0.0)
+async def _find_healthy_primary(cluster_dir: ClusterDir) -> str | None:
+    status = await poll_for_primary(cluster_dir, 0.0)
     return None if status is None or list_health_problems(status) else str(status.writes)
 
 
 @asynccontextmanager
-async def _connect_database_nodes(here: ClusterDir, lost: Collection[str]) -> AsyncIterator[Servers]:
-    config, toml = here.config, here.path.absolute()
+async def _connect_database_nodes(cluster_dir: ClusterDir, lost: Collection[str]) -> AsyncIterator[Servers]:
+    config, toml = cluster_dir.config, cluster_dir.path.absolute()
     nodes = (name for name, each in config.nodes.items() if each.kind is NodeKind.DATABASE)
     hosts = [build_desired_host(config, n, load_host_bundle(config, toml, n)) for n in nodes if n not in lost]
-    async with connect_to_hosts(here, hosts) as remotes:
+    async with connect_to_hosts(cluster_dir, hosts) as remotes:
         yield {name: SuperuserPsql(config, name, remote) for name, remote in remotes.items()}

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, ClassVar
 
 from flightmode.hooks import load_all_hooks
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Report
+from flightmode.operations.local.progress_events import Report
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.step import HostPlan
 
 if TYPE_CHECKING:
-    from flightmode.operations.rollout.cluster_access import ClusterAccess
+    from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 
 Drain = AbstractAsyncContextManager[None]
 
@@ -22,7 +22,7 @@ Drain = AbstractAsyncContextManager[None]
 class Rollout:
     """A change whose hosts have run their own steps.  The parts share it for the rest."""
 
-    here: ClusterDir
+    cluster_dir: ClusterDir
     planned: Sequence[tuple[DesiredHost, HostPlan]]
     wait_s: float
     report: Report
@@ -88,18 +88,18 @@ def raise_if_unfinished(rollout: Rollout) -> None:
         part.raise_if_unfinished(rollout)
 
 
-async def end_drains(here: ClusterDir, machine: str, *, again: str, wait_s: float, report: Report) -> None:
+async def end_drains(cluster_dir: ClusterDir, machine: str, *, again: str, wait_s: float, report: Report) -> None:
     """End the drains that an operation has made of this machine.  Raises EntryUnfinished."""
     for part in load_all_hooks(RolloutHooks):
-        await part.end_drain(here, machine, again, wait_s, report)
+        await part.end_drain(cluster_dir, machine, again, wait_s, report)
 
 
 @asynccontextmanager
 async def drain_leaving(
-    here: ClusterDir, machines: Sequence[str], access: "ClusterAccess", report: Report
+    cluster_dir: ClusterDir, machines: Sequence[str], access: "ClusterAccess", report: Report
 ) -> AsyncIterator[None]:
     """Drain these machines until `end_drains`.  Raises RequestRefused if customers need them."""
     async with AsyncExitStack() as stack:
         for part in load_all_hooks(RolloutHooks):
-            await stack.enter_async_context(part.drain_leaving(here, machines, access, report))
+            await stack.enter_async_context(part.drain_leaving(cluster_dir, machines, access, report))
         yield

@@ -11,50 +11,50 @@ from types import MappingProxyType
 
 from flightmode.errors import BundleMissing
 from flightmode.hooks import load_all_hooks
+from flightmode.model.host_process_releases import FENCE
 from flightmode.model.member import NodeKind
 from flightmode.model.plural import format_count
-from flightmode.model.processes import FENCE
 from flightmode.model.provision_progress import ProvisionProgress
-from flightmode.operations.checks.firewall_hints import add_firewall_hints
-from flightmode.operations.checks.flight_guard import require_no_flight
-from flightmode.operations.checks.health import (
+from flightmode.operations.checks.cluster_health import (
     list_health_problems,
     wait_for_new_member,
     wait_until_healthy,
     wait_until_serving,
     wait_until_stable,
 )
-from flightmode.operations.checks.locales import plan_locales
+from flightmode.operations.checks.firewall_hints import add_firewall_hints
+from flightmode.operations.checks.flight_guard import require_no_flight
+from flightmode.operations.checks.missing_locales import plan_locales
 from flightmode.operations.checks.node_identity import check_etcd_data_present, check_no_node_moved
-from flightmode.operations.checks.outdated_directory import is_directory_current
-from flightmode.operations.checks.ports import check_ports
-from flightmode.operations.checks.release_check import verify_release
+from flightmode.operations.checks.port_connectivity import check_ports
+from flightmode.operations.checks.stale_local_passwords import is_directory_current
+from flightmode.operations.checks.verify_running_releases import verify_release
 from flightmode.operations.checks.wait_for_proxies import wait_for_proxies
 from flightmode.operations.clients.api import StatusAnswer
-from flightmode.operations.clients.requests import OperatorRequest, operator_client, submit_and_wait
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
+from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client, submit_and_wait
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, Provisioned, Report
+from flightmode.operations.local.progress_events import Caution, Provisioned, Report
 from flightmode.operations.rollout.close_etcd_to_apps import close_etcd_to_apps
 from flightmode.operations.rollout.create_databases import DatabaseCreator, plan_databases
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, finish_rollout, raise_if_unfinished
 from flightmode.operations.rollout.initial_os_updates import Agrees, update_fresh_nodes
-from flightmode.operations.rollout.restarts import install_on_standbys_first, restart_hosts_in_turn
+from flightmode.operations.rollout.rolling_restarts import install_on_standbys_first, restart_hosts_in_turn
 from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
 from flightmode.provision.apply import Say, plan_all_hosts, run_plans
 from flightmode.provision.desired_state import FENCE as FENCE_UNIT
 from flightmode.provision.desired_state import DesiredFile, DesiredHost, Ownership
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.from_backup import BackupStartPoint, add_restore_to_plans, extract_restore_output
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle, new_passphrase_warning
 from flightmode.provision.plan import HostPlan
+from flightmode.provision.plan_cluster_from_backup import BackupStartPoint, add_restore_to_plans, extract_restore_output
 from flightmode.provision.release.wheels import FlightmodeRelease, build_release
-from flightmode.provision.rollout.etcd_members import promote_learners
-from flightmode.provision.rollout.host_order import split_off_restarts
+from flightmode.provision.rollout.host_restart_order import split_off_restarts
+from flightmode.provision.rollout.reconcile_etcd_members import promote_learners
 from flightmode.provision.run_timing import split_time_by_phase
 from flightmode.provision.step import AppWork
 from flightmode.remote.port import RemoteHost
-from flightmode.repository.settings import PASSPHRASE
+from flightmode.repository.pgbackrest_settings import PASSPHRASE
 
 Amend = Callable[[list[HostPlan]], list[HostPlan]]
 """Adds steps of its own to the hosts' plans."""
@@ -68,18 +68,18 @@ class _PlannedRun:
     plans: Sequence[HostPlan]
 
 
-async def preview_plans(here: ClusterDir, names: Sequence[str], report: Report) -> Sequence[HostPlan]:
+async def preview_plans(cluster_dir: ClusterDir, names: Sequence[str], report: Report) -> Sequence[HostPlan]:
     """Return the steps that `provision` would run.
 
     Changes nothing, and raises like `provision`.
     """
-    async with _connect_and_plan(here, names, {}, report) as planned:
-        has_server = any(_has_postgres(here, name) for name in names)
-        return [*planned.plans, *(await plan_databases(here, report) if has_server else ())]
+    async with _connect_and_plan(cluster_dir, names, {}, report) as planned:
+        has_server = any(_has_postgres(cluster_dir, name) for name in names)
+        return [*planned.plans, *(await plan_databases(cluster_dir, report) if has_server else ())]
 
 
 async def provision(
-    here: ClusterDir,
+    cluster_dir: ClusterDir,
     names: Sequence[str],
     *,
     extra: Mapping[str, tuple[DesiredFile, ...]] = MappingProxyType({}),
@@ -101,51 +101,53 @@ async def provision(
     """
     began_s = time.monotonic()
     if backup is not None:
-        _require_backup_passphrase(here)
-    databases = DatabaseCreator(here, wait_s, report, any(_has_postgres(here, n) for n in names), lost)
-    planning = partial(_connect_and_plan, here, names, extra, report, lost)
-    async with _plan_with_os_updates(here, planning, updates, report) as planned:
+        _require_backup_passphrase(cluster_dir)
+    databases = DatabaseCreator(cluster_dir, wait_s, report, any(_has_postgres(cluster_dir, n) for n in names), lost)
+    planning = partial(_connect_and_plan, cluster_dir, names, extra, report, lost)
+    async with _plan_with_os_updates(cluster_dir, planning, updates, report) as planned:
         stepped_s, heard, plans = (time.monotonic(), list[ProvisionProgress](), amend(list(planned.plans)))
         hear = partial(_record_and_report, heard, report)
         does = partial(run_plans, remotes=planned.remotes, release=planned.release, say=hear)
-        plans = plans if backup is None else add_restore_to_plans(here.config, plans, backup)
+        plans = plans if backup is None else add_restore_to_plans(cluster_dir.config, plans, backup)
         await databases.create_before_rollout(during_flight=during_flight)
-        await execute_plans(here, plans, does, hear, joining=[*extra], during_flight=during_flight, wait_s=wait_s)
+        await execute_plans(
+            cluster_dir, plans, does, hear, joining=[*extra], during_flight=during_flight, wait_s=wait_s
+        )
     settled_s = time.monotonic()
     steps = databases.steps + sum(len(each.steps) for each in plans)
     report(_summarize_work(steps, plans))
     with add_firewall_hints(plans):
-        await _reload_and_await_health(here, names, wait_s, lost)
-        steps += await _generate_restored_locales(here, planned, plans, report)
+        await _reload_and_await_health(cluster_dir, names, wait_s, lost)
+        steps += await _generate_restored_locales(cluster_dir, planned, plans, report)
         steps += await databases.create_after_rollout(replaces_node=bool(extra))
-        await wait_until_serving(here, planned.hosts, wait_s)
-    if {*here.config.nodes, *here.config.provision.apps} <= set(names):
-        steps += await close_etcd_to_apps(here, wait_s=wait_s, report=report)
+        await wait_until_serving(cluster_dir, planned.hosts, wait_s)
+    if {*cluster_dir.config.nodes, *cluster_dir.config.provision.apps} <= set(names):
+        steps += await close_etcd_to_apps(cluster_dir, wait_s=wait_s, report=report)
     done = list(zip(planned.hosts, plans, strict=True))
-    rollout = Rollout(here, done, wait_s, report, lost, replaces_node=bool(extra))
+    rollout = Rollout(cluster_dir, done, wait_s, report, lost, replaces_node=bool(extra))
     steps += await finish_rollout(rollout)
-    steps += await _finish_release(here, planned, report)
-    await wait_for_proxies(here, names, wait_s, report)
-    status = await _wait_for_healthy_status(here, wait_s, lost, has_newcomer=bool(extra))
+    steps += await _finish_release(cluster_dir, planned, report)
+    await wait_for_proxies(cluster_dir, names, wait_s, report)
+    status = await _wait_for_healthy_status(cluster_dir, wait_s, lost, has_newcomer=bool(extra))
     ended_s = time.monotonic()
     took = split_time_by_phase(heard, began_s=began_s, stepped_s=stepped_s, settled_s=settled_s, ended_s=ended_s)
     report(Provisioned(steps, took, status.body, tuple(sorted(lost))))
     _report_next_steps(rollout, heard)
     if not extra:  # The replacement of a node must be able to finish.
         raise_if_unfinished(rollout)
-    return here.config.nodes.keys() <= set(names) and not any(e.has_database for e in plans)
+    return cluster_dir.config.nodes.keys() <= set(names) and not any(e.has_database for e in plans)
 
 
-async def _finish_release(here: ClusterDir, planned: _PlannedRun, report: Report) -> int:
+async def _finish_release(cluster_dir: ClusterDir, planned: _PlannedRun, report: Report) -> int:
     """Verify the release.  Once all machines have it, orders need a signature.  Counts steps."""
-    await verify_release(here, planned.hosts, planned.release.name, report, spared=[FENCE])
-    if not {*here.machines} <= {each.name for each in planned.hosts}:
+    await verify_release(cluster_dir, planned.hosts, planned.release.name, report, spared=[FENCE])
+    if not {*cluster_dir.machines} <= {each.name for each in planned.hosts}:
         return 0
-    return await OrderKeyChange(here, report).enforce_signatures()
+    return await OrderKeyChange(cluster_dir, report).enforce_signatures()
 
 
 async def _generate_restored_locales(
-    here: ClusterDir, planned: _PlannedRun, done: Sequence[HostPlan], report: Report
+    cluster_dir: ClusterDir, planned: _PlannedRun, done: Sequence[HostPlan], report: Report
 ) -> int:
     """Only the running server can say which locales a backup needs.  Returns the steps' number.
 
@@ -153,20 +155,20 @@ async def _generate_restored_locales(
     """
     if not any(step.title == f"start {FENCE_UNIT}" for each in done for step in each.steps):
         return 0
-    hosts = [each for each in planned.hosts if _has_postgres(here, each.name)]
-    async with connect_to_hosts(here, hosts) as remotes:
+    hosts = [each for each in planned.hosts if _has_postgres(cluster_dir, each.name)]
+    async with connect_to_hosts(cluster_dir, hosts) as remotes:
         empty = [HostPlan(each.name, (), (), has_database=True) for each in hosts]
-        plans = await plan_locales(here.config, empty, remotes, report)
+        plans = await plan_locales(cluster_dir.config, empty, remotes, report)
         await run_plans(plans, remotes, planned.release, report)
     return sum(len(each.steps) for each in plans)
 
 
 async def _wait_for_healthy_status(
-    here: ClusterDir, wait_s: float, lost: Collection[str], *, has_newcomer: bool
+    cluster_dir: ClusterDir, wait_s: float, lost: Collection[str], *, has_newcomer: bool
 ) -> StatusAnswer:
     if has_newcomer:
-        await wait_for_new_member(here, wait_s)
-    return await wait_until_healthy(here, wait_s, partial(list_health_problems, lost=lost))
+        await wait_for_new_member(cluster_dir, wait_s)
+    return await wait_until_healthy(cluster_dir, wait_s, partial(list_health_problems, lost=lost))
 
 
 def _record_and_report(heard: list[ProvisionProgress], report: Report, step: ProvisionProgress) -> None:
@@ -196,7 +198,7 @@ def _restarts_or_removes_app(plan: HostPlan) -> bool:
 
 
 async def execute_plans(
-    here: ClusterDir,
+    cluster_dir: ClusterDir,
     plans: Sequence[HostPlan],
     does: Callable[[Sequence[HostPlan]], Awaitable[None]],
     say: Say,
@@ -213,19 +215,19 @@ async def execute_plans(
     """
     if any(each.steps or _restarts_or_removes_app(each) for each in plans):
         is_new = not any(each.has_database for each in plans)
-        await require_no_flight(here, during_flight=during_flight, is_new=is_new)
-    halves = [split_off_restarts(each) for each in await install_on_standbys_first(here, plans, does)]
+        await require_no_flight(cluster_dir, during_flight=during_flight, is_new=is_new)
+    halves = [split_off_restarts(each) for each in await install_on_standbys_first(cluster_dir, plans, does)]
     await does([at_once for at_once, _ in halves])
     if joining:
-        others = [each.name for each in plans if each.name in here.config.nodes.keys() - {*joining}]
-        async with tunnel_to_etcd(here, others) as store:
-            await promote_learners(store.members, here.config, joining, wait_s)
-    await restart_hosts_in_turn(here, [later for _, later in halves], does, say, wait_s=wait_s)
+        others = [each.name for each in plans if each.name in cluster_dir.config.nodes.keys() - {*joining}]
+        async with tunnel_to_etcd(cluster_dir, others) as store:
+            await promote_learners(store.members, cluster_dir.config, joining, wait_s)
+    await restart_hosts_in_turn(cluster_dir, [later for _, later in halves], does, say, wait_s=wait_s)
 
 
-def _require_backup_passphrase(here: ClusterDir) -> None:
+def _require_backup_passphrase(cluster_dir: ClusterDir) -> None:
     """Raise BundleMissing if the backups' passphrase is missing.  A new one would open nothing."""
-    path = here.path.absolute().parent / "secrets" / PASSPHRASE
+    path = cluster_dir.path.absolute().parent / "secrets" / PASSPHRASE
     if not path.exists():
         text = f"{path} is missing: restore it from the copy that you kept elsewhere"
         raise BundleMissing(text, hint=f"ls -l {path.parent}")
@@ -233,7 +235,7 @@ def _require_backup_passphrase(here: ClusterDir) -> None:
 
 @asynccontextmanager
 async def _plan_with_os_updates(
-    here: ClusterDir,
+    cluster_dir: ClusterDir,
     planning: Callable[[], AbstractAsyncContextManager[_PlannedRun]],
     updates: Agrees | None,
     report: Report,
@@ -243,7 +245,7 @@ async def _plan_with_os_updates(
     A question takes time, and an update may reboot.  So after either, connect and plan again.
     """
     async with planning() as planned:
-        if updates is None or not await update_fresh_nodes(here, planned.hosts, updates, report):
+        if updates is None or not await update_fresh_nodes(cluster_dir, planned.hosts, updates, report):
             yield planned
             return
     async with planning() as planned:
@@ -252,17 +254,17 @@ async def _plan_with_os_updates(
 
 @asynccontextmanager
 async def _connect_and_plan(
-    here: ClusterDir,
+    cluster_dir: ClusterDir,
     names: Sequence[str],
     extra: Mapping[str, tuple[DesiredFile, ...]],
     report: Report,
     lost: Collection[str] = (),
 ) -> AsyncIterator[_PlannedRun]:
-    known = await check_no_node_moved(here, lost)
+    known = await check_no_node_moved(cluster_dir, lost)
     # A new machine knows no change of a password, so its own plan would notice nothing.
-    if not any(_has_postgres(here, name) for name in names) and not await is_directory_current(here):
+    if not any(_has_postgres(cluster_dir, name) for name in names) and not await is_directory_current(cluster_dir):
         report(Caution("No database node could confirm that these passwords are the newest."))
-    config, toml = here.config, here.path.absolute()
+    config, toml = cluster_dir.config, cluster_dir.path.absolute()
     keep = new_passphrase_warning(config, toml)
     hosts = [
         _add_files_to_host(build_desired_host(config, n, load_host_bundle(config, toml, n)), extra.get(n, ()))
@@ -271,19 +273,19 @@ async def _connect_and_plan(
     if keep is not None:
         report(Caution(keep))
     for words in list_expiry_warnings(config, toml, names):
-        report(Caution(f"{words}: flightmode certs renew --config {here.path}"))
-    async with connect_to_hosts(here, hosts) as remotes:
+        report(Caution(f"{words}: flightmode certs renew --config {cluster_dir.path}"))
+    async with connect_to_hosts(cluster_dir, hosts) as remotes:
         report(f"checking {', '.join(names)} and building the Flightmode packages")
         release = await asyncio.to_thread(build_release)
         plans = await plan_all_hosts(config, hosts, remotes, release)
-        await check_etcd_data_present(here, known, remotes)
+        await check_etcd_data_present(cluster_dir, known, remotes)
         await check_ports(config, hosts, remotes, report)
         plans = await plan_locales(config, plans, remotes, report)
         yield _PlannedRun(hosts, remotes, release, plans)
 
 
 async def _reload_and_await_health(
-    here: ClusterDir, names: Sequence[str], wait_s: float, lost: Collection[str]
+    cluster_dir: ClusterDir, names: Sequence[str], wait_s: float, lost: Collection[str]
 ) -> None:
     """Reload every PostgreSQL, and wait until the cluster is healthy.
 
@@ -291,18 +293,18 @@ async def _reload_and_await_health(
     between writing and reloading.
     """
     lacking = partial(list_health_problems, lost=lost)
-    await wait_until_healthy(here, wait_s, lacking)
-    again = [name for name in names if _has_postgres(here, name)]
+    await wait_until_healthy(cluster_dir, wait_s, lacking)
+    again = [name for name in names if _has_postgres(cluster_dir, name)]
     if not again:
         return
-    async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+    async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
         for name in again:
             await submit_and_wait(cluster, OperatorRequest("/reload", {"node": name}, wait_s))
-    await wait_until_stable(here, wait_s, lacking)
+    await wait_until_stable(cluster_dir, wait_s, lacking)
 
 
-def _has_postgres(here: ClusterDir, name: str) -> bool:
-    node = here.config.nodes.get(name)
+def _has_postgres(cluster_dir: ClusterDir, name: str) -> bool:
+    node = cluster_dir.config.nodes.get(name)
     return node is not None and node.kind is NodeKind.DATABASE
 
 

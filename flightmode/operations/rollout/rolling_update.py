@@ -9,8 +9,8 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from flightmode.config.derive_entry_site import entry_machines
 from flightmode.config.derived_values import ssh_login_for_host
-from flightmode.config.entry_site import entry_machines
 from flightmode.errors import (
     HostRefused,
     HostUnreachable,
@@ -22,20 +22,20 @@ from flightmode.errors import (
 )
 from flightmode.hooks import load_all_hooks
 from flightmode.model.status import Status
-from flightmode.operations.checks.extensions import check_standby_extensions, primary_and_standbys
-from flightmode.operations.checks.health import (
+from flightmode.operations.checks.cluster_health import (
     fetch_status,
     list_health_problems,
     wait_for_entries,
     wait_until_agent_answers,
     wait_until_stable,
 )
+from flightmode.operations.checks.extensions_before_switchover import check_standby_extensions, primary_and_standbys
 from flightmode.operations.checks.node_identity import check_no_node_moved
-from flightmode.operations.clients.requests import OperatorRequest, operator_client, submit_and_wait
 from flightmode.operations.clients.ssh import connect_to_hosts
+from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client, submit_and_wait
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.pending_changes import require_nothing_pending
-from flightmode.operations.local.progress import Report
+from flightmode.operations.local.progress_events import Report
+from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, end_drains, finish_rollout
 from flightmode.provision.apply import prepare_release_for_plans, run_plans
 from flightmode.provision.desired_state import DesiredHost
@@ -43,7 +43,7 @@ from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import FlightmodeRelease
-from flightmode.provision.rollout import host_order
+from flightmode.provision.rollout import host_restart_order
 from flightmode.remote.port import RemoteHost
 from flightmode.remote.ssh import REFUSED_AGAIN_S
 
@@ -61,7 +61,7 @@ class RollingUpdate:
 
     def __init__(
         self,
-        here: ClusterDir,
+        cluster_dir: ClusterDir,
         planner: Planner,
         release: FlightmodeRelease,
         *,
@@ -80,18 +80,18 @@ class RollingUpdate:
         With `drains_as`, the user's command, each entry machine is drained for its turn.
         Only `with_app` does a running application get its changed settings.
         """
-        require_nothing_pending(here, goes_on)
-        self._here, self._planner, self._release = here, planner, release
+        require_nothing_pending(cluster_dir, goes_on)
+        self._cluster_dir, self._planner, self._release = cluster_dir, planner, release
         self._wait_s, self._report, self._rounds = wait_s, report, rounds
         self._lost, self._again = lost, drains_as
-        self.drains = entry_machines(here.config) if drains_as else ()
+        self.drains = entry_machines(cluster_dir.config) if drains_as else ()
         self._planned = dict[str, tuple[DesiredHost, HostPlan]]()
-        self.rollout = Rollout(here, (), wait_s, report, lost, with_app)
+        self.rollout = Rollout(cluster_dir, (), wait_s, report, lost, with_app)
         """What the parts have done, and left, in `update_all`."""
 
     async def find_healthy_primary(self) -> str:
         """Return the primary.  Raises RequestWrong if the cluster is not healthy."""
-        return await find_primary(self._here, self._lost)
+        return await find_primary(self._cluster_dir, self._lost)
 
     async def update_all(self, *, primary_last: bool) -> int:
         """Update every machine, and return the number of steps.  May be repeated after any failure.
@@ -99,52 +99,52 @@ class RollingUpdate:
         `primary_last`: the steps disturb PostgreSQL, so switch over before the primary's turn.
         Raises RequestWrong, RequestRefused, RequestUnfinished, and what `run_plans` raises.
         """
-        await check_no_node_moved(self._here, self._lost)
+        await check_no_node_moved(self._cluster_dir, self._lost)
         steps, order = 0, self.order_machines(await self.find_healthy_primary())
         if self._release.name:
             # For all machines at once: no build may begin, or fail, in the middle of an upgrade.
             hosts = [self.desired_host(name) for name in order]
-            async with connect_to_hosts(self._here, hosts) as remotes:
+            async with connect_to_hosts(self._cluster_dir, hosts) as remotes:
                 plans = await self._planner(hosts, remotes)
                 await prepare_release_for_plans(plans, remotes, self._release, self._report)
         for name in order:
             steps += await self._drain_and_update(name, primary_last=primary_last)
-        here, wait_s = self._here, self._wait_s
+        cluster_dir, wait_s = self._cluster_dir, self._wait_s
         # Check every entry, even without steps: an earlier run may have stopped at this check.
-        entries = [self.desired_host(name) for name in order if name in entry_machines(here.config)]
-        await wait_for_entries(here, entries, wait_s)
+        entries = [self.desired_host(name) for name in order if name in entry_machines(cluster_dir.config)]
+        await wait_for_entries(cluster_dir, entries, wait_s)
         self.rollout = replace(self.rollout, planned=[*self._planned.values()], caught_up=[], kept=[])
         return steps + await finish_rollout(self.rollout)
 
     async def _drain_and_update(self, name: str, *, primary_last: bool) -> int:
         """Move customers and writes away from one machine if necessary, and update it."""
-        here, again, report = self._here, self._again, self._report
+        cluster_dir, again, report = self._cluster_dir, self._again, self._report
         # Ask each time, because a failover may have changed the primary.
         leads = name == await self.find_healthy_primary() and primary_last
         has_steps = (leads or name in self.drains) and (await self.plan_machines([name]))[0].steps
         async with AsyncExitStack() as stack:
             if has_steps and name in self.drains:
                 for part in load_all_hooks(RolloutHooks):
-                    await stack.enter_async_context(part.drain_machine(here, name, again, report))
+                    await stack.enter_async_context(part.drain_machine(cluster_dir, name, again, report))
                 leads = name == await self.find_healthy_primary() and primary_last
             if has_steps and leads:
                 await self.switch_over(name)
             steps = await self._update_machine(name)
         if again:
-            await end_drains(here, name, again=again, wait_s=self._wait_s, report=report)
+            await end_drains(cluster_dir, name, again=again, wait_s=self._wait_s, report=report)
         return steps
 
     def order_machines(self, primary: str) -> list[str]:
         """Return the machines in order: witnesses, standbys, the primary, then the applications."""
-        config = self._here.config
-        nodes = [name for name in host_order.order_nodes(config, primary) if name not in self._lost]
+        config = self._cluster_dir.config
+        nodes = [name for name in host_restart_order.order_nodes(config, primary) if name not in self._lost]
         return [*nodes, *config.provision.apps]
 
     async def plan_machines(self, names: list[str]) -> list[HostPlan]:
         """Return the remaining steps for these machines.  Changes nothing."""
-        await check_no_node_moved(self._here, self._lost)
+        await check_no_node_moved(self._cluster_dir, self._lost)
         hosts = [self.desired_host(name) for name in names]
-        async with connect_to_hosts(self._here, hosts) as remotes:
+        async with connect_to_hosts(self._cluster_dir, hosts) as remotes:
             return await self._planner(hosts, remotes)
 
     async def _update_machine(self, name: str) -> int:
@@ -152,7 +152,7 @@ class RollingUpdate:
         host, steps, rebooted = self.desired_host(name), 0, False
         for _ in range(self._rounds):
             before = ""
-            async with connect_to_hosts(self._here, [host]) as remotes:
+            async with connect_to_hosts(self._cluster_dir, [host]) as remotes:
                 (plan,) = await self._planner([host], remotes)
                 self._planned[name] = (host, plan)
                 if not plan.steps:
@@ -164,7 +164,7 @@ class RollingUpdate:
                     before = (await remotes[name].run(BOOT_ID)).out
                 await run_plans([plan], remotes, self._release, self._report)
             if _has_reboot_step(plan):
-                await wait_for_reboot(self._here, host, before, self._wait_s)
+                await wait_for_reboot(self._cluster_dir, host, before, self._wait_s)
                 rebooted = True
             steps += len(plan.steps)
         if steps:
@@ -182,58 +182,58 @@ class RollingUpdate:
         units = " ".join(services)
         all_active = f"for unit in {units}; do systemctl is-active $unit; done"
         command = f"timeout {self._wait_s:.0f} sh -c {shlex.quote(_render_wait_for_units(services))}"
-        async with connect_to_hosts(self._here, [host]) as remotes:
+        async with connect_to_hosts(self._cluster_dir, [host]) as remotes:
             link = remotes[host.name]
             if (await link.run(command, within_s=self._wait_s + _ASK_WITHIN_S)).status != 0:
                 said = (await link.run(all_active)).out
                 text = f"{host.name}: some units are not running: {units}: {said.split()}"
                 raise StepFailed(text, hint="flightmode logs")
-        if host.name in self._here.config.nodes:
-            await wait_until_agent_answers(self._here, host.name, self._wait_s)
-        await wait_for_entries(self._here, [host], self._wait_s)
+        if host.name in self._cluster_dir.config.nodes:
+            await wait_until_agent_answers(self._cluster_dir, host.name, self._wait_s)
+        await wait_for_entries(self._cluster_dir, [host], self._wait_s)
 
     def desired_host(self, name: str) -> DesiredHost:
         """Return this machine's desired state."""
-        config, toml = self._here.config, self._here.path.absolute()
+        config, toml = self._cluster_dir.config, self._cluster_dir.path.absolute()
         return build_desired_host(config, name, load_host_bundle(config, toml, name))
 
     async def wait_until_stable(self) -> None:
         """Wait until the cluster has been healthy for a while.  Raises RequestUnfinished."""
-        await wait_until_stable(self._here, self._wait_s, partial(list_health_problems, lost=self._lost))
+        await wait_until_stable(self._cluster_dir, self._wait_s, partial(list_health_problems, lost=self._lost))
 
     async def switch_over(self, primary: str) -> None:
         """Switch over to another node.  Raises RequestRefused, RequestUnfinished."""
         hosts = [self.desired_host(name) for name in primary_and_standbys(await self.fetch_status(), primary)]
-        async with connect_to_hosts(self._here, hosts) as remotes:
-            await check_standby_extensions(self._here.config, primary, remotes)
-        async with operator_client(self._here, self._here.find_operator_cert(None, None)) as cluster:
+        async with connect_to_hosts(self._cluster_dir, hosts) as remotes:
+            await check_standby_extensions(self._cluster_dir.config, primary, remotes)
+        async with operator_client(self._cluster_dir, self._cluster_dir.find_operator_cert(None, None)) as cluster:
 
             def led_by_another(status: Status) -> bool:
                 return status.writes not in (None, primary)
 
-            wish = OperatorRequest("/switchover", {}, SWITCHOVER_WITHIN_S, led_by_another)
+            request = OperatorRequest("/switchover", {}, SWITCHOVER_WITHIN_S, led_by_another)
             self.report_progress(f"switchover: {primary} is the primary, and is next to be updated")
-            await submit_and_wait(cluster, wish)
+            await submit_and_wait(cluster, request)
         if (await self.fetch_status()).writes == primary:
             raise RequestRefused(f"{primary} is the primary again", hint="flightmode why")
         await self.wait_until_stable()
 
     async def submit_node_request(self, path: str, name: str) -> None:
         """Send a request for one node, and wait until the cluster is healthy again."""
-        async with operator_client(self._here, self._here.find_operator_cert(None, None)) as cluster:
+        async with operator_client(self._cluster_dir, self._cluster_dir.find_operator_cert(None, None)) as cluster:
             await submit_and_wait(cluster, OperatorRequest(path, {"node": name}, self._wait_s))
         await self.wait_until_stable()
 
     async def fetch_status(self) -> Status:
         """Return the status from the best informed node."""
-        return await fetch_status(self._here)
+        return await fetch_status(self._cluster_dir)
 
     def report_progress(self, words: str) -> None:
         """Report progress."""
         self._report(words)
 
 
-async def wait_for_reboot(here: ClusterDir, host: DesiredHost, before: str, wait_s: float) -> None:
+async def wait_for_reboot(cluster_dir: ClusterDir, host: DesiredHost, before: str, wait_s: float) -> None:
     """Wait until the host answers after its reboot.  `before` is its previous `BOOT_ID`.
 
     Raises RequestUnfinished, HostKeyChanged.
@@ -242,7 +242,7 @@ async def wait_for_reboot(here: ClusterDir, host: DesiredHost, before: str, wait
     while time.monotonic() < until_s:
         pause_s = _POLL_S
         try:
-            async with connect_to_hosts(here, [host]) as remotes:
+            async with connect_to_hosts(cluster_dir, [host]) as remotes:
                 answer = await remotes[host.name].run(BOOT_ID, within_s=_ASK_WITHIN_S)
             if answer.status == 0 and answer.out != before:
                 return
@@ -253,19 +253,19 @@ async def wait_for_reboot(here: ClusterDir, host: DesiredHost, before: str, wait
             last, pause_s = away.message, REFUSED_AGAIN_S
         await asyncio.sleep(pause_s)
     text = f"{host.name} is not back from its reboot after {wait_s:.0f} s: {last}"
-    raise RequestUnfinished(text, hint=f"ssh {ssh_login_for_host(here.config, host.host)}")
+    raise RequestUnfinished(text, hint=f"ssh {ssh_login_for_host(cluster_dir.config, host.host)}")
 
 
-async def find_primary(here: ClusterDir, lost: Collection[str] = ()) -> str:
+async def find_primary(cluster_dir: ClusterDir, lost: Collection[str] = ()) -> str:
     """Return the primary.
 
     Raises RequestWrong if the cluster is not healthy, or NodeUnreachable.
     """
-    status = await fetch_status(here)
+    status = await fetch_status(cluster_dir)
     lacking = list_health_problems(status, lost)
     if lacking:
         text = f"the cluster is not healthy: {'; '.join(lacking)}"
-        raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(here.path)}")
+        raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(cluster_dir.path)}")
     return str(status.writes)
 
 

@@ -13,17 +13,17 @@ from flightmode.config.derived_values import list_database_nodes
 from flightmode.model.signing_keys import ORDER_KEY, OrderKeys
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Report
-from flightmode.pki.password_changes import CHANGES, record_password_change
+from flightmode.operations.local.progress_events import Report
+from flightmode.pki.password_change_log import CHANGES, record_password_change
 from flightmode.pki.passwords import generate_secret
 from flightmode.pki.private_files import write_private
 from flightmode.pki.signing_keys import read_or_create_order_keys, read_order_keys
 from flightmode.provision.apply import gather_facts, plan_all_hosts, run_plans
 from flightmode.provision.desired_state import ETC, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.enforce_signed_orders import PATH, refuses_unsigned_orders
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import ProvisionStep
+from flightmode.provision.prevent_unsigned_order_downgrade import PATH, refuses_unsigned_orders
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.remote.port import RemoteHost
 from flightmode.store.signed_store import SignedStore
@@ -31,18 +31,18 @@ from flightmode.store.signed_store import SignedStore
 Connect = Callable[[ClusterDir, Sequence[DesiredHost]], AbstractAsyncContextManager[Mapping[str, RemoteHost]]]
 
 
-async def sign_records_again(here: ClusterDir) -> None:
+async def sign_records_again(cluster_dir: ClusterDir) -> None:
     """Sign etcd's records with the directory's first key.  Raises HostUnreachable, StoreError."""
-    read_keys = partial(read_order_keys, here.path.absolute().parent / "secrets")
-    async with tunnel_to_etcd(here, list_database_nodes(here.config)) as store:
-        await SignedStore(store, here.config.cluster.name, read_keys).sign_all_again()
+    read_keys = partial(read_order_keys, cluster_dir.path.absolute().parent / "secrets")
+    async with tunnel_to_etcd(cluster_dir, list_database_nodes(cluster_dir.config)) as store:
+        await SignedStore(store, cluster_dir.config.cluster.name, read_keys).sign_all_again()
 
 
 @dataclass(frozen=True, slots=True)
 class OrderKeyChange:
     """Each method may be repeated after any failure, and raises like `run_plans`."""
 
-    here: ClusterDir
+    cluster_dir: ClusterDir
     report: Report
     connect: Connect = connect_to_hosts
     sign_again: Callable[[ClusterDir], Awaitable[None]] = sign_records_again
@@ -57,7 +57,7 @@ class OrderKeyChange:
             return 0
         # If this directory is an older copy, whatever is unsigned now is the witness's.
         if not await self._any_node_refuses_unsigned(before):
-            await self.sign_again(self.here)
+            await self.sign_again(self.cluster_dir)
         steps = await self._install_key_file(replace(before, accepts_unsigned=False))
         self.report("the nodes now obey only signed orders, so the witness can give none")
         return steps
@@ -70,24 +70,24 @@ class OrderKeyChange:
         record_password_change(self._cluster_dir / "secrets", ORDER_KEY)
         await self._install_key_file(replace(before, keys=(*before.keys, new)), with_changes=True)
         await self._install_key_file(replace(before, keys=(new, *before.keys)))
-        await self.sign_again(self.here)
+        await self.sign_again(self.cluster_dir)
         await self._install_key_file(replace(before, keys=(new,)))
 
     async def _any_node_refuses_unsigned(self, keys: OrderKeys) -> bool:
         hosts = self._list_hosts_with_files((PATH,))
-        async with self.connect(self.here, hosts) as remotes:
+        async with self.connect(self.cluster_dir, hosts) as remotes:
             found = [await gather_facts(remotes[each.name], each) for each in hosts]
         return any(refuses_unsigned_orders(facts, keys) for facts, _ in found)
 
     async def _install_key_file(self, keys: OrderKeys, *, with_changes: bool = False) -> int:
         """Write this file, here and on the database nodes, and perhaps the list of changes."""
-        here, config = self.here, self.here.config
+        cluster_dir, config = self.cluster_dir, self.cluster_dir.config
         copies = self._cluster_dir.glob(f"nodes/*/secrets/{ORDER_KEY}")
         for path in (*copies, self._cluster_dir / "secrets" / ORDER_KEY):
             write_private(path, keys.render_file())
         paths = (PATH, f"{ETC}/secrets/{CHANGES}") if with_changes else (PATH,)
         hosts, writes = self._list_hosts_with_files(paths), partial(_step_writes_any_path, paths)
-        async with self.connect(here, hosts) as remotes:
+        async with self.connect(cluster_dir, hosts) as remotes:
             whole = await plan_all_hosts(config, hosts, remotes, None)
             plans = [replace(x, steps=tuple(filter(writes, x.steps))) for x in whole]
             await run_plans(plans, remotes, NOTHING_NEW, self.report)
@@ -95,13 +95,13 @@ class OrderKeyChange:
 
     def _list_hosts_with_files(self, paths: Sequence[str]) -> list[DesiredHost]:
         """Return the machines that get one of these files."""
-        config, toml = self.here.config, self.here.path.absolute()
-        hosts = (build_desired_host(config, x, load_host_bundle(config, toml, x)) for x in self.here.machines)
+        config, toml = self.cluster_dir.config, self.cluster_dir.path.absolute()
+        hosts = (build_desired_host(config, x, load_host_bundle(config, toml, x)) for x in self.cluster_dir.machines)
         return [host for host in hosts if any(each.path in paths for each in host.files)]
 
     @property
     def _cluster_dir(self) -> Path:
-        return self.here.path.absolute().parent
+        return self.cluster_dir.path.absolute().parent
 
 
 def _step_writes_any_path(paths: Sequence[str], step: ProvisionStep) -> bool:

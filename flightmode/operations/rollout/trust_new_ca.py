@@ -13,13 +13,17 @@ from dataclasses import replace
 
 from flightmode.errors import RequestWrong, shell_quote
 from flightmode.model import cache
-from flightmode.model.entry_settings import DIRECTORY
+from flightmode.model.entry_controller_settings import DIRECTORY
 from flightmode.model.status import Status
-from flightmode.operations.checks.health import list_health_problems
+from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.pending_changes import old_ca_path, read_skipped_nodes, require_nothing_pending
-from flightmode.operations.local.progress import Caution, Report
-from flightmode.operations.rollout.cluster_access import ClusterAccess
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.operations.local.unfinished_node_replacements import (
+    old_ca_path,
+    read_skipped_nodes,
+    require_nothing_pending,
+)
+from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.pki import RENEWAL
 from flightmode.pki.private_files import APPS, CLIENTS
 from flightmode.provision.apply import plan_all_hosts
@@ -33,7 +37,7 @@ from flightmode.remote.port import RemoteHost
 
 
 async def roll_out_both_cas(
-    here: ClusterDir, access: ClusterAccess, *, lost: Collection[str], wait_s: float, report: Report
+    cluster_dir: ClusterDir, access: ClusterAccess, *, lost: Collection[str], wait_s: float, report: Report
 ) -> int:
     """Make every machine except the `lost` nodes trust both CAs.  Return the number of steps.
 
@@ -42,21 +46,24 @@ async def roll_out_both_cas(
     """
 
     async def trust(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:
-        return await plan_all_hosts(here.config, list(map(with_ca_files_only, hosts)), remotes, None)
+        return await plan_all_hosts(cluster_dir.config, list(map(with_ca_files_only, hosts)), remotes, None)
 
-    goes_on = (old_ca_path(here.path),)
-    require_nothing_pending(here, goes_on)
-    _check_only_lost_are_down(here, await access.fetch_status(here), lost)
+    goes_on = (old_ca_path(cluster_dir.path),)
+    require_nothing_pending(cluster_dir, goes_on)
+    _check_only_lost_are_down(cluster_dir, await access.fetch_status(cluster_dir), lost)
     if lost:
         # Plan all hosts first.  With a node lost, each etcd restart costs the majority, so none is
         # risked for a run that can't finish.
-        toml, names = here.path.absolute(), [n for n in here.machines if n not in lost]
-        hosts = [build_desired_host(here.config, name, load_host_bundle(here.config, toml, name)) for name in names]
-        async with access.connect_to_hosts(here, hosts) as remotes:
+        toml, names = cluster_dir.path.absolute(), [n for n in cluster_dir.machines if n not in lost]
+        hosts = [
+            build_desired_host(cluster_dir.config, name, load_host_bundle(cluster_dir.config, toml, name))
+            for name in names
+        ]
+        async with access.connect_to_hosts(cluster_dir, hosts) as remotes:
             await trust(hosts, remotes)
     but = f" but {' and '.join(lost)}" if lost else ""
     report(f"adding the new certificate authority to every machine{but}")
-    return await access.roll_out(here, trust, lost=lost, goes_on=goes_on, wait_s=wait_s, report=report)
+    return await access.roll_out(cluster_dir, trust, lost=lost, goes_on=goes_on, wait_s=wait_s, report=report)
 
 
 def with_ca_files_only(host: DesiredHost) -> DesiredHost:
@@ -72,9 +79,9 @@ def with_ca_files_only(host: DesiredHost) -> DesiredHost:
     return replace(host, files=tuple(files))
 
 
-def _check_only_lost_are_down(here: ClusterDir, status: Status, lost: Collection[str]) -> None:
+def _check_only_lost_are_down(cluster_dir: ClusterDir, status: Status, lost: Collection[str]) -> None:
     """Raise RequestWrong if a node in `lost` is still alive, or the other nodes are not healthy."""
-    config = shell_quote(here.path)
+    config = shell_quote(cluster_dir.path)
     silent = [node.name for node in status.nodes if not node.heard]
     for name in lost:
         if name not in silent or name == status.writes:
@@ -95,10 +102,10 @@ def _check_only_lost_are_down(here: ClusterDir, status: Status, lost: Collection
     raise RequestWrong(text, hint=f"flightmode certs renew --without {names} --config {config}")
 
 
-def report_remaining_commands(here: ClusterDir, report: Report) -> None:
+def report_remaining_commands(cluster_dir: ClusterDir, report: Report) -> None:
     """Report the commands that remain to be run while the lost CA is still trusted."""
-    if old_ca_path(here.path).exists():
-        lost, config = read_skipped_nodes(here.path), f"--config {shell_quote(here.path)}"
+    if old_ca_path(cluster_dir.path).exists():
+        lost, config = read_skipped_nodes(cluster_dir.path), f"--config {shell_quote(cluster_dir.path)}"
         steps = [*(f"flightmode node replace {name} {config}" for name in lost)]
         steps.append(f"{RENEWAL} {config}")
         text = "the machines still trust the lost authority. To remove it, run:"

@@ -9,7 +9,7 @@ import asyncio
 from typing import Final
 
 from flightmode.model.cache import EVICTS_ABOVE, QUEUE_DATABASE
-from flightmode.parts.cache.client import CacheConnection
+from flightmode.parts.cache.redis_admin_client import CacheConnection
 
 QUEUE_PREFIXES: Final = ("rq:", "redbeat:", "arq:", "saq:", "dramatiq:", "huey.", "bull:", "django_q:")
 """The beginnings of the keys of RQ, of Celery's scheduler RedBeat, and of other task queues."""

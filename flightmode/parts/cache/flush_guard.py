@@ -11,8 +11,8 @@ import time
 from typing import Final
 
 from flightmode.model.cache import APP
-from flightmode.parts.cache.client import CacheConnection
 from flightmode.parts.cache.eviction import IS_OF_QUEUE
+from flightmode.parts.cache.redis_admin_client import CacheConnection
 
 _EVERY_S: Final = 0.1
 HOLD_S: Final = 3600.0

@@ -9,17 +9,17 @@ from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from typing import IO, Final
 
-from flightmode.parts.exports.facts import LOCALE_PROBE, ExportFacts
-from flightmode.parts.exports.view_hashes import build_view_check
+from flightmode.parts.exports.materialized_view_check import build_view_check
+from flightmode.parts.exports.source_database_properties import LOCALE_PROBE, ExportFacts
 from flightmode.parts.imports.postgres.checks import FIXED_PATH_SINCE
-from flightmode.parts.imports.postgres.constraints import EXACT_CONSTANTS, FRAGILE
+from flightmode.parts.imports.postgres.copy_database_settings import LIBRARY_CALLS, can_affect_results, is_like_c_locale
 from flightmode.parts.imports.postgres.dump_archive import SET_PATH
 from flightmode.parts.imports.postgres.dump_splitter import AFTER, BEFORE, DumpSection, DumpSplitter
-from flightmode.parts.imports.postgres.facts import format_name_list
-from flightmode.parts.imports.postgres.function_search_paths import build_path_change
-from flightmode.parts.imports.postgres.search_path import join_path, list_ddl_schemas, split_path
-from flightmode.parts.imports.postgres.settings import LIBRARY_CALLS, can_affect_results, is_like_c_locale
-from flightmode.postgres.sql.data_session import READING_TEXT, quote_literal
+from flightmode.parts.imports.postgres.fact_types import format_name_list
+from flightmode.parts.imports.postgres.search_path_parsing import join_path, list_ddl_schemas, split_path
+from flightmode.parts.imports.postgres.suspend_constraints import EXACT_CONSTANTS, FRAGILE
+from flightmode.parts.imports.postgres.temporary_function_search_path import build_path_change
+from flightmode.postgres.sql.row_transfer_session import READING_TEXT, quote_literal
 
 _OF_STATEMENTS: Final = ("standard_conforming_strings", "search_path")
 _OF_THE_SCRIPT: Final = (*_OF_STATEMENTS, *READING_TEXT, "lc_monetary")

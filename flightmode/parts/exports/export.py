@@ -13,13 +13,13 @@ from typing import IO, Final
 
 from flightmode.errors import DatabaseNotMade, ExportFailed, HostUnreachable, shell_quote
 from flightmode.operations.clients.psql import SuperuserPsql
-from flightmode.operations.database_access import connect_to_primary
+from flightmode.operations.database_url_and_shell import connect_to_primary
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.formatting import format_size
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.exports.dump_rewriter import ScriptRewriter, list_warnings
-from flightmode.parts.exports.facts import FACTS, ExportFacts, parse_facts
-from flightmode.parts.exports.view_hashes import build_hash_script
+from flightmode.parts.exports.materialized_view_check import build_hash_script
+from flightmode.parts.exports.source_database_properties import FACTS, ExportFacts, parse_facts
 from flightmode.provision import psql_commands
 from flightmode.remote.ssh import SSH_ERRORS, Process, SshHost
 
@@ -29,34 +29,38 @@ _PROGRESS_S: Final = 5.0
 _HASHING_S: Final = 6 * 3600.0
 
 
-async def export_database(here: ClusterDir, database: str, path: Path, report: Report, *, overwrite: bool) -> int:
+async def export_database(
+    cluster_dir: ClusterDir, database: str, path: Path, report: Report, *, overwrite: bool
+) -> int:
     """Dump the database on the primary, and return the size of the file.
 
     The dump travels compressed.  So is the file, if the name ends in `.gz`.  Raises ExportFailed,
     HostUnreachable and related errors.
     """
     with write_file_atomically(path, overwrite=overwrite) as file, tempfile.TemporaryFile(dir=path.parent) as spool:
-        async with connect_to_primary(here) as host:
+        async with connect_to_primary(cluster_dir) as host:
             try:
-                answer = await SuperuserPsql(here.config, host.name, host).query_json("settings", FACTS, database)
+                answer = await SuperuserPsql(cluster_dir.config, host.name, host).query_json(
+                    "settings", FACTS, database
+                )
             except DatabaseNotMade as error:
                 raise ExportFailed(error.message) from None
-            facts = await _hash_views(here, host, database, parse_facts(answer))
+            facts = await _hash_views(cluster_dir, host, database, parse_facts(answer))
             for each in list_warnings(facts):
                 report(Caution(each))
-            command = psql_commands.pg_dump_command(here.config, host.name, database, facts.encoding)
+            command = psql_commands.pg_dump_command(cluster_dir.config, host.name, database, facts.encoding)
             process = await host.start_command(command, None, (0, 0))
             await receive_dump(process, file, report, ScriptRewriter(facts, spool), compressed=path.suffix == ".gz")
         return file.tell()
 
 
-async def _hash_views(here: ClusterDir, host: SshHost, database: str, facts: ExportFacts) -> ExportFacts:
+async def _hash_views(cluster_dir: ClusterDir, host: SshHost, database: str, facts: ExportFacts) -> ExportFacts:
     """Log in as each view's owner, because the planner can run the functions of its indexes."""
     hashes = dict[str, str]()
     for owner in {each for each in facts.views.values() if each}:
         views = [name for name, each in facts.views.items() if each == owner]
         options = ("-XqAtw", "-vON_ERROR_STOP=1", "-f-")
-        command = psql_commands.interactive_psql_command(here.config, host.name, database, owner, options)
+        command = psql_commands.interactive_psql_command(cluster_dir.config, host.name, database, owner, options)
         script = build_hash_script(views, facts.path).encode()
         ran = await host.run(command, stdin=script, within_s=_HASHING_S)
         if ran.status == 0:

@@ -13,7 +13,7 @@ from typing import Final
 from flightmode.config.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.errors import DataUnreadable, NotAdoptable, shell_quote
 from flightmode.model.postgres_state import DataDirectory
-from flightmode.postgres.adopt import old_clients
+from flightmode.postgres.adopt import client_lockout_warnings
 from flightmode.postgres.adopt.old_config import (
     OldServerConfig,
     find_debian_conf,
@@ -24,8 +24,8 @@ from flightmode.postgres.adopt.old_config import (
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.datadir.offline_state import read_major_version
 from flightmode.postgres.settings import SIGNAL
-from flightmode.postgres.system import files
-from flightmode.postgres.system.files import unfinished_marker_path
+from flightmode.postgres.system import durable_file_operations
+from flightmode.postgres.system.durable_file_operations import unfinished_marker_path
 from flightmode.postgres.system.run_program import run_as_current_user
 
 _MAJORS: Final = range(14, 19)
@@ -86,11 +86,11 @@ def inspect_for_adoption(
 
 
 def _list_client_warnings(programs: Path, data_dir: Path, pid: int | None) -> Iterator[str]:
-    known = None if pid is None else old_clients.query_client_facts(programs, data_dir)
+    known = None if pid is None else client_lockout_warnings.query_client_facts(programs, data_dir)
     if known is None:
         yield "it must have a superuser named postgres"
     else:
-        yield from old_clients.list_lockout_warnings(known)
+        yield from client_lockout_warnings.list_lockout_warnings(known)
 
 
 # ------------------------------------------------------------------------- reasons to refuse
@@ -144,7 +144,7 @@ def _refuse_mounts_and_links(found: _AdoptionFacts) -> Iterator[tuple[str, str]]
 
     A clone beside the directory would share them with it (I10), or could not replace it.
     """
-    fixed = files.find_rename_obstacle(found.data_dir)
+    fixed = durable_file_operations.find_rename_obstacle(found.data_dir)
     if fixed is not None:
         yield f"it {fixed}", f"findmnt -T {shell_quote(found.data_dir)}"
     spaces = found.data_dir / "pg_tblspc"
@@ -206,7 +206,7 @@ def _list_operator_notes(
     )
     for line in left_out:
         yield f"carry over this line of its pg_hba.conf by hand: {line}"
-    jobs = old_clients.find_postgres_cron_jobs() if any(line.endswith("trust") for line in left_out) else []
+    jobs = client_lockout_warnings.find_postgres_cron_jobs() if any(line.endswith("trust") for line in left_out) else []
     if jobs:
         yield f"without `trust`, check that these jobs can still log in: {', '.join(jobs)}"
     for name in brings.left:

@@ -13,8 +13,8 @@ from flightmode.postgres import settings
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import queries
 from flightmode.postgres.sql.connection import Connection, fetch_rows
-from flightmode.postgres.system import files
-from flightmode.postgres.system.threads import run_in_thread
+from flightmode.postgres.system import durable_file_operations
+from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 
 _JUDGED_WITHIN_S = 5.0
 
@@ -109,10 +109,12 @@ class HbaFile:
         If it admits clients before and after, keep its mtime, so that it doesn't count as waiting
         for a reload.  Otherwise the proxies would drop their connections.
         """
-        files.write_durably(self.config, self.path.with_name(settings.IDENT), settings.render_ident(self.config))
+        durable_file_operations.write_durably(
+            self.config, self.path.with_name(settings.IDENT), settings.render_ident(self.config)
+        )
         stays_open = self._is_open_to_clients() and settings.hba_admits_clients(text)
         mtime_ns = self.path.stat().st_mtime_ns if stays_open else None
-        files.write_durably(self.config, self.path, text, mtime_ns)
+        durable_file_operations.write_durably(self.config, self.path, text, mtime_ns)
 
     def _is_open_to_clients(self) -> bool:
         return self.path.exists() and settings.hba_admits_clients(self._read_text())

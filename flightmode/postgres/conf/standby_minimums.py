@@ -12,7 +12,7 @@ from flightmode.postgres.datadir import controldata
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import queries
 from flightmode.postgres.sql.connection import Connection, fetch_rows
-from flightmode.postgres.system import commands
+from flightmode.postgres.system import build_program_argv
 from flightmode.postgres.system.run_program import run_as_postgres
 
 _PRINTED: Final = {
@@ -41,9 +41,9 @@ async def read_unmet_minimums(config: PostgresConfig) -> dict[str, int]:
 
     Raises PostgresCommandFailed.
     """
-    floors = parse_primary_minimums(await run_as_postgres(config, commands.controldata_argv(config)))
+    floors = parse_primary_minimums(await run_as_postgres(config, build_program_argv.controldata_argv(config)))
     asked = await asyncio.gather(
-        *(run_as_postgres(config, commands.show_setting_argv(config, name)) for name in floors)
+        *(run_as_postgres(config, build_program_argv.show_setting_argv(config, name)) for name in floors)
     )
     wanted = {name: int(answer) for name, answer in zip(floors, asked, strict=True)}
     return find_unmet_minimums(wanted, floors)
@@ -61,6 +61,6 @@ async def is_paused_by_low_setting(config: PostgresConfig, connection: Connectio
     running = {str(row[0]): int(row[1]) for row in rows}
     return bool(
         find_unmet_minimums(
-            running, parse_primary_minimums(await run_as_postgres(config, commands.controldata_argv(config)))
+            running, parse_primary_minimums(await run_as_postgres(config, build_program_argv.controldata_argv(config)))
         )
     )

@@ -11,9 +11,9 @@ from functools import partial
 from flightmode.errors import PostgresCommandFailed
 from flightmode.postgres.conf import dry_run
 from flightmode.postgres.settings import PostgresConfig, minimum_settings
-from flightmode.postgres.system.threads import run_in_thread
-from flightmode.process.guarded_path import GuardedPath
-from flightmode.process.node_group import hide_secrets
+from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
+from flightmode.process.secrets_unix_group import hide_secrets
+from flightmode.process.symlink_safe_path import GuardedPath
 
 
 async def find_conf_errors(

@@ -10,7 +10,7 @@ from typing import Final
 
 from flightmode.errors import DataUnreadable
 from flightmode.postgres import settings
-from flightmode.postgres.system import files
+from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 
 _WRITTEN: Final = re.compile(r"^max_slot_wal_keep_size = '?(\d+)MB", re.MULTILINE)
@@ -30,7 +30,7 @@ class DataDiskSpace:
 def measure_free_space(data_dir: Path, now_s: float) -> DataDiskSpace:
     """Measure the disk.  Raises OSError."""
     usage = shutil.disk_usage(data_dir.parent)
-    return DataDiskSpace(now_s, usage.free / usage.total, files.list_replaced_data_dirs(data_dir))
+    return DataDiskSpace(now_s, usage.free / usage.total, durable_file_operations.list_replaced_data_dirs(data_dir))
 
 
 class FreeSpaceCache:

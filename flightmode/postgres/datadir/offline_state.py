@@ -8,8 +8,8 @@ from flightmode.errors import DataUnreadable, PostgresError
 from flightmode.model.postgres_state import DataDirectory
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.settings import SIGNAL, PostgresConfig
-from flightmode.postgres.system import commands
-from flightmode.postgres.system.files import is_empty, unfinished_marker_path
+from flightmode.postgres.system import build_program_argv
+from flightmode.postgres.system.durable_file_operations import is_empty, unfinished_marker_path
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 from flightmode.postgres.system.run_program import run_as_postgres
 
@@ -45,7 +45,7 @@ class DataDirReader:
         if self._last is not None and self._last[0] == found:
             return self._last[1]
         try:
-            text = await run_as_postgres(self._config, commands.controldata_argv(self._config))
+            text = await run_as_postgres(self._config, build_program_argv.controldata_argv(self._config))
         except PostgresError as error:
             raise DataUnreadable(str(error)) from None
         data = controldata.parse(text, pg_major=found.major, standby_signal=found.signal, unfinished=found.unfinished)

@@ -6,7 +6,7 @@ PostgreSQL's tools open and sync each file instead, which takes a second for a f
 from flightmode.postgres.datadir import recovery_sync_method
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.run_program import run_as_postgres
-from flightmode.postgres.system.threads import run_in_thread
+from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 
 
 def can_use_syncfs(config: PostgresConfig) -> bool:

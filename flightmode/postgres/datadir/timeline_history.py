@@ -20,7 +20,7 @@ from typing import Final
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, history_file_name, parse_history_file
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.system import files
+from flightmode.postgres.system import durable_file_operations
 
 _NAME: Final = re.compile(r"[0-9A-F]{8}\.history")
 
@@ -81,7 +81,7 @@ def add_placeholders(config: PostgresConfig, timelines: Iterable[int]) -> None:
         path = _history_path(config.data_dir, timeline)
         if not path.exists():
             path.touch(0o600)
-        files.chown_to_postgres(config, path)
+        durable_file_operations.chown_to_postgres(config, path)
 
 
 def remove_trailing_placeholders(data_dir: Path) -> None:
@@ -92,7 +92,7 @@ def remove_trailing_placeholders(data_dir: Path) -> None:
     found = _list_history_files(data_dir)
     for timeline in sorted(found, reverse=True):
         if not found[timeline] and timeline + 1 not in found:
-            files.remove(_history_path(data_dir, timeline))
+            durable_file_operations.remove(_history_path(data_dir, timeline))
             del found[timeline]
 
 

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import PostgresError
-from flightmode.model.readiness_survey import CHOSEN_PER_MACHINE, NodeReadiness
-from flightmode.postgres.health import collations, reindex_advisories
+from flightmode.model.failover_readiness_results import CHOSEN_PER_MACHINE, NodeReadiness
+from flightmode.postgres.health import collation_dependent_indexes, reindex_advisories
 from flightmode.postgres.memory_settings import settings_for_memory
 from flightmode.postgres.settings import LOG_LINE_PREFIX, PostgresConfig, managed_setting_names
 from flightmode.postgres.sql import queries
@@ -88,10 +88,10 @@ class ReadinessChecker:
             connections_max=answer["connections_max"],
             clients=tuple(sorted(set(answer["clients"]) & set(proxies))),
             libc=os.confstr("CS_GNU_LIBC_VERSION") or "",
-            sorted_otherwise=collations.format_index_names(self._sorted_otherwise),
-            fold_case=collations.format_index_names(self._fold_case),
-            newer_extensions=collations.format_index_names(self._newer_extensions),
-            outdated_indexes=collations.format_index_names(self._outdated_indexes),
+            sorted_otherwise=collation_dependent_indexes.format_index_names(self._sorted_otherwise),
+            fold_case=collation_dependent_indexes.format_index_names(self._fold_case),
+            newer_extensions=collation_dependent_indexes.format_index_names(self._newer_extensions),
+            outdated_indexes=collation_dependent_indexes.format_index_names(self._outdated_indexes),
         )
 
     async def _inspect_databases(self, databases: list[str]) -> None:
@@ -100,8 +100,8 @@ class ReadinessChecker:
         known = {name: libs for name, libs in self._libraries.items() if name in databases}
         new = [name for name in databases if name not in known]
         lists = {
-            collations.SORTED_OTHERWISE: self._sorted_otherwise,
-            collations.FOLD_CASE: self._fold_case,
+            collation_dependent_indexes.SORTED_OTHERWISE: self._sorted_otherwise,
+            collation_dependent_indexes.FOLD_CASE: self._fold_case,
             queries.NEWER_EXTENSIONS: self._newer_extensions,
             reindex_advisories.OUTDATED: self._outdated_indexes,
         }

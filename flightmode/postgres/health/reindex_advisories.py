@@ -9,10 +9,10 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.postgres.limits.session import open_short_session, query_rows
+from flightmode.postgres.limits.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.roles import REMARK
 from flightmode.postgres.settings import MONITOR, PostgresConfig
-from flightmode.postgres.sql import raw_names
+from flightmode.postgres.sql import non_utf8_names
 
 _OLDEST: Final = 15
 
@@ -92,7 +92,7 @@ async def record_outdated_indexes(config: PostgresConfig) -> None:
         return
     concerned = " OR ".join(each.concerns for each in has if each.name not in had) or "false"
     files = set[int]()
-    for database in await raw_names.list_databases(config, templates=True):
+    for database in await non_utf8_names.list_databases(config, templates=True):
         async with open_short_session(config, database) as link:
             rows = await query_rows(link, _FILES.replace("$concerned", concerned).encode())
         files.update(number for (number,) in rows)

@@ -9,15 +9,15 @@ from itertools import groupby
 from typing import Any, Final
 
 from flightmode.errors import ServerRefusedConnection
-from flightmode.postgres.limits.session import open_short_session
+from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade.probe_verdict import UpgradeProbe, UpgradeProbeKind, UpgradeProbeResult
-from flightmode.postgres.major_upgrade.search_indexes import OWNER
+from flightmode.postgres.major_upgrade.rebuild_text_search_indexes import OWNER
 from flightmode.postgres.major_upgrade.tsvector_checks import LETTER_SUMS, TSVECTORS, WORD_COUNTS
 from flightmode.postgres.restore import amcheck
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql import raw_names
-from flightmode.postgres.sql.code_owners import build_code_owner_query
+from flightmode.postgres.sql import non_utf8_names
 from flightmode.postgres.sql.connection import Connection
+from flightmode.postgres.sql.function_owners_query import build_code_owner_query
 from flightmode.postgres.sql.temporary_role import log_in_like_owner, run_statement
 
 _PATIENT: Final = "SET lock_timeout = 0; SET statement_timeout = 0"
@@ -177,12 +177,14 @@ WITH probe(kind, relation, name, statements) AS (
 async def plan_probes(old: PostgresConfig, major: int) -> list[UpgradeProbe]:
     """Return the questions for both versions.  Only for a copy.  Raises PostgresError."""
     query = _ON_BOTH.replace("$major", str(major))
-    return [x for name in await raw_names.list_databases(old) for x in await _plan_database_probes(old, name, query)]
+    return [
+        x for name in await non_utf8_names.list_databases(old) for x in await _plan_database_probes(old, name, query)
+    ]
 
 
 async def plan_schema_checks(old: PostgresConfig) -> list[UpgradeProbe]:
     """Return the expressions that pg_upgrade must plan.  Only for a copy.  Raises PostgresError."""
-    databases = await raw_names.list_databases(old)
+    databases = await non_utf8_names.list_databases(old)
     return [each for name in databases for each in await _plan_database_probes(old, name, _OF_SCHEMA)]
 
 
@@ -192,7 +194,7 @@ async def plan_index_checks(new: PostgresConfig) -> list[UpgradeProbe]:
     Only for a copy.  Raises PostgresError.
     """
     found = []
-    for database in await raw_names.list_databases(new):
+    for database in await non_utf8_names.list_databases(new):
         if probes := await _plan_database_probes(new, database, _OF_INDEXES):
             async with open_short_session(new, database) as link:
                 await run_statement(link, amcheck.INSTALL)

@@ -8,7 +8,7 @@ from typing import Final
 from flightmode.model.stanza import UPGRADES, StanzaUpgrade
 from flightmode.postgres import settings
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
-from flightmode.postgres.system import files
+from flightmode.postgres.system import durable_file_operations
 
 _OF_THE_VERSION: Final = (
     *("PG_VERSION", "base", "global", "log", "lost+found", "current_logfiles", "postmaster.*"),
@@ -28,10 +28,10 @@ def copy_config_and_user_files(old: PostgresConfig, new: PostgresConfig, upgrade
         parameters = settings.parse_user_parameters(conf.read_text(), old.pg_major)
         final = replace(new, data_dir=old.data_dir, parameters=parameters)
         text = settings.render_conf(final, ReplicationSettings(None, ()), settings.SLOT_KEEP_LEAST_MB)
-        files.write_durably(new, conf, text)
+        durable_file_operations.write_durably(new, conf, text)
     listed = new.data_dir / UPGRADES
     before = json.loads(listed.read_text()) if listed.exists() else []
-    files.write_durably(new, listed, json.dumps([*before, asdict(upgraded)], indent=1) + "\n")
+    durable_file_operations.write_durably(new, listed, json.dumps([*before, asdict(upgraded)], indent=1) + "\n")
 
 
 def _copy_recursively(config: PostgresConfig, source: Path, target: Path) -> None:
@@ -44,7 +44,7 @@ def _copy_recursively(config: PostgresConfig, source: Path, target: Path) -> Non
         for each in source.iterdir():
             _copy_recursively(config, each, target / each.name)
     elif source.is_file():
-        files.copy(source, target)
+        durable_file_operations.copy(source, target)
     else:
         return
-    files.chown_to_postgres(config, target)
+    durable_file_operations.chown_to_postgres(config, target)

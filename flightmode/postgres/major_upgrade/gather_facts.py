@@ -9,20 +9,20 @@ from typing import Any, Final, LiteralString
 from flightmode.errors import PostgresCommandFailed
 from flightmode.model.replication_origins import NAMES
 from flightmode.postgres.conf import dry_run
-from flightmode.postgres.datadir import exchange
-from flightmode.postgres.limits.session import open_short_session
-from flightmode.postgres.major_upgrade import untrusted_code
+from flightmode.postgres.datadir import swap_in_restored_dir
+from flightmode.postgres.limits.lock_timeout_session import open_short_session
+from flightmode.postgres.major_upgrade import find_untrusted_code as untrusted_code
 from flightmode.postgres.major_upgrade.obstacles import MajorUpgradeFacts
-from flightmode.postgres.major_upgrade.search_indexes import find_affected_constraints, list_marked_indexes
+from flightmode.postgres.major_upgrade.rebuild_text_search_indexes import find_affected_constraints, list_marked_indexes
 from flightmode.postgres.major_upgrade.workspace import MajorUpgradeNotes
 from flightmode.postgres.settings import PostgresConfig, member_slot_name
-from flightmode.postgres.sql import raw_names
-from flightmode.postgres.sql.code_owners import EXPOSED
+from flightmode.postgres.sql import non_utf8_names
 from flightmode.postgres.sql.connection import Connection, fetch_rows, local_connection
-from flightmode.postgres.system import files
+from flightmode.postgres.sql.function_owners_query import EXPOSED
+from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.system.run_program import run_as_postgres
-from flightmode.postgres.system.threads import run_in_thread
-from flightmode.postgres.wal import retention, user_archive
+from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
+from flightmode.postgres.wal import position_and_retention_slot, user_archive_command
 
 _ANSWER_S: Final = 60.0
 PATIENT: Final = "SET lock_timeout = '5s'; SET statement_timeout = 0"
@@ -106,7 +106,7 @@ async def gather_upgrade_facts(old: PostgresConfig, new: PostgresConfig) -> Majo
         libraries = {*await _query_names(link, _PRELOADED), *filter(None, slots.values())}
     extensions, columns, size = set[str](), list[str](), 0
     constraints = list[str]()
-    for database in await raw_names.list_databases(old, templates=True):
+    for database in await non_utf8_names.list_databases(old, templates=True):
         async with open_short_session(old, database) as link:
             await fetch_rows(link, PATIENT, within_s=_ANSWER_S)
             extensions.update(await _query_names(link, _EXTENSIONS))
@@ -118,7 +118,7 @@ async def gather_upgrade_facts(old: PostgresConfig, new: PostgresConfig) -> Majo
     where = await run_as_postgres(new, (str(new.bin_dir / "pg_config"), "--sharedir", "--pkglibdir"))
     share, lib = map(Path, where.splitlines())
     members = (old.name, *(peer.name for peer in old.peers))
-    ours = {retention.HOLD, user_archive.SLOT, *map(member_slot_name, members)}
+    ours = {position_and_retention_slot.HOLD, user_archive_command.SLOT, *map(member_slot_name, members)}
     is_logical = dict(old.parameters).get("wal_level") == "logical"
     return MajorUpgradeFacts(
         new.pg_major,
@@ -141,7 +141,7 @@ async def gather_upgrade_facts(old: PostgresConfig, new: PostgresConfig) -> Majo
 async def find_untrusted_code(old: PostgresConfig) -> dict[str, tuple[str, ...]]:
     """Return the fields of `MajorUpgradeFacts` that name code which a superuser would run."""
     tables, domains, calls, indirect = list[str](), list[str](), list[str](), list[str]()
-    for database in await raw_names.list_databases(old, templates=True):
+    for database in await non_utf8_names.list_databases(old, templates=True):
         async with open_short_session(old, database) as link:
             await fetch_rows(link, PATIENT, within_s=_ANSWER_S)
             tables += await _query_names(link, SUPERUSER_TABLES)
@@ -158,7 +158,7 @@ async def find_untrusted_code(old: PostgresConfig) -> dict[str, tuple[str, ...]]
 
 async def may_keep_statistics(old: PostgresConfig) -> bool:
     """Whether pg_upgrade can plan with the statistics without running an ordinary role's code."""
-    for database in await raw_names.list_databases(old, templates=True):
+    for database in await non_utf8_names.list_databases(old, templates=True):
         async with open_short_session(old, database) as link:
             await fetch_rows(link, PATIENT, within_s=_ANSWER_S)
             if await untrusted_code.has_untrusted_estimators(link):
@@ -176,9 +176,9 @@ def _has_library(lib: Path, name: str) -> bool:
 
 
 def _find_rename_obstacles(data_dir: Path) -> tuple[str, ...]:
-    if (why := files.find_rename_obstacle(data_dir)) is not None:
+    if (why := durable_file_operations.find_rename_obstacle(data_dir)) is not None:
         return (f"{data_dir} {why}",)
-    if not exchange.can_swap_atomically(data_dir.parent):
+    if not swap_in_restored_dir.can_swap_atomically(data_dir.parent):
         return (f"the file system of {data_dir} can't exchange two directories atomically",)
     return ()
 

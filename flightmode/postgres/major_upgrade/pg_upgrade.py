@@ -20,9 +20,9 @@ from flightmode.postgres.datadir import controldata, syncfs
 from flightmode.postgres.major_upgrade.workspace import MajorUpgradeNotes, UpgradeWorkspace
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.login import FOR_OPERATOR
-from flightmode.postgres.system import commands, files, postmaster
+from flightmode.postgres.system import build_program_argv, durable_file_operations, postmaster
 from flightmode.postgres.system.run_program import run_as_postgres
-from flightmode.postgres.system.threads import run_in_thread
+from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 
 _SESSIONS: Final = (
     "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 "
@@ -52,14 +52,14 @@ class PgUpgrade:
     async def initdb(self, notes: MajorUpgradeNotes) -> None:
         """Make an empty new cluster.  Raises PostgresCommandFailed."""
         new = self._new
-        await run_in_thread(files.create_empty_directory, new, new.data_dir)
+        await run_in_thread(durable_file_operations.create_empty_directory, new, new.data_dir)
         # Only this user can reach the socket, and the old server's rules replace these later.
         options = (f"--username={SUPERUSER}", "--auth-local=trust", "--auth-host=reject")
         argv = (str(new.bin_dir / "initdb"), f"--pgdata={new.data_dir}", "--no-sync", *options)
         await run_as_postgres(new, (*argv, *notes.initdb))
         wanted = (*notes.settings, ("max_wal_size", "1GB"), ("wal_buffers", "16MB"))
         text = "".join(f"{name} = {settings.quote_conf_value(value)}\n" for name, value in wanted)
-        await run_in_thread(files.write_durably, new, new.data_dir / "postgresql.auto.conf", text)
+        await run_in_thread(durable_file_operations.write_durably, new, new.data_dir / "postgresql.auto.conf", text)
 
     async def check(self) -> None:
         """Check against the running old server.  Raises UpgradeFailed."""
@@ -86,7 +86,7 @@ class PgUpgrade:
     @asynccontextmanager
     async def _run_temporary_server(self, of: PostgresConfig, log: str, more: str) -> AsyncIterator[PostgresConfig]:
         server, home = replace(of, socket_dir=self._sockets), self._space.home
-        await run_in_thread(files.create_empty_directory, server, self._sockets)
+        await run_in_thread(durable_file_operations.create_empty_directory, server, self._sockets)
         control = ("env", f"--chdir={home}", str(of.bin_dir / "pg_ctl"), f"-D{of.data_dir}")
         private = f"-p {of.port} -c listen_addresses= -k {shlex.quote(str(self._sockets))}"
         options = f"-b {private} {more} {no_user_code_options(of.pg_major)}"
@@ -101,7 +101,7 @@ class PgUpgrade:
 
     async def _run(self, *more: str) -> None:
         old, new, home = self._old, self._new, self._space.home
-        await run_in_thread(files.create_empty_directory, new, self._sockets)
+        await run_in_thread(durable_file_operations.create_empty_directory, new, self._sockets)
         argv = (
             # It writes into its working directory, and reports on its standard output.
             *("env", f"--chdir={home}", f"PGOPTIONS={_SESSIONS}", "LC_ALL=C.UTF-8"),
@@ -122,7 +122,7 @@ class PgUpgrade:
         finally:
             await run_in_thread(kill_leftover_processes, old, self._space)
         # After the switch, this script would delete the new data directory.
-        await run_in_thread(files.remove, home / "delete_old_cluster.sh")
+        await run_in_thread(durable_file_operations.remove, home / "delete_old_cluster.sh")
 
     def _read_failure_output(self) -> str:
         """Return pg_upgrade's last words, and the end of the file that they refer to."""
@@ -165,7 +165,7 @@ def no_user_code_options(major: int) -> str:
 
 async def read_control_data(config: PostgresConfig) -> dict[str, str]:
     """Return the fields of a directory's control file.  Raises PostgresCommandFailed."""
-    return controldata.parse_fields(await run_as_postgres(config, commands.controldata_argv(config)))
+    return controldata.parse_fields(await run_as_postgres(config, build_program_argv.controldata_argv(config)))
 
 
 async def fsync_data_dir(config: PostgresConfig) -> None:

@@ -7,7 +7,11 @@ from pathlib import Path
 
 from flightmode.errors import UpgradeBlocked
 from flightmode.model.upgrade_disk_state import UpgradeObstacle
-from flightmode.postgres.major_upgrade import compatibility_probes, incompatibilities, search_indexes
+from flightmode.postgres.major_upgrade import (
+    compatibility_probes,
+    rebuild_text_search_indexes,
+    release_note_incompatibilities,
+)
 from flightmode.postgres.major_upgrade.probe_verdict import SET_PATH, compare_probe_results, judge_schema_check
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
 from flightmode.postgres.restore.scratch_server import ScratchServer
@@ -28,7 +32,7 @@ async def upgrade_copy(
     expressions = await compatibility_probes.plan_schema_checks(old)
     planned = map(judge_schema_check, expressions, await compatibility_probes.run_probes(old, expressions))
     _raise_if_obstacles([each for each in planned if each is not None], major)
-    for warning in await incompatibilities.list_warnings(old, major):
+    for warning in await release_note_incompatibilities.list_warnings(old, major):
         warn(warning)
     asked = await compatibility_probes.plan_probes(old, major)
     before = await compatibility_probes.run_probes(old, asked)
@@ -60,12 +64,12 @@ def _raise_if_obstacles(found: Sequence[UpgradeObstacle], major: int) -> None:
 
 
 async def _rebuild_indexes(new: PostgresConfig, warn: Callable[[str], None]) -> list[UpgradeObstacle]:
-    marked, began_s = await search_indexes.list_marked_indexes(new), time.monotonic()
-    failed = await search_indexes.rebuild_marked_indexes(new)
+    marked, began_s = await rebuild_text_search_indexes.list_marked_indexes(new), time.monotonic()
+    failed = await rebuild_text_search_indexes.rebuild_marked_indexes(new)
     if marked and not failed:
         warn(
             f"the upgrade rebuilds these indexes while clients are served, which took "
             f"{time.monotonic() - began_s:.0f} s on the copy. Until then, queries are right, but "
-            f"read the whole table: {incompatibilities.join_names(marked)}"
+            f"read the whole table: {release_note_incompatibilities.join_names(marked)}"
         )
     return [UpgradeObstacle("index", " ".join(each.split()), SET_PATH) for each in failed]

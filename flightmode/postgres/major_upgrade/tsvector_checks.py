@@ -8,7 +8,7 @@ answer counts the words that no text has yielded.
 
 from typing import Final
 
-from flightmode.postgres.major_upgrade.search_indexes import OWNER
+from flightmode.postgres.major_upgrade.rebuild_text_search_indexes import OWNER
 
 _START: Final = """
 WITH own AS NOT MATERIALIZED (SELECT %1$I AS kept, %2$s AS words FROM ONLY %3$s),

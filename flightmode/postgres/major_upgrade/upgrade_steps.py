@@ -10,17 +10,17 @@ from flightmode.errors import StandbyDiffers, UpgradeBlocked, UpgradeFailed
 from flightmode.model.lsn import Lsn
 from flightmode.model.stanza import StanzaUpgrade
 from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeObstacle, UpgradeStage
-from flightmode.postgres.datadir import exchange, rewind_wal
+from flightmode.postgres.datadir import preserve_wal_across_rewind, swap_in_restored_dir
 from flightmode.postgres.datadir.offline_state import read_major_version
 from flightmode.postgres.health.reindex_advisories import record_outdated_indexes
 from flightmode.postgres.major_upgrade import (
-    catalogs,
+    carry_over_logical_slots,
     copy_config_files,
     gather_facts,
-    logical_slots,
     obstacles,
-    search_indexes,
-    standby_files,
+    pack_files_for_standby,
+    per_database_steps,
+    rebuild_text_search_indexes,
 )
 from flightmode.postgres.major_upgrade.pg_upgrade import (
     PgUpgrade,
@@ -37,9 +37,9 @@ from flightmode.postgres.major_upgrade.workspace import (
 from flightmode.postgres.settings import SIGNAL, PostgresConfig
 from flightmode.postgres.sql import queries
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
-from flightmode.postgres.system import files, password_files, postmaster
+from flightmode.postgres.system import durable_file_operations, password_files, postmaster
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
-from flightmode.postgres.system.threads import run_in_thread
+from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 
 _ANSWER_S: Final = 10.0
 _CHECKPOINT: Final = "Latest checkpoint location"
@@ -112,7 +112,7 @@ class LocalMajorUpgrade:
         await run_in_thread(self._space.create)
         try:
             if not await _is_standby(old):
-                await catalogs.reset_function_grants(old)
+                await per_database_steps.reset_function_grants(old)
                 upgrade = PgUpgrade(old, new, self._space)
                 await upgrade.initdb(notes)
                 await upgrade.check()
@@ -127,7 +127,9 @@ class LocalMajorUpgrade:
 
     async def record_logical_slots(self) -> None:
         notes = await self._require_stage("note the slots", UpgradeStage.PREPARED)
-        await self._save_notes(await logical_slots.record_caught_up_slots(self._old_and_new_configs(notes)[0], notes))
+        await self._save_notes(
+            await carry_over_logical_slots.record_caught_up_slots(self._old_and_new_configs(notes)[0], notes)
+        )
 
     # ---------------------------------------------------------------- while clients are held
 
@@ -147,12 +149,14 @@ class LocalMajorUpgrade:
         if not is_again:
             if (state := control["Database cluster state"]) != "shut down":
                 raise UpgradeFailed(f"PostgreSQL is not a cleanly stopped primary, but {state}")
-            await logical_slots.check_no_unconsumed_changes(old, notes, Lsn.parse(control[_CHECKPOINT]), timeline)
+            await carry_over_logical_slots.check_no_unconsumed_changes(
+                old, notes, Lsn.parse(control[_CHECKPOINT]), timeline
+            )
             notes = replace(notes, is_linked=True, checkpoint=control[_CHECKPOINT])
             await self._save_notes(notes.with_stage(UpgradeStage.BUILDING))
         if is_again or not await run_in_thread(new.data_dir.exists):
             await upgrade.initdb(notes)
-        await run_in_thread(logical_slots.drop_logical_slots, old)
+        await run_in_thread(carry_over_logical_slots.drop_logical_slots, old)
         end, size = Lsn.parse(notes.checkpoint), int(control["Bytes per WAL segment"])
         upgraded = StanzaUpgrade(time.time(), old.pg_major, new.pg_major, timeline, int(end), size)
         # Clients could add code until the server stopped.
@@ -164,10 +168,10 @@ class LocalMajorUpgrade:
         await upgrade.run_with_links(with_statistics=with_statistics)
         # Before the pack: a standby may be promoted without any WAL of the new version.
         async with upgrade.run_new_server() as served:
-            await search_indexes.mark_for_rebuild(served)
+            await rebuild_text_search_indexes.mark_for_rebuild(served)
         await run_in_thread(copy_config_files.copy_config_and_user_files, old, new, upgraded)
         control[_CHECKPOINT] = notes.checkpoint
-        await run_in_thread(standby_files.pack_standby_files, old, new.data_dir, control)
+        await run_in_thread(pack_files_for_standby.pack_standby_files, old, new.data_dir, control)
         await self._mark_built(notes, new)
 
     async def build_standby(self, member: str) -> None:
@@ -181,13 +185,13 @@ class LocalMajorUpgrade:
         control = await read_control_data(old)
         if (state := control["Database cluster state"]) != "shut down in recovery":
             raise StandbyDiffers(f"PostgreSQL is not a cleanly stopped standby, but {state}")
-        packed = self._space.home / standby_files.PACK
+        packed = self._space.home / pack_files_for_standby.PACK
         await run_in_thread(password_files.write_pgpass, old)
-        await standby_files.download_pack(old, member, packed)
+        await pack_files_for_standby.download_pack(old, member, packed)
         await self._save_notes(notes.with_stage(UpgradeStage.BUILDING))
-        await run_in_thread(standby_files.build_dir_from_pack, old, packed, new.data_dir, control)
-        await run_in_thread(files.remove, packed)
-        await run_in_thread(files.write_durably, new, new.data_dir / SIGNAL, "")
+        await run_in_thread(pack_files_for_standby.build_dir_from_pack, old, packed, new.data_dir, control)
+        await run_in_thread(durable_file_operations.remove, packed)
+        await run_in_thread(durable_file_operations.write_durably, new, new.data_dir / SIGNAL, "")
         await self._mark_built(notes, new)
 
     async def _mark_built(self, notes: MajorUpgradeNotes, new: PostgresConfig) -> None:
@@ -204,21 +208,21 @@ class LocalMajorUpgrade:
         notes = await self._require_stage("switch to the new directory", UpgradeStage.BUILT, *_NEW)
         if notes.progress.stage is UpgradeStage.BUILT:
             await self._check_stopped()
-            await run_in_thread(files.cancel_data_dir_swap, self._data_dir)
-            await run_in_thread(rewind_wal.remove_saved_segments, self._data_dir)
-            if not await run_in_thread(exchange.swap_atomically, self._data_dir, self._space.beside):
+            await run_in_thread(durable_file_operations.cancel_data_dir_swap, self._data_dir)
+            await run_in_thread(preserve_wal_across_rewind.remove_saved_segments, self._data_dir)
+            if not await run_in_thread(swap_in_restored_dir.swap_atomically, self._data_dir, self._space.beside):
                 raise UpgradeFailed(f"the file system can't exchange {self._data_dir} atomically")
             notes = notes.with_stage(UpgradeStage.SWITCHED)
-        await run_in_thread(files.sync_directory, self._data_dir.parent)
-        await run_in_thread(files.sync_directory, self._space.home)
+        await run_in_thread(durable_file_operations.sync_directory, self._data_dir.parent)
+        await run_in_thread(durable_file_operations.sync_directory, self._space.home)
         await self._save_notes(notes)
 
     async def recreate_slots_and_origins(self) -> None:
         notes = await self._require_stage("create the slots", *_NEW)
         new = self._config_for_major(notes.progress.new_major)
         if notes.has_origins:
-            await catalogs.create_origins(new)
-        await logical_slots.recreate_logical_slots(new, notes)
+            await per_database_steps.create_origins(new)
+        await carry_over_logical_slots.recreate_logical_slots(new, notes)
 
     async def roll_back(self) -> None:
         notes = await run_in_thread(self._space.read_notes)
@@ -236,12 +240,12 @@ class LocalMajorUpgrade:
     def _set_data_dir_aside(self, notes: MajorUpgradeNotes) -> None:
         """Leave no data directory.  Whatever a server has used is kept for its WAL (I10)."""
         if self._data_dir.exists():
-            kept = files.set_aside_path(self._data_dir)
+            kept = durable_file_operations.set_aside_path(self._data_dir)
             is_new = find_data_dir_major(self._data_dir) == notes.progress.new_major
             self._data_dir.rename(kept.with_name(f"{kept.name}-upgraded") if is_new else kept)
         if notes.progress.stage is UpgradeStage.SWITCHED and self._space.beside.exists():
-            self._space.beside.rename(files.set_aside_path(self._data_dir))
-        files.sync_directory(self._data_dir.parent)
+            self._space.beside.rename(durable_file_operations.set_aside_path(self._data_dir))
+        durable_file_operations.sync_directory(self._data_dir.parent)
 
     # ---------------------------------------------------------------- after the swap in etcd
 
@@ -249,14 +253,14 @@ class LocalMajorUpgrade:
         notes = await self._require_stage("finish", *_NEW)
         new, warnings = self._config_for_major(notes.progress.new_major), notes.progress.warnings
         await run_in_thread(self._hand_over_wal)
-        await run_in_thread(files.remove, self._data_dir / standby_files.PACK)
+        await run_in_thread(durable_file_operations.remove, self._data_dir / pack_files_for_standby.PACK)
         if not await _is_standby(new):
             # Otherwise the indexes that are rebuilt below would count as older than this release.
             await record_outdated_indexes(new)
             warnings = (
-                *await catalogs.analyze_databases(new),
-                *await search_indexes.rebuild_marked_indexes(new),
-                *await catalogs.update_extensions(new),
+                *await per_database_steps.analyze_databases(new),
+                *await rebuild_text_search_indexes.rebuild_marked_indexes(new),
+                *await per_database_steps.update_extensions(new),
             )
         progress = replace(notes.progress, stage=UpgradeStage.FINISHED, warnings=warnings)
         await self._save_notes(replace(notes, progress=progress))
@@ -274,7 +278,7 @@ class LocalMajorUpgrade:
         wal = self._space.beside / "pg_wal"
         if wal.exists():
             wal.rename(old_wal_dir(self._data_dir))
-            files.sync_directory(self._data_dir.parent)
+            durable_file_operations.sync_directory(self._data_dir.parent)
 
 
 async def _is_standby(config: PostgresConfig) -> bool:

@@ -12,7 +12,7 @@ from typing import Any
 from flightmode.errors import DataUnreadable
 from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeStage
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.system import files
+from flightmode.postgres.system import durable_file_operations
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,13 +73,13 @@ class UpgradeWorkspace:
         return notes
 
     def write_notes(self, notes: MajorUpgradeNotes) -> None:
-        files.write_durably(self._config, self._notes, json.dumps(asdict(notes)))
+        durable_file_operations.write_durably(self._config, self._notes, json.dumps(asdict(notes)))
 
     def create(self) -> None:
         """Create an empty directory."""
         self.remove()
-        files.create_empty_directory(self._config, self.home)
-        files.sync_directory(self.home.parent)
+        durable_file_operations.create_empty_directory(self._config, self.home)
+        durable_file_operations.sync_directory(self.home.parent)
 
     def remove(self) -> None:
         """Delete everything.  A rename comes first, so that no notes outlive their directory."""
@@ -87,7 +87,7 @@ class UpgradeWorkspace:
             shutil.rmtree(self._rubbish)
         if self.home.exists():
             self.home.rename(self._rubbish)
-            files.sync_directory(self.home.parent)
+            durable_file_operations.sync_directory(self.home.parent)
             shutil.rmtree(self._rubbish)
 
 

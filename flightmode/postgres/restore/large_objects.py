@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.postgres.restore.unprivileged_session import Restorer
-from flightmode.postgres.sql.data_session import DataSession, quote_literal
+from flightmode.postgres.sql.row_transfer_session import DataSession, quote_literal
 
 _SHOWN: Final = 10
 _POINTERS: Final = """

@@ -6,7 +6,7 @@ from typing import Final
 
 from flightmode.errors import MomentUnreachable
 from flightmode.model.backup_archive import RecoveryTarget
-from flightmode.postgres.restore.wal_spool import COMMAND
+from flightmode.postgres.restore.serve_restore_command import COMMAND
 
 READABLE_LOG: Final = {
     "logging_collector": "off",

@@ -28,23 +28,23 @@ from flightmode.errors import (
 )
 from flightmode.model.backup_archive import RecoveryOutcome, RecoveryTarget, WalCommit
 from flightmode.model.lsn import NOWHERE
-from flightmode.postgres import origin_limit
-from flightmode.postgres.datadir import rewind_wal, tablespaces
-from flightmode.postgres.datadir.exchange import DataDirExchange
+from flightmode.postgres import replication_origin_limit
+from flightmode.postgres.datadir import preserve_wal_across_rewind, relocate_tablespaces
 from flightmode.postgres.datadir.offline_state import read_major_version
+from flightmode.postgres.datadir.swap_in_restored_dir import DataDirExchange
 from flightmode.postgres.restore import recovery_target as replay
 from flightmode.postgres.restore.amcheck import check_relations
-from flightmode.postgres.restore.queries import query_catalogs
+from flightmode.postgres.restore.run_superuser_queries import query_catalogs
+from flightmode.postgres.restore.serve_restore_command import Serve, WalSpool
 from flightmode.postgres.restore.tables import TableRestore
-from flightmode.postgres.restore.wal_spool import Serve, WalSpool
 from flightmode.postgres.settings import CONF, STAND_IN, SUPERUSER, PostgresConfig, quote_conf_value, render_ident
-from flightmode.postgres.sql.raw_names import build_dbname_argument, list_databases
-from flightmode.postgres.system import files, postmaster
+from flightmode.postgres.sql.non_utf8_names import build_dbname_argument, list_databases
+from flightmode.postgres.system import durable_file_operations, postmaster
 from flightmode.postgres.system.bin_dir import expected_bin_dir, find_bin_dir
 from flightmode.postgres.system.run_program import run_as_postgres
-from flightmode.postgres.wal.retention import LocalWal, WalWritePosition
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWritePosition
 from flightmode.postgres.wal.waldump import SegmentReader
-from flightmode.process.guarded_path import GuardedPath
+from flightmode.process.symlink_safe_path import GuardedPath
 
 T = TypeVar("T")
 
@@ -142,11 +142,11 @@ class ScratchServer:
         """Create empty directories, and remove what an earlier restore left."""
         await self.remove()
         for each in (self.room, self.data_dir, self.spool):
-            await asyncio.to_thread(files.create_empty_directory, self._config, each)
+            await asyncio.to_thread(durable_file_operations.create_empty_directory, self._config, each)
 
     def check_tablespace_clash(self, wall_s: float | None) -> None:
         """Raise MomentUnreachable if recovery would write into tablespaces that are in use."""
-        made = tablespaces.find_tablespaces_at_risk(self._own.data_dir, self.data_dir, wall_s)
+        made = relocate_tablespaces.find_tablespaces_at_risk(self._own.data_dir, self.data_dir, wall_s)
         if made:
             text = (
                 f"the tablespace at {made[0]} is newer than the last backup before that moment: "
@@ -188,7 +188,7 @@ class ScratchServer:
     async def _start_with_settings(self, settings: Mapping[str, str]) -> None:
         log = self.room / "log"
         await asyncio.to_thread(self._override_settings, settings)
-        await asyncio.to_thread(files.remove, log)
+        await asyncio.to_thread(durable_file_operations.remove, log)
         start = ("start", "-w", f"-t{_STARTS_S}", f"-l{log}", f"-D{self.data_dir}")
         await run_as_postgres(self._config, (self._program_path("pg_ctl"), *start))
         await self._wait_for_recovery()
@@ -214,8 +214,8 @@ class ScratchServer:
         """Override the restored settings, which describe the old server."""
         config = self._config
         rule = f"local all {SUPERUSER},{STAND_IN} peer map=flightmode\n"
-        files.write_durably(config, self.room / "hba", rule)
-        files.write_durably(config, self.room / "ident", render_ident(config))
+        durable_file_operations.write_durably(config, self.room / "hba", rule)
+        durable_file_operations.write_durably(config, self.room / "ident", render_ident(config))
         settings = {
             "listen_addresses": "",
             "port": str(config.port),
@@ -240,7 +240,7 @@ class ScratchServer:
         }
         paths = (self.data_dir / each for each in ("postgresql.conf", CONF, "postgresql.auto.conf"))
         texts = [path.read_text(errors="replace") for path in paths if path.exists()]
-        settings |= origin_limit.origin_limit_for_restore(texts, dict(config.parameters), config.pg_major)
+        settings |= replication_origin_limit.origin_limit_for_restore(texts, dict(config.parameters), config.pg_major)
         append_to_auto_conf(config, {**settings, **replay.READABLE_LOG, **recovery})
 
     async def verify_all_data(self) -> None:
@@ -289,12 +289,14 @@ class ScratchServer:
         # Keep the WAL since the promotion, which is not archived yet.
         await LocalWal(self._config).retain_wal(NOWHERE)
         await self.stop()
-        await asyncio.to_thread(tablespaces.move_restored_tablespaces, self._config, self.data_dir, self._own.data_dir)
+        await asyncio.to_thread(
+            relocate_tablespaces.move_restored_tablespaces, self._config, self.data_dir, self._own.data_dir
+        )
         await asyncio.to_thread(self._remove_restore_settings)
 
     def check_can_replace(self) -> None:
         """Raise DataInTheWay if this node's data directory can't be renamed."""
-        found = files.find_rename_obstacle(self._own.data_dir)
+        found = durable_file_operations.find_rename_obstacle(self._own.data_dir)
         if found is not None:
             hint = f"findmnt -T {shell_quote(self._own.data_dir)}"
             raise DataDirNotEmpty(f"{self._own.data_dir} {found}", hint=hint)
@@ -313,7 +315,7 @@ class ScratchServer:
             # An agent of an older release does not cancel the exchange.
             if postmaster.list_processes(data_dir):
                 return None
-            rewind_wal.remove_saved_segments(data_dir)
+            preserve_wal_across_rewind.remove_saved_segments(data_dir)
             return exchange.swap_directories()
 
         exchange.prepare()
@@ -324,21 +326,21 @@ class ScratchServer:
 
     def check_data_dir_empty(self) -> None:
         """Raise DataInTheWay if this node's data directory is not empty."""
-        if not files.is_empty(self._own.data_dir):
+        if not durable_file_operations.is_empty(self._own.data_dir):
             text = f"{self._own.data_dir} is not empty; nothing was changed"
             raise DataDirNotEmpty(text, hint=f"ls {self._own.data_dir}")
 
     def _remove_restore_settings(self) -> None:
         path = self.data_dir / "postgresql.auto.conf"
-        files.write_durably(self._config, path, path.read_text().partition(_SINCE_RESTORE)[0])
+        durable_file_operations.write_durably(self._config, path, path.read_text().partition(_SINCE_RESTORE)[0])
 
     def _rename_to_data_dir(self) -> None:
         if self._own.data_dir.exists():
             self._own.data_dir.rmdir()
         # The marker is left over from a data directory that somebody has removed.
-        files.remove(files.unfinished_marker_path(self._own.data_dir))
+        durable_file_operations.remove(durable_file_operations.unfinished_marker_path(self._own.data_dir))
         self.data_dir.rename(self._own.data_dir)
-        files.sync_directory(self._own.data_dir.parent)
+        durable_file_operations.sync_directory(self._own.data_dir.parent)
 
     async def remove(self) -> None:
         """Stop it, and delete the restored data.  May be repeated."""
@@ -366,4 +368,4 @@ def append_to_auto_conf(config: PostgresConfig, settings: Mapping[str, str]) -> 
     """Append settings to postgresql.auto.conf, which overrides all other files."""
     path = config.data_dir / "postgresql.auto.conf"
     lines = [f"{name} = {quote_conf_value(value)}" for name, value in settings.items()]
-    files.write_durably(config, path, "\n".join([path.read_text(), _SINCE_RESTORE, *lines, ""]))
+    durable_file_operations.write_durably(config, path, "\n".join([path.read_text(), _SINCE_RESTORE, *lines, ""]))

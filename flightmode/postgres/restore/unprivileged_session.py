@@ -22,10 +22,16 @@ import structlog
 from psycopg.pq import TransactionStatus
 
 from flightmode.errors import PostgresError
-from flightmode.postgres.restore import type_owners, writable_schemas
-from flightmode.postgres.restore.queries import open_superuser_session, relation_oid_sql
-from flightmode.postgres.restore.rights import ALL_DATA, CodeExposure, OwnerRole, StatementRights, choose_roles
-from flightmode.postgres.restore.user_code import (
+from flightmode.postgres.restore import find_risky_type_owners, search_path_hijack_check
+from flightmode.postgres.restore.choose_executing_role import (
+    ALL_DATA,
+    CodeExposure,
+    OwnerRole,
+    StatementRights,
+    choose_roles,
+)
+from flightmode.postgres.restore.run_superuser_queries import open_superuser_session, relation_oid_sql
+from flightmode.postgres.restore.user_code_privilege_guard import (
     RightsRefused,
     UserCode,
     check_exposure,
@@ -35,8 +41,8 @@ from flightmode.postgres.restore.user_code import (
     list_lock_statements,
 )
 from flightmode.postgres.settings import RESTORER, PostgresConfig
-from flightmode.postgres.sql.code_owners import RESOLVED
-from flightmode.postgres.sql.data_session import EXACT_TEXT, DataSession, quote_literal
+from flightmode.postgres.sql.function_owners_query import RESOLVED
+from flightmode.postgres.sql.row_transfer_session import EXACT_TEXT, DataSession, quote_literal
 from flightmode.postgres.sql.temporary_role import TemporaryRole
 
 _log = structlog.get_logger("postgres.restore")
@@ -167,25 +173,25 @@ class Restorer:
     async def _find_possible_code(self, rights: StatementRights) -> UserCode:
         """Also count the roles that could add code to a type until the statement has run."""
         code = await find_user_code(self.session, rights)
-        owners = await type_owners.find_type_owners(self._superuser, code.types)
-        if owners and self.session.database == type_owners.INCOMPLETE:
-            await self.run_privileged(type_owners.LOCK_TYPES)
-            is_frozen = not await type_owners.has_uncommitted_changes(self._superuser)
+        owners = await find_risky_type_owners.find_type_owners(self._superuser, code.types)
+        if owners and self.session.database == find_risky_type_owners.INCOMPLETE:
+            await self.run_privileged(find_risky_type_owners.LOCK_TYPES)
+            is_frozen = not await find_risky_type_owners.has_uncommitted_changes(self._superuser)
             code = await find_user_code(self.session, rights)
             if is_frozen:
                 return code
-            owners = await type_owners.find_type_owners(self._superuser, code.types)
+            owners = await find_risky_type_owners.find_type_owners(self._superuser, code.types)
         return replace(code, owners=code.owners | owners)
 
     async def _check_writable_schemas(self, rights: StatementRights, code: UserCode, path: str) -> None:
         """Refuse if a role could shadow a name meanwhile.  A dropped database is closed instead."""
-        if not (refusal := await writable_schemas.find_writable_schema(self.session, code.functions, path)):
+        if not (refusal := await search_path_hijack_check.find_writable_schema(self.session, code.functions, path)):
             return
-        if self.session.database != type_owners.INCOMPLETE:
+        if self.session.database != find_risky_type_owners.INCOMPLETE:
             raise RightsRefused(refusal)
-        await writable_schemas.limit_logins(self._superuser, closed=True)
-        await self.run_privileged(writable_schemas.LOCK_LIMIT)
-        is_deserted = await writable_schemas.has_no_ordinary_roles(self._superuser)
+        await search_path_hijack_check.limit_logins(self._superuser, closed=True)
+        await self.run_privileged(search_path_hijack_check.LOCK_LIMIT)
+        is_deserted = await search_path_hijack_check.has_no_ordinary_roles(self._superuser)
         if not is_deserted or (await find_user_code(self.session, rights)).owners - code.owners:
             raise RightsRefused("another role has used it while it was being filled. Try again")
 
@@ -253,8 +259,8 @@ class Restorer:
         await self._set_role_memberships(frozenset())
         await self.session.query(CHECK_AT_ONCE, "CLOSE ALL")
         await self._check_owns_nothing()
-        if self.session.database == type_owners.INCOMPLETE:
-            await writable_schemas.limit_logins(self._superuser, closed=False)
+        if self.session.database == find_risky_type_owners.INCOMPLETE:
+            await search_path_hijack_check.limit_logins(self._superuser, closed=False)
 
     async def _check_owns_nothing(self) -> None:
         """A function or a view of this role would lend its next rights to the one who made it."""

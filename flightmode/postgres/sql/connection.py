@@ -20,7 +20,7 @@ from flightmode.polling import Poll
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.login import PINNED, connect
 from flightmode.postgres.sql.login_sqlstate import NO_DATABASE, is_temporary_refusal, probe_login_sqlstate
-from flightmode.postgres.system.threads import wait_despite_cancel
+from flightmode.postgres.system.uncancellable_thread_work import wait_despite_cancel
 
 Connection = AsyncConnection[tuple[Any, ...]]
 

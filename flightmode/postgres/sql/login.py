@@ -13,7 +13,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flightmode.errors import ServerRefusedConnection
 from flightmode.postgres.settings import MONITOR, REWIND, SUPERUSER, PostgresConfig
-from flightmode.postgres.sql.encoding import use_lenient_decoding
+from flightmode.postgres.sql.lenient_text_decoding import use_lenient_decoding
 
 Connection = AsyncConnection[tuple[Any, ...]]
 

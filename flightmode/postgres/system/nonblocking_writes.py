@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from flightmode.errors import DiskSilent
 from flightmode.postgres.port import AT_ONCE_S
-from flightmode.postgres.system.threads import wait_despite_cancel
+from flightmode.postgres.system.uncancellable_thread_work import wait_despite_cancel
 
 Work = Callable[[], Coroutine[Any, Any, None]]
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from flightmode.model.text_file import decode_text_file
 from flightmode.postgres.settings import MONITOR, REPLICATION, REWIND, PostgresConfig
-from flightmode.postgres.system import files
+from flightmode.postgres.system import durable_file_operations
 
 OWN = {REPLICATION: "replication", REWIND: "rewind", MONITOR: "monitor"}
 """Maps each role that only Flightmode uses to the file with its password."""
@@ -22,7 +22,7 @@ def write_pgpass(config: PostgresConfig) -> bool:
     """
     path, text = config.passfile, render_pgpass(config)
     before = path.read_text() if path.exists() else text
-    files.write_durably(config, path, text)
+    durable_file_operations.write_durably(config, path, text)
     return text != before
 
 

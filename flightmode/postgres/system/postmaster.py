@@ -10,7 +10,7 @@ from typing import Final
 import psutil
 
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.system import files
+from flightmode.postgres.system import durable_file_operations
 
 _POLL_S: Final = 0.02
 _QUITS_S: Final = 10.0
@@ -54,12 +54,12 @@ def reload(config: PostgresConfig) -> None:
 
 def create_runtime_dirs(config: PostgresConfig) -> None:
     """Prepare the directories that the server needs to start.  Raises DataModes."""
-    files.check_owner_and_mode(config, config.data_dir)
-    files.cancel_data_dir_swap(config.data_dir)
+    durable_file_operations.check_owner_and_mode(config, config.data_dir)
+    durable_file_operations.cancel_data_dir_swap(config.data_dir)
     remove_stale_pid_file(config)
     for directory in (config.socket_dir, config.log.parent):
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        files.chown_to_postgres(config, directory)
+        durable_file_operations.chown_to_postgres(config, directory)
 
 
 def remove_stale_pid_file(config: PostgresConfig) -> None:
@@ -69,7 +69,7 @@ def remove_stale_pid_file(config: PostgresConfig) -> None:
     CreateLockFile).  After a power loss, that may be a thread of our own agent, at every attempt.
     """
     if not is_data_dir_in_use(config):
-        files.remove(config.data_dir / "postmaster.pid")
+        durable_file_operations.remove(config.data_dir / "postmaster.pid")
 
 
 def is_data_dir_in_use(config: PostgresConfig) -> bool:

@@ -26,13 +26,13 @@ from flightmode.model.backup_archive import StoredFile, WalSegment
 from flightmode.model.lsn import Lsn
 from flightmode.polling import Poll
 from flightmode.postgres.datadir import controldata
-from flightmode.postgres.datadir import rewind_wal as segments
+from flightmode.postgres.datadir import preserve_wal_across_rewind as segments
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.system import commands, files, password_files
+from flightmode.postgres.system import build_program_argv, durable_file_operations, password_files
 from flightmode.postgres.system.run_program import run_as_postgres
-from flightmode.postgres.system.threads import run_in_thread
-from flightmode.postgres.wal.leader_queries import LeaderQueries
-from flightmode.postgres.wal.logical_slots import segment_number
+from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
+from flightmode.postgres.wal.ask_leader_about_wal import LeaderQueries
+from flightmode.postgres.wal.sync_standby_logical_slots import segment_number
 
 _log = structlog.get_logger("postgres.refilling")
 
@@ -119,7 +119,7 @@ class BackupWalRefiller:
         config, leader = self._config, self._leader(self._config, member)
         backups = await run_in_thread(self._backups)
         await run_in_thread(password_files.write_pgpass, config)
-        control = controldata.parse_fields(await run_as_postgres(config, commands.controldata_argv(config)))
+        control = controldata.parse_fields(await run_as_postgres(config, build_program_argv.controldata_argv(config)))
         size, timeline = (int(control[name]) for name in ("Bytes per WAL segment", "Latest checkpoint's TimeLineID"))
         redo, replayed = (
             Lsn.parse(control[name])
@@ -166,7 +166,7 @@ class BackupWalRefiller:
         if any(stored[name] < stored[first] - _BESIDE_S for name in others):
             raise ArchiveError(f"WAL after {first} was stored before it: two timelines may have the ID {first[:8]}")
         place = segments.saved_wal_dir(self._config.data_dir)
-        await run_in_thread(files.create_empty_directory, self._config, place)
+        await run_in_thread(durable_file_operations.create_empty_directory, self._config, place)
         for begin in range(0, len(lack.segment_names), _AT_ONCE):
             await _check_timeline(leader, lack.segments[0].timeline)
             some = lack.segment_names[begin : begin + _AT_ONCE]
@@ -260,7 +260,7 @@ def _verify_and_install(config: PostgresConfig, lack: _MissingWal) -> None:
         raise ArchiveError(f"{whole} or {cut} differs between the backups and this node")
     for name in lack.segment_names[1:]:
         (place / name).replace(wal / name)
-    files.sync_directory(wal)
+    durable_file_operations.sync_directory(wal)
 
 
 def _valid_wal_bytes(cut: Path, begin: Lsn, replayed: Lsn) -> int:

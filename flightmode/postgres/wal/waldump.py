@@ -11,7 +11,7 @@ from flightmode.errors import PostgresCommandFailed
 from flightmode.model.backup_archive import WalCommit
 from flightmode.model.lsn import Lsn
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.system import files
+from flightmode.postgres.system import durable_file_operations
 
 _ENVIRONMENT: Final = {"LC_ALL": "C", "TZ": "UTC"}
 _ENDED: Final = re.compile(r"lsn: (\S+), prev \S+ desc: (?:COMMIT|ABORT)(?:_PREPARED \d+:)? ([\d-]+ [\d:.]+) UTC")
@@ -25,7 +25,7 @@ class SegmentReader:
 
     async def reset_directories(self) -> None:
         """Create the directory, or empty it."""
-        await asyncio.to_thread(files.create_empty_directory, self._config, self.spool)
+        await asyncio.to_thread(durable_file_operations.create_empty_directory, self._config, self.spool)
 
     async def read_commits(self, segment: Path) -> list[WalCommit]:
         """Return the commits and rollbacks that lie wholly in a segment, and delete the file.

@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 from flightmode.errors import RequestWrong, StepFailed
-from flightmode.provision.release.binaries import EXTENSION, FENCE, Binaries, HostPlatform
-from flightmode.provision.release.source import Files, read_cargo_workspace
+from flightmode.provision.release.binaries_and_platforms import EXTENSION, FENCE, Binaries, HostPlatform
+from flightmode.provision.release.read_installed_source import Files, read_cargo_workspace
 
 PROFILE = "SETUPTOOLS_RUST_CARGO_PROFILE"
 """The variable that chooses cargo's profile.  `pip install` obeys it too."""

@@ -6,7 +6,8 @@ and after a power loss a file may exist without its content.  Two operators may 
 
 import shlex
 
-from flightmode.provision.host_facts import AGAIN, COMPLETE, CURRENT, RELEASES
+from flightmode.model.host_process_releases import AGAIN, CURRENT, RELEASES
+from flightmode.provision.host_facts import COMPLETE
 
 _HELD = 75
 LOCK = "/run/flightmode-release.lock"

@@ -9,7 +9,7 @@ from typing import Final
 
 from packaging.markers import Marker
 
-from flightmode.provision.release.binaries import HostPlatform
+from flightmode.provision.release.binaries_and_platforms import HostPlatform
 
 LOCK: Final = "provision/release/lock.toml"
 """Its path in the package.  `./dev lock` writes it."""

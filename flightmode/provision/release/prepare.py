@@ -9,9 +9,9 @@ from dataclasses import replace
 from flightmode.errors import HostUnfit
 from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.provision.desired_state import HostRole
-from flightmode.provision.release.binaries import HostPlatform
+from flightmode.provision.release.binaries_and_platforms import HostPlatform
 from flightmode.provision.release.cargo import can_compile_locally_for, compile_locally
-from flightmode.provision.release.host_build import (
+from flightmode.provision.release.compile_on_host import (
     BuildHost,
     compile_on_host,
     inspect_build_host,

@@ -19,11 +19,17 @@ import flightmode
 from flightmode.errors import RequestWrong, StepFailed, shell_quote
 from flightmode.provision.desired_state import HostRole
 from flightmode.provision.release import cache
-from flightmode.provision.release.binaries import FENCE, Binaries, HostPlatform, tar, untar
+from flightmode.provision.release.binaries_and_platforms import FENCE, Binaries, HostPlatform, tar, untar
 from flightmode.provision.release.cargo import chosen_profile
-from flightmode.provision.release.dependencies import download_wheels, list_lock_mismatches
+from flightmode.provision.release.download_dependency_wheels import download_wheels, list_lock_mismatches
 from flightmode.provision.release.package_lock import LOCK, parse_lock
-from flightmode.provision.release.source import Files, ReleaseSource, extract_rust_files, hash_files, read_source
+from flightmode.provision.release.read_installed_source import (
+    Files,
+    ReleaseSource,
+    extract_rust_files,
+    hash_files,
+    read_source,
+)
 from flightmode.provision.supported_distros import SYSTEMS
 
 READY = "FLIGHTMODE_WHEEL"

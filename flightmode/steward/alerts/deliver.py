@@ -9,11 +9,11 @@ import structlog
 
 from flightmode.alert.alert_book import AlertBook, SentMessage, record_sent_message
 from flightmode.alert.due_messages import AlertMessage, AlertMessageKind, EscalationPlan, list_due_messages
-from flightmode.alert.message_budget import charge_message, is_within_budget
 from flightmode.alert.message_texts import render_digest, render_message
+from flightmode.alert.ntfy_message_budget import charge_message, is_within_budget
 from flightmode.alert.unreachable_people import DeliveryFailure
 from flightmode.errors import NotDelivered
-from flightmode.health.weekly_readiness import WeekReadiness, format_weekly_report
+from flightmode.health.weekly_preflight_results import WeekReadiness, format_weekly_report
 from flightmode.notify.ntfy import Ntfy
 from flightmode.notify.port import Notification, NotificationChannel
 from flightmode.steward.alerts.poll_acknowledgements import AckPoller

@@ -15,7 +15,7 @@ import aiohttp
 import structlog
 from yarl import URL
 
-from flightmode.health.outside_heartbeat import HEARTBEAT_DUTY, HURT, HeartbeatPing, reason_to_withhold_ping
+from flightmode.health.outside_heartbeat_rules import HEARTBEAT_DUTY, HURT, HeartbeatPing, reason_to_withhold_ping
 from flightmode.model.status import Status
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.hooks import (

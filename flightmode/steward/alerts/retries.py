@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.alert.message_budget import DAY_S
+from flightmode.alert.ntfy_message_budget import DAY_S
 from flightmode.errors import NotDelivered
 
 _REFUSED_S: Final = 60.0

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 import structlog
 
-from flightmode.alert.offline_merge import OfflineBook
+from flightmode.alert.merge_offline_alerts import OfflineBook
 from flightmode.errors import RecordUnreadable
-from flightmode.model.node_contact import STALE_S
+from flightmode.model.api_and_ssh_address import STALE_S
 from flightmode.model.status import Status
 from flightmode.node_client import NodeApiClient, NodeReply
 from flightmode.store import codec

@@ -36,11 +36,11 @@ from flightmode.model.backup_archive import (
 from flightmode.model.cluster_state import ClusterState
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory
-from flightmode.postgres.wal.padding import SegmentDeadline
-from flightmode.postgres.wal.retention import WalWritePosition
+from flightmode.postgres.wal.gradual_segment_padding import SegmentDeadline
+from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups import upload_wal
-from flightmode.steward.backups.forced_failovers import ReadForced, read_no_forced
+from flightmode.steward.backups.find_legacy_forced_failovers import ReadForced, read_no_forced
 from flightmode.steward.backups.upload_wal import UploadRound, WalUploader
 from flightmode.steward.backups.verify_stored_wal import StoredWalAudit, WalSegmentReader
 from flightmode.steward.duty import DutyContext
@@ -130,9 +130,9 @@ class WalArchiveDuty:
         kept = await reports.read_report(BackupReport, BACKUP_DUTY)
         rehearsal = await reports.read_request(RehearsalRequest, REHEARSAL_DUTY)
         self._heard = _CachedReports(term, before, kept, None if rehearsal is None else rehearsal.id)
-        wish = await reports.read_request(EndMarkerRequest, ARCHIVE_DUTY)
-        if wish is not None and (before is None or before.wish != wish.id):
-            await self._write_end_marker(term, wish)
+        request = await reports.read_request(EndMarkerRequest, ARCHIVE_DUTY)
+        if request is not None and (before is None or before.wish != request.id):
+            await self._write_end_marker(term, request)
         written = await self._sample_and_end_segment(context.wall_s)
         if written is None:
             return
@@ -147,8 +147,8 @@ class WalArchiveDuty:
             await reports.publish(replace(known, problem=str(failure)))
             raise
         known = self._build_report(replace(known, emptied_wall_s=self._storage_emptied_wall_s(before, context.wall_s)))
-        if wish is not None and self._marked == (term, wish.id) and not known.sought:
-            known = replace(known, wish=wish.id)
+        if request is not None and self._marked == (term, request.id) and not known.sought:
+            known = replace(known, wish=request.id)
         await reports.publish(replace(known, term=term))
 
     async def _probe_storage_if_idle(self, wall_s: float) -> None:
@@ -179,11 +179,11 @@ class WalArchiveDuty:
         if written is not None:
             await self._upload_or_audit_wal(written, wall_s, can_seek=False)
 
-    async def _write_end_marker(self, term: int, wish: EndMarkerRequest) -> None:
+    async def _write_end_marker(self, term: int, request: EndMarkerRequest) -> None:
         """Write the end marker once for each request, because each one ends a segment."""
-        if self._marked != (term, wish.id) and await self._server.read_wal_position() is not None:
+        if self._marked != (term, request.id) and await self._server.read_wal_position() is not None:
             await self._server.finish_segment()
-            self._marked = (term, wish.id)
+            self._marked = (term, request.id)
 
     async def _sample_and_end_segment(self, wall_s: float) -> WalWritePosition | None:
         """Sample the primary's position, and end the segment if it is needed in the storage.

@@ -5,10 +5,10 @@ from typing import Final, Protocol
 
 import structlog
 
-from flightmode.backup.read_back import list_unreadable_backups, mark_unreadable
 from flightmode.backup.restorable_periods import backups_on_timeline, earliest_restore_time, usable_backups
 from flightmode.backup.retention import newest_label_if_damaged, outdated_backup_labels
 from flightmode.backup.schedule import BackupSchedule, due_backup_kind, has_backup_after_gaps, spread_checkpoint_wait_s
+from flightmode.backup.verification_schedule import list_unreadable_backups, mark_unreadable
 from flightmode.errors import ArchiveError, BackupCutShort, ProgramMissing
 from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
@@ -24,7 +24,7 @@ from flightmode.model.backup_archive import (
     WalReport,
 )
 from flightmode.model.timeline import TimelineHistory
-from flightmode.postgres.wal.retention import WalWritePosition
+from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups.expire import BackupExpiry
 from flightmode.steward.duty import DutyContext
@@ -85,12 +85,12 @@ class BaseBackupDuty:
         """The duty `hurry`: finish a spread checkpoint at once if the backup has become urgent."""
         if not self._spreads:
             return
-        wish = await context.reports.read_request(BackupRequest, BACKUP_DUTY)
+        request = await context.reports.read_request(BackupRequest, BACKUP_DUTY)
         kept = await context.reports.read_report(BackupReport, BACKUP_DUTY)
         stored = await context.reports.read_report(WalReport, ARCHIVE_DUTY)
         if kept is None or stored is None:
             return
-        asked = wish is not None and wish.id != kept.wish
+        asked = request is not None and request.id != kept.wish
         if (asked or not has_backup_after_gaps(stored.gaps, kept.backups)) and await self._server.is_backup_waiting():
             await self._server.checkpoint()
 
@@ -136,27 +136,27 @@ class BaseBackupDuty:
         self, context: DutyContext, now: BackupReport, stored: WalReport, written: WalWritePosition
     ) -> BackupReport:
         """Take a backup if one is due or was asked for."""
-        wish = await context.reports.read_request(BackupRequest, BACKUP_DUTY)
-        if wish is not None and wish.id == now.wish:
-            wish = None
+        request = await context.reports.read_request(BackupRequest, BACKUP_DUTY)
+        if request is not None and request.id == now.wish:
+            request = None
         for fresh in (False, True):
             contents = await self._cached_backup_listing(context, fresh=fresh)
             now = _add_backups_to_report(now, contents, written.history)
-            kind = self._choose_backup_kind(contents, written.history, stored, wish, context.wall_s)
+            kind = self._choose_backup_kind(contents, written.history, stored, request, context.wall_s)
             if kind is None:
                 return now
         assert kind is not None
         await context.reports.publish(replace(now, running=kind))
         was_cut_short = self._cut_short
         spread_s = spread_checkpoint_wait_s(self._plan, now.backups, stored.gaps, written.checkpoint_s)
-        if wish is not None or was_cut_short:
+        if request is not None or was_cut_short:
             # Don't spread the checkpoint if the operator waits, or if the wait may have broken the
             # last backup.
             spread_s = None
-        problem = await self._back_up(context, kind, spread_s, None if wish is None else wish.id)
+        problem = await self._back_up(context, kind, spread_s, None if request is None else request.id)
         # After one interruption the request stays open.  After a second, it ends with the error.
-        if problem is not None and wish is not None and (was_cut_short or not self._cut_short):
-            now = replace(now, wish=wish.id)
+        if problem is not None and request is not None and (was_cut_short or not self._cut_short):
+            now = replace(now, wish=request.id)
         return replace(now, problem=problem)
 
     def _choose_backup_kind(
@@ -164,7 +164,7 @@ class BaseBackupDuty:
         contents: RepositoryContents,
         history: TimelineHistory,
         stored: WalReport,
-        wish: BackupRequest | None,
+        request: BackupRequest | None,
         wall_s: float,
     ) -> BackupKind | None:
         # Damaged backups count here, or the next one would be due at once and fill the storage.
@@ -172,8 +172,8 @@ class BaseBackupDuty:
         kind = due_backup_kind(self._plan, made, stored.gaps, wall_s)
         if made and made[-1].unreadable:
             kind = BackupKind.FULL
-        if wish is not None:
-            kind = BackupKind.FULL if kind is BackupKind.FULL else wish.kind
+        if request is not None:
+            kind = BackupKind.FULL if kind is BackupKind.FULL else request.kind
         elif kind is None or 0 <= wall_s - self._failed_s < _AGAIN_S:
             return None
         # An interrupted backup leaves files that only a full backup cleans up.  And an incremental
@@ -204,7 +204,7 @@ class BaseBackupDuty:
         return contents
 
     async def _back_up(
-        self, context: DutyContext, kind: BackupKind, spread_s: float | None, wish: str | None
+        self, context: DutyContext, kind: BackupKind, spread_s: float | None, request: str | None
     ) -> str | None:
         """Take a backup, and return why it failed."""
         _log.info("a backup begins", kind=str(kind), spread=spread_s is not None)
@@ -230,7 +230,7 @@ class BaseBackupDuty:
             _log.warning("the new backup can't be checked", why=failure.message)
             return f"the last backup is complete, but it could not be checked: {failure.message}"
         self._listed = (context.state.term, context.wall_s, contents)
-        self._unproven = _UnprovenBackup(contents.complete[-1], wish)
+        self._unproven = _UnprovenBackup(contents.complete[-1], request)
         return None
 
     async def _confirm_then_expire(self, context: DutyContext, now: BackupReport, live: LineageBranch) -> BackupReport:

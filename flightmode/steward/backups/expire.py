@@ -7,10 +7,10 @@ from typing import Final
 import structlog
 
 from flightmode.backup import wal_gaps
-from flightmode.backup.read_back import mark_unreadable
 from flightmode.backup.restorable_periods import usable_backups
 from flightmode.backup.retention import expirable_backup_labels
 from flightmode.backup.schedule import BackupSchedule
+from flightmode.backup.verification_schedule import mark_unreadable
 from flightmode.model.backup_archive import ArchiveGap, LineageBranch, RepositoryContents
 from flightmode.repository.port import BackupArchive
 

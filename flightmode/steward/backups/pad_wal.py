@@ -3,8 +3,8 @@
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from flightmode.model.network_latency import NEAR_S, longest_round_trip_s
-from flightmode.postgres.wal.padding import SegmentDeadline
+from flightmode.model.latency_timing_rules import NEAR_S, longest_round_trip_s
+from flightmode.postgres.wal.gradual_segment_padding import SegmentDeadline
 from flightmode.steward.duty import DutyContext
 
 NAME: Final = "pad"

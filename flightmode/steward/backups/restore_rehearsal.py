@@ -12,14 +12,14 @@ from typing import Any, Final, Protocol, TypeVar
 
 import structlog
 
-from flightmode.backup.read_back import (
+from flightmode.backup.restorable_periods import last_rehearsal
+from flightmode.backup.restore_plan import plan_restore
+from flightmode.backup.verification_schedule import (
     choose_chains_to_verify,
     describe_unreadable,
     list_backup_chains,
     record_chain_result,
 )
-from flightmode.backup.restorable_periods import last_rehearsal
-from flightmode.backup.restore_plan import plan_restore
 from flightmode.backup.wal_gaps import describe_wal_damage, gap_cause_by_segment
 from flightmode.errors import ArchiveError, PostgresError, ProgramMissing
 from flightmode.model.backup_archive import (
@@ -34,7 +34,7 @@ from flightmode.model.backup_archive import (
 )
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.port import BackupArchive
-from flightmode.steward.backups.recover import Recoverer, RestoreSandbox
+from flightmode.steward.backups.restore_and_replay import Recoverer, RestoreSandbox
 from flightmode.steward.backups.verify_backup_chain import find_unreadable_backup
 from flightmode.steward.backups.verify_stored_wal import list_needed_segments
 from flightmode.steward.duty import DutyContext
@@ -82,13 +82,13 @@ class RehearsalDuty:
         if stored is None or stored.newest_wall_s is None or kept is None or not kept.backups:
             return
         carried_out = None if before is None else before.wish
-        wish = await context.reports.read_request(RehearsalRequest, REHEARSAL_DUTY)
-        wanted = wish is not None and wish.id != carried_out
+        request = await context.reports.read_request(RehearsalRequest, REHEARSAL_DUTY)
+        wanted = request is not None and request.id != carried_out
         if not (wanted or self._is_due(context.wall_s, kept, last_rehearsal(before, kept))):
             return
         size = kept.backups[-1].database_bytes
         done = RehearsalReport(context.me, context.wall_s, stored.newest_wall_s, size)
-        done = replace(done, wish=carried_out if wish is None else wish.id)
+        done = replace(done, wish=carried_out if request is None else request.id)
         if before is not None:
             done = replace(done, passed=before.passed, read=before.read)
         _log.info("a rehearsal begins", moment_wall_s=stored.newest_wall_s)

@@ -33,10 +33,10 @@ from flightmode.model.backup_archive import (
     expected_segments,
 )
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.wal.retention import WalWritePosition
+from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.port import BackupArchive
-from flightmode.steward.backups.forced_failovers import ReadForced, read_no_forced
+from flightmode.steward.backups.find_legacy_forced_failovers import ReadForced, read_no_forced
 from flightmode.steward.backups.verify_stored_wal import StoredWalAudit, oldest_needed_segment
 
 _GIVES_UP_S: Final = 60.0

@@ -4,10 +4,10 @@ from typing import Final
 
 import structlog
 
-from flightmode.backup.read_back import Chain
+from flightmode.backup.verification_schedule import Chain
 from flightmode.errors import ArchiveError, ArchiveUnreachable
 from flightmode.repository.port import BackupArchive
-from flightmode.steward.backups.recover import RestoreSandbox
+from flightmode.steward.backups.restore_and_replay import RestoreSandbox
 
 _log = structlog.get_logger("steward.rehearsing")
 

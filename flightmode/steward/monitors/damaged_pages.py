@@ -11,7 +11,7 @@ from typing import Final, Protocol
 
 import structlog
 
-from flightmode.backup.page_damage import current_page_reports
+from flightmode.backup.describe_page_damage import current_page_reports
 from flightmode.errors import ArchiveError, ProgramMissing
 from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport
 from flightmode.model.damaged_pages import DamagedFile, PageReport, page_report_name

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
-from flightmode.alert.user_requests import SERVICES
+from flightmode.alert.ack_and_flight_records import SERVICES
 from flightmode.health.preflight import DependenciesReport, DependencyState
 from flightmode.steward.duty import DutyContext
 from flightmode.steward.monitors.domain_expiry import DomainExpiryCache

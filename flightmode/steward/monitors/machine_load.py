@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
-from flightmode.health.machine_load import HourlyPeak, MachineReadings, add_load_sample
+from flightmode.health.machine_load_history import HourlyPeak, MachineReadings, add_load_sample
 from flightmode.machine.port import Machine, MachineLoad, PendingUpdates
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys

@@ -20,7 +20,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from flightmode.proxy.takeover import peer_pid_and_uid, takeover_socket_path
+from flightmode.proxy.process_takeover_protocol import peer_pid_and_uid, takeover_socket_path
 from tests.failure_logs import logs_below
 from tests.integration.live_cluster import BIN, SLOW_DETECTION, Live, needs_servers
 from tests.integration.server_dirs import with_logs

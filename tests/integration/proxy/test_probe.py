@@ -12,7 +12,7 @@ from ports import free_port
 from postgres_servers import Server
 
 from flightmode.config.proxy import Proxy
-from flightmode.proxy.idle_probe import probe_own_port, wrap_native_probe
+from flightmode.proxy.probe_primary_when_idle import probe_own_port, wrap_native_probe
 from tests.integration.proxy.frames import HOST
 from tests.integration.proxy.in_process import in_process
 from tests.integration.proxy.stage import certificate
@@ -97,7 +97,7 @@ async def test_with_auth_query_it_logs_in_as_the_last_client_did(server: Server,
 
 
 async def test_a_silent_primary_or_port_fails_at_the_deadline(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("flightmode.proxy.idle_probe._WITHIN_S", 0.2)
+    monkeypatch.setattr("flightmode.proxy.probe_primary_when_idle._WITHIN_S", 0.2)
     with socket.create_server((HOST, 0)) as silent:
         port = silent.getsockname()[1]
         with in_process(port) as here:

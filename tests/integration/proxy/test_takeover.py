@@ -1,6 +1,6 @@
 """A new proxy takes over from an old one, and the clients notice nothing.
 
-Both data paths run in this process, and exchange the real messages of `flightmode.proxy.takeover`.
+Both data paths run in this process, and exchange the real messages of `flightmode.proxy.process_takeover_protocol`.
 `test_operation` tests the same with separate processes.
 """
 
@@ -21,7 +21,12 @@ from proxy_peers import Flightmode, Front
 
 from flightmode import _native
 from flightmode.errors import TakeOverFailed
-from flightmode.proxy.takeover import TakeoverReceiver, TakeoverSender, listen_for_successor, takeover_socket_path
+from flightmode.proxy.process_takeover_protocol import (
+    TakeoverReceiver,
+    TakeoverSender,
+    listen_for_successor,
+    takeover_socket_path,
+)
 from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.stage import certificate
 from tests.integration.server_dirs import room

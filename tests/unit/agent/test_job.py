@@ -3,7 +3,7 @@
 import asyncio
 
 from flightmode.agent.action_executor import ActionExecutor
-from flightmode.agent.adapters import AgentAdapters
+from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.job_runner import JobRunner
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.decide.builders import make_decision

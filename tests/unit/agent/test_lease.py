@@ -6,9 +6,9 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from flightmode.agent.action_executor import ActionExecutor
-from flightmode.agent.adapters import AgentAdapters
+from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.job_runner import JobRunner
-from flightmode.agent.lease import LeaseBook
+from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.decide.builders import make_decision
 from flightmode.errors import StoreUnknown
@@ -19,7 +19,7 @@ from flightmode.model.postgres_state import FenceView
 from flightmode.model.view import LastRenewal
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Op, Put, Txn
-from flightmode.store.view_tracker import StoreViewTracker
+from flightmode.store.read_freshness_tracker import StoreViewTracker
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.views import POLICY, SYNC, follower
 

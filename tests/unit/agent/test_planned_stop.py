@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.agent.planned_stop import stop_postgres
-from flightmode.agent.stop_notice import StopNotice
+from flightmode.agent.stop_notice_tracker import StopNotice
+from flightmode.agent.stop_postgres_gracefully import stop_postgres
 from flightmode.errors import ServerSilent
 from flightmode.fence.port import FenceStartRequest
 from flightmode.model.action import StopPostgres
 from flightmode.model.lsn import NOWHERE
-from flightmode.model.planned_stop import ProxyRoster, StopAnnouncement, StopConfirmation
 from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.proxy_stop_confirmations import ProxyRoster, StopAnnouncement, StopConfirmation
 from simulator.memory.fence import MemoryFence
 from tests.unit.agent.test_stop_notice import is_waiting
 from tests.wait import NEVER_S, WAIT_S

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from flightmode.agent import stop_notice
-from flightmode.agent.stop_notice import StopNotice
-from flightmode.model.planned_stop import ProxyRoster, StopAnnouncement, StopConfirmation
+from flightmode.agent import stop_notice_tracker
+from flightmode.agent.stop_notice_tracker import StopNotice
+from flightmode.model.proxy_stop_confirmations import ProxyRoster, StopAnnouncement, StopConfirmation
 from tests.wait import NEVER_S, WAIT_S
 
 
@@ -22,8 +22,8 @@ async def is_waiting(task: asyncio.Task[None]) -> bool:
 
 
 async def test_it_waits_for_etcd_and_then_for_the_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stop_notice, "TELLS_S", NEVER_S)
-    monkeypatch.setattr(stop_notice, "CONFIRMS_S", NEVER_S)
+    monkeypatch.setattr(stop_notice_tracker, "TELLS_S", NEVER_S)
+    monkeypatch.setattr(stop_notice_tracker, "CONFIRMS_S", NEVER_S)
     notice = StopNotice()
     notice.update_proxy_roster(roster(None))
     waiting = asyncio.create_task(notice.wait_for_confirmations())
@@ -49,7 +49,7 @@ def test_the_next_stop_needs_its_own_confirmation() -> None:
 async def test_a_proxy_that_does_not_confirm_cannot_prevent_the_stop(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(stop_notice, "CONFIRMS_S", 0.01)
+    monkeypatch.setattr(stop_notice_tracker, "CONFIRMS_S", 0.01)
     notice = StopNotice()
     notice.update_proxy_roster(roster(None))
     notice.mark_announced(StopAnnouncement(4, 100))

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.agent import readiness_survey
+from flightmode.agent import failover_readiness_survey
 from flightmode.agent.clock import SystemClock
-from flightmode.model.readiness_survey import NodeReadiness
+from flightmode.model.failover_readiness_results import NodeReadiness
 from tests.unit.decide.views import POLICY, follower
 
 PROXY = "10.0.0.9"
@@ -36,10 +36,10 @@ async def test_a_standby_that_misses_a_proxy_soon_looks_once_more(
     comes: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise `status` reports the proxy as cut off (FM673) for 25 s after a standby starts."""
-    monkeypatch.setattr(readiness_survey, "_CONNECTS_S", 0.0)
-    monkeypatch.setattr(readiness_survey, "READINESS_EVERY_S", 3600.0)
+    monkeypatch.setattr(failover_readiness_survey, "_CONNECTS_S", 0.0)
+    monkeypatch.setattr(failover_readiness_survey, "READINESS_EVERY_S", 3600.0)
     node, view = Node(comes), replace(follower(), policy=replace(POLICY, proxies=(PROXY,)))
-    surveyor = readiness_survey.ReadinessSurveyor(SystemClock(), node, node, tmp_path)
+    surveyor = failover_readiness_survey.ReadinessSurveyor(SystemClock(), node, node, tmp_path)
     running = asyncio.create_task(surveyor.run(lambda: view))
     try:
         await asyncio.wait_for(node.looked_again.wait(), 60)

@@ -6,8 +6,8 @@ import pytest
 
 from flightmode.alert.alert_book import add_digest_event
 from flightmode.alert.due_messages import EscalationPlan
-from flightmode.alert.limit_signals import limit_signals
 from flightmode.alert.message_texts import render_digest
+from flightmode.alert.resource_limit_signals import limit_signals
 from flightmode.alert.signal import ATTENTION, AlertLevel, AlertSignal, says_customers_are_fine
 from flightmode.alert.status_signals import failover_signal
 from flightmode.health.resource_shortages import Shortage

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from flightmode.alert.alert_book import FLAP_S, Alert, AlertBook, SentMessage, apply_signals, record_acknowledgement
-from flightmode.alert.offline_merge import OfflineBook, merge_offline_book, merge_peer_messages
+from flightmode.alert.merge_offline_alerts import OfflineBook, merge_offline_book, merge_peer_messages
 from flightmode.alert.signal import AlertLevel, AlertSignal
 
 OUTAGE = AlertSignal("FM640", "", AlertLevel.ALARM, "They can't save.", "Nobody serves.", "flightmode status")

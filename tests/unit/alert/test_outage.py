@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.alert.alert_book import Alert, AlertBook, SentMessage
 from flightmode.alert.due_messages import EscalationPlan
-from flightmode.alert.offline_merge import OfflineBook, merge_offline_book, merge_peer_messages
+from flightmode.alert.merge_offline_alerts import OfflineBook, merge_offline_book, merge_peer_messages
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.alert.status_signals import PERHAPS, STOPPED
 from flightmode.model.status import StatusFinding

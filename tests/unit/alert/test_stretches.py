@@ -1,6 +1,12 @@
 """The record of what customers got."""
 
-from flightmode.alert.service_periods import KEPT, ServiceLevel, ServiceLevelPeriod, append_observation, merge_periods
+from flightmode.alert.availability_periods import (
+    KEPT,
+    ServiceLevel,
+    ServiceLevelPeriod,
+    append_observation,
+    merge_periods,
+)
 
 
 def recorded(*looks: tuple[float, ServiceLevel]) -> tuple[ServiceLevelPeriod, ...]:

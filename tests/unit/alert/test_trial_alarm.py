@@ -1,5 +1,6 @@
 """The test alert: each person gets one, and only an answer proves that alerts reach them."""
 
+from flightmode.alert.ack_and_flight_records import ReachTest
 from flightmode.alert.alert_book import (
     KEPT,
     AlertBook,
@@ -9,9 +10,8 @@ from flightmode.alert.alert_book import (
     record_sent_message,
 )
 from flightmode.alert.due_messages import EscalationPlan, list_due_messages
+from flightmode.alert.reachability_test_alarm import LASTS_S, last_test_result, update_test_alerts
 from flightmode.alert.signal import AlertLevel, AlertSignal
-from flightmode.alert.trial_alarm import LASTS_S, last_test_result, update_test_alerts
-from flightmode.alert.user_requests import ReachTest
 
 PEOPLE = ("jo", "anna")
 TEST = ReachTest("t1", 1000.0)

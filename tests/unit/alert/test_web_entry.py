@@ -1,9 +1,9 @@
 """The alerts about the web entry, and their timing."""
 
+from flightmode.alert.availability_periods import ServiceLevel
 from flightmode.alert.message_texts import AlertText
-from flightmode.alert.service_periods import ServiceLevel
 from flightmode.alert.status_signals import service_level_from_status
-from flightmode.health.outside_heartbeat import HURT, reason_to_withhold_ping
+from flightmode.health.outside_heartbeat_rules import HURT, reason_to_withhold_ping
 from flightmode.model.status import Status
 from flightmode.store import codec
 from tests.unit.alert.watch import Watch

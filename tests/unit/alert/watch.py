@@ -4,9 +4,9 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC
 
 from flightmode.alert.alert_book import AlertBook, SentMessage, record_acknowledgement, record_sent_message
+from flightmode.alert.apply_cluster_observation import apply_observation, observation_from_status
 from flightmode.alert.due_messages import AlertMessageKind, EscalationPlan, list_due_messages
 from flightmode.alert.message_texts import AlertText, render_message
-from flightmode.alert.observation import apply_observation, observation_from_status
 from flightmode.alert.signal import AlertSignal
 from flightmode.alert.status_signals import shorten_delays_for_flight
 from flightmode.model.status import Status, StatusFinding

@@ -11,9 +11,9 @@ from flightmode.api.routes.alerts import AlertSources
 from flightmode.api.routes.process_releases import ProcessRoutes
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.agent_snapshot import AgentStateMirror
-from flightmode.api.state.agent_state import AgentStateReader
-from flightmode.api.state.report_inbox import ReportInbox
-from flightmode.api.state.steward_files import StewardFiles
+from flightmode.api.state.agent_state_interface import AgentStateReader
+from flightmode.api.state.offline_alert_files import StewardFiles
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.parts.dashboard.api.sources import DashboardSources, ExternalSources
 from flightmode.parts.dashboard.hooks.api import build_dashboard_part
 from flightmode.parts.drills.api.routes import DrillApiSettings
@@ -25,7 +25,7 @@ from flightmode.parts.history.api.routes import RecordRoutes
 from flightmode.parts.history.hooks.api import build_history_part
 from flightmode.parts.jobs.hooks.api import HOOKS as JOBS
 from flightmode.store.port import Store
-from flightmode.store.proxy_relay import ClusterRecords
+from flightmode.store.relay_state_to_proxies import ClusterRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 
 _TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -7,12 +7,12 @@ from urllib.parse import quote
 import pytest
 from starlette.types import ASGIApp
 
+from flightmode.alert.ack_and_flight_records import Acknowledgement
 from flightmode.alert.alert_book import AlertBook, apply_signals
 from flightmode.alert.signal import AlertLevel, AlertSignal
-from flightmode.alert.user_requests import Acknowledgement
-from flightmode.api.routes.operator_requests import PATIENCE_S
+from flightmode.api.routes.record_operator_request import PATIENCE_S
 from flightmode.api.server.auth import AccessControl
-from flightmode.api.state.agent_state import DecisionSummary, summarize_decision
+from flightmode.api.state.agent_state_interface import DecisionSummary, summarize_decision
 from flightmode.model.action import Admit, Promote
 from flightmode.model.backup_archive import BackupRequest
 from flightmode.model.cluster_state import ClusterPause, ClusterRequest, LeaderChange, RequestKind, RequestOutcome

@@ -11,7 +11,7 @@ import pytest
 from flightmode.api.hooks import ApiContext
 from flightmode.api.routes.alerts import AlertSources
 from flightmode.api.server.auth import AccessControl
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.parts.app.hooks.api import HOOKS as APP
 from simulator.memory.store import MemoryCluster, MemoryStore

@@ -6,10 +6,10 @@ import ssl
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from flightmode.api.fetch_missing_proxy_reports import poll_proxy_reports
 from flightmode.api.hooks import ApiContext
-from flightmode.api.peer_reports import poll_proxy_reports
 from flightmode.api.routes.alerts import AlertSources
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.parts.entry.api.routes import build_entry_part
 from tests.unit.api.routes.test_entry import Node
 from tests.unit.api.test_app import Face

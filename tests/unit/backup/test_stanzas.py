@@ -5,7 +5,7 @@ from itertools import permutations
 
 import pytest
 
-from flightmode.backup.stanzas import (
+from flightmode.backup.stanza_naming import (
     ambiguous_cluster_error,
     children_without_backup,
     choose_cluster_to_restore,

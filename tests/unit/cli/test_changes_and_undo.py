@@ -11,9 +11,9 @@ from flightmode.cli.commands.changes import print_changes
 from flightmode.cli.commands.undo import _ask_confirmation
 from flightmode.errors import ChangesIncomplete
 from flightmode.model.lsn import Lsn
-from flightmode.model.transaction import ObjectChange, ObjectLoss, TransactionId, TransactionSummary
+from flightmode.model.wal_transaction_summary import ObjectChange, ObjectLoss, TransactionId, TransactionSummary
 from flightmode.parts.undo.changes.ranking import ChangesQuery
-from flightmode.parts.undo.operations.changes import ChangesResult, UnreadWalPeriod
+from flightmode.parts.undo.operations.find_wal_transactions import ChangesResult, UnreadWalPeriod
 
 CHANGES = (
     ObjectChange("shop", "public.a", ObjectLoss.TRUNCATE),

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from rich.cells import cell_len
 from rich.text import Text
 
-from flightmode.api.routes.status import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.cli.commands import backup, changes, check, failover, provision, staging
 from flightmode.cli.line_wrap import wrap_line
 from flightmode.cli.main import app, exit_with_error
@@ -23,15 +23,15 @@ from flightmode.cli.output import out, print_json, render_decision, render_statu
 from flightmode.cli.preflight_report import checks_json, format_upcoming_time, show_checks
 from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.terminal import FoldedRenderable
-from flightmode.daemon.node_checks import NodeCheckResult
+from flightmode.daemon.check_command_checks import NodeCheckResult
 from flightmode.errors import RequestWrong
 from flightmode.health.preflight import FlightCheck
 from flightmode.model.lsn import Lsn
 from flightmode.model.provision_progress import ProvisionProgress
-from flightmode.model.transaction import ObjectChange, TransactionId, TransactionSummary
-from flightmode.operations.explain import read_runbook_page
+from flightmode.model.wal_transaction_summary import ObjectChange, TransactionId, TransactionSummary
+from flightmode.operations.runbook_lookup import read_runbook_page
 from flightmode.parts.undo.changes.ranking import ChangesQuery
-from flightmode.parts.undo.operations.changes import ChangesResult
+from flightmode.parts.undo.operations.find_wal_transactions import ChangesResult
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from tests.unit.commands import flightmode
 from tests.unit.statuses import status_of

@@ -12,8 +12,8 @@ from flightmode.cli.commands import deploy
 from flightmode.errors import NodeUnreachable, RequestWrong
 from flightmode.operations.checks import flight_guard
 from flightmode.operations.clients.api import NodeResponse
-from flightmode.parts.app.operations.commit import PackedRelease
 from flightmode.parts.app.operations.deploy import Deployer
+from flightmode.parts.app.operations.pack_git_commit import PackedRelease
 from tests.unit.commands import flightmode
 from tests.unit.operations.app.two_machines import WITH_ENTRY, Site
 
@@ -35,7 +35,7 @@ def test_the_verbs_wait_for_the_landing_and_print_json(
         "pack_release",
         lambda _, rev, __: PackedRelease(rev.lower(), rev, "", b"", "Not deployed"),
     )
-    monkeypatch.setattr(deploy, "load_cluster_dir", lambda _: site.here)
+    monkeypatch.setattr(deploy, "load_cluster_dir", lambda _: site.cluster_dir)
     anyway = ("-c", path, "--during-flight")
     assert "jo is flying" in flightmode(capsys, "rollback", "-c", path).err
     first = flightmode(capsys, "deploy", *anyway)
@@ -62,7 +62,7 @@ def test_only_a_known_flight_stops_a_rollback(
     nodes = nullcontext(SimpleNamespace(get_best=best))
     monkeypatch.setattr(flight_guard, "operator_client", lambda *_: nodes)
     monkeypatch.setattr(deploy, "Deployer", partial(Deployer, connect=site.connect))
-    monkeypatch.setattr(deploy, "load_cluster_dir", lambda _: site.here)
+    monkeypatch.setattr(deploy, "load_cluster_dir", lambda _: site.cluster_dir)
     for release in "ab":
         asyncio.run(site.deploy(release))
     assert "jo is flying" in flightmode(capsys, "rollback").err

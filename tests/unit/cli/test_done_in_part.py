@@ -7,11 +7,11 @@ import pytest
 import typer
 
 from flightmode.cli.commands import restore, undo
-from flightmode.model.transaction import TransactionId
-from flightmode.model.undo import TableRepair
-from flightmode.operations.backups.restore import RestoreTarget
+from flightmode.model.undo_row_states import TableRepair
+from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.operations.backups.restore_beside_cluster import RestoreTarget
 from flightmode.parts.undo.operations.undo import UndoResult
-from flightmode.postgres.restore.outcome import TableRestoreOutcome, UnrestoredObject
+from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome, UnrestoredObject
 
 WHOLE = TableRestoreOutcome("shop", ())
 PART = TableRestoreOutcome("shop", (), missing=(UnrestoredObject("view v", "its owner is gone", ""),))

@@ -27,7 +27,7 @@ from flightmode.model.drill import (
     DrillsRecord,
     DrillVerdict,
 )
-from flightmode.operations import flight
+from flightmode.operations import preflight_fly_land
 from flightmode.operations.checks import flight_guard
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.parts.drills.operations.drill_client import DrillClient
@@ -93,7 +93,7 @@ def nodes(monkeypatch: pytest.MonkeyPatch) -> Nodes:
     async def connected(*_: object) -> AsyncIterator[Nodes]:
         yield made
 
-    for module in (command, flight):
+    for module in (command, preflight_fly_land):
         monkeypatch.setattr(module, "operator_client", connected)
     monkeypatch.setattr(command, "load_cluster_dir", lambda _: HERE)
     monkeypatch.setattr("flightmode.parts.drills.operations.drill_client.POLL_S", 0.0)
@@ -234,7 +234,7 @@ def test_it_does_not_wait_for_ever(nodes: Nodes) -> None:
 def test_nobody_flies_during_a_drill(nodes: Nodes) -> None:
     nodes.now = running()
     with pytest.raises(DrillInProgress):
-        asyncio.run(flight.start_flight(HERE, NOW))  # type: ignore[arg-type]
+        asyncio.run(preflight_fly_land.start_flight(HERE, NOW))  # type: ignore[arg-type]
     assert nodes.posted == []
 
 

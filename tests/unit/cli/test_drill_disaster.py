@@ -29,16 +29,16 @@ from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.model.stanza import ClusterOrigin
 from flightmode.model.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Report
+from flightmode.operations.local.progress_events import Report
 from flightmode.operations.rollout.provision import Amend
-from flightmode.parts.drills.disaster import cluster_access, copy_dir
+from flightmode.parts.drills.disaster import copy_dir, machine_access_interface
 from flightmode.parts.drills.disaster.provision_steps import RESTORE
 from flightmode.parts.drills.disaster.spare_checks import MARK
 from flightmode.pki import CertificateAuthority
 from flightmode.provision.desired_state import AUTHORITY, FENCE, DesiredHost
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
-from flightmode.repository import ancestry_file
+from flightmode.repository import stanza_ancestry_file
 from tests.unit.provision.disaster.production import HOSTS, TOML
 from tests.unit.statuses import status_of
 
@@ -92,8 +92,8 @@ class Site:
     failure: BaseException | None = None
     restores: bool = True
     answers: bool = True
-    own: cluster_access.ProductionBackups = field(
-        default_factory=lambda: cluster_access.ProductionBackups("main--1", 1000.0)
+    own: machine_access_interface.ProductionBackups = field(
+        default_factory=lambda: machine_access_interface.ProductionBackups("main--1", 1000.0)
     )
     stored: list[DrillResultRecord] = field(default_factory=list)
     sent: bytes = b""
@@ -119,7 +119,7 @@ class Site:
             ClusterOrigin("main--1"),
             ClusterOrigin("main--2", 1100.0, 1000.0),
         )
-        said = f"1042.0\n{ancestry_file.dump(births)}" if self.restores else ""
+        said = f"1042.0\n{stanza_ancestry_file.dump(births)}" if self.restores else ""
         report(ProvisionProgress("spare1", 1, 1, RESTORE, True, 0.0, said, ended_s=time.monotonic()))
 
     async def fetch_copy_status(self, copy: ClusterDir) -> Status:
@@ -129,8 +129,8 @@ class Site:
         ]
         return status_of({"writes": "spare1", "store_reachable": True, "nodes": nodes})
 
-    async def fetch_backup_info(self, production: ClusterDir) -> cluster_access.ProductionBackups:
-        return self.own if self.answers else cluster_access.ProductionBackups()
+    async def fetch_backup_info(self, production: ClusterDir) -> machine_access_interface.ProductionBackups:
+        return self.own if self.answers else machine_access_interface.ProductionBackups()
 
     async def store_result(self, production: ClusterDir, result: DrillResultRecord) -> None:
         assert production.path == self.toml
@@ -169,7 +169,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     spares[HOSTS[0]].committed = {"standbys": ["flightmode_spare2"], "databases": {"shop": 8000}}
     found = Site(home / "flightmode.toml", spares, {"spare1", "spare2", "spare3"})
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    monkeypatch.setattr(cluster_access, "NETWORK", found)
+    monkeypatch.setattr(machine_access_interface, "NETWORK", found)
     return found
 
 
@@ -299,7 +299,7 @@ def test_the_removal_spares_machines_that_have_got_another_job(site: Site) -> No
 
 
 def test_the_backups_of_another_cluster_do_not_pass_for_production_s(site: Site) -> None:
-    site.own = cluster_access.ProductionBackups("main--7")
+    site.own = machine_access_interface.ProductionBackups("main--7")
     assert isinstance(site.drills("--backups-of", "main--1").exception, RequestWrong)
     assert site.is_untouched
     assert isinstance(site.drills().exception, DisasterDrillFailed)
@@ -307,6 +307,6 @@ def test_the_backups_of_another_cluster_do_not_pass_for_production_s(site: Site)
 
 
 def test_the_backups_in_a_storage_that_production_has_left_do_not_pass(site: Site) -> None:
-    site.own = cluster_access.ProductionBackups("main--1", 1000.0 + 86400)
+    site.own = machine_access_interface.ProductionBackups("main--1", 1000.0 + 86400)
     assert "older than production's newest backup" in str(site.drills().exception)
     assert ([each.verdict for each in site.stored], site.with_data) == ([DrillVerdict.FAILED], [])

@@ -12,8 +12,8 @@ from flightmode.errors import DrillInProgress, RequestWrong
 from flightmode.model.drill import HOLD_PATH, DrillRequest, DrillsAnswer, DrillsRecord
 from flightmode.operations.clients.https import HttpsConnection
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.parts.drills.operations import hold
-from flightmode.parts.drills.operations.hold import hold_drills, send_hold
+from flightmode.parts.drills.operations import hold_off_drills
+from flightmode.parts.drills.operations.hold_off_drills import hold_drills, send_hold
 from flightmode.store import codec
 from tests.unit.commands import flightmode
 from tests.unit.drill_values import NOW, running
@@ -49,7 +49,7 @@ def nodes(toml: Path, monkeypatch: pytest.MonkeyPatch) -> Nodes:
         return 202, codec.dump(DrillsAnswer(NOW, made.drills))
 
     monkeypatch.setattr(HttpsConnection, "request", ask)
-    monkeypatch.setattr(hold, "send_hold", send_hold)
+    monkeypatch.setattr(hold_off_drills, "send_hold", send_hold)
     return made
 
 
@@ -79,7 +79,7 @@ def test_a_hold_is_renewed_and_only_an_urgent_command_runs_beside_a_fault(
     assert nodes.holds == [("undo", False), ("undo", True)]
     nodes.holds.clear()
     nodes.renewed.clear()
-    monkeypatch.setattr(hold, "RENEW_S", 0.01)
+    monkeypatch.setattr(hold_off_drills, "RENEW_S", 0.01)
     with hold_drills(toml, "rollback", is_urgent=True):
         assert nodes.renewed.wait(30)
     for each in threading.enumerate():

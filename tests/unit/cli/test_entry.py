@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from starlette.applications import Starlette
 
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.cli.entry_report import render_entry_status
 from flightmode.cli.output import out
 from flightmode.errors import NodeUnreachable
@@ -121,8 +121,8 @@ def world(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytes
     made.config.write_text(GOOD + ENTRY)
     monkeypatch.setattr(ClusterClient, "_send_request", staticmethod(made.ask))
     monkeypatch.setattr(node_requests, "POLL_S", 0)
-    monkeypatch.setattr("flightmode.operations.clients.requests.fast_client_context", lambda *_: None)
-    monkeypatch.setattr("flightmode.operations.clients.requests.operator_tls_context", lambda *_: None)
+    monkeypatch.setattr("flightmode.operations.clients.submit_and_await_request.fast_client_context", lambda *_: None)
+    monkeypatch.setattr("flightmode.operations.clients.submit_and_await_request.operator_tls_context", lambda *_: None)
     monkeypatch.setattr("flightmode.operations.local.cluster_dir.ClusterDir.find_own_node", lambda _: None)
     return made
 

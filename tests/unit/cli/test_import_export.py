@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from flightmode.cli.commands import import_export
-from flightmode.parts.imports.postgres.facts import ImportRequest
-from flightmode.parts.imports.postgres.source import ImportSource
+from flightmode.parts.imports.postgres.fact_types import ImportRequest
+from flightmode.parts.imports.postgres.source_address_and_provider import ImportSource
 from tests.unit.commands import Ran, flightmode
 
 URL = "postgres://me@db.example.com/old"

@@ -17,7 +17,7 @@ from flightmode.cli.output import format_size, render_status
 from flightmode.config import parse_config
 from flightmode.daemon.fence_launcher import fence_argv
 from flightmode.errors import NodeUnnamed, RequestWrong
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.pki import CertificateAuthority, check_certificate
 from tests.unit.commands import flightmode, local
@@ -417,7 +417,7 @@ def test_an_unknown_verb_is_a_usage_error(capsys: Capsys) -> None:
 def test_pictures_can_be_drawn_of_nothing() -> None:
     from rich.console import Console
 
-    from flightmode.api.routes.status import build_cluster_status
+    from flightmode.api.routes.build_status_response import build_cluster_status
     from tests.unit.views import NOW_S, member, seen, store
 
     console = Console(width=200, record=True, file=open(os.devnull, "w"))  # noqa: SIM115

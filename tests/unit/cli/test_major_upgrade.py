@@ -28,11 +28,11 @@ from flightmode.model.major_upgrade import SWAPPED, MajorUpgradeRecord, UpgradeP
 from flightmode.model.status import Status
 from flightmode.model.upgrade_disk_state import LEFT
 from flightmode.operations.clients.api import NodeResponse
-from flightmode.operations.clients.requests import OperatorRequest
+from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
-from flightmode.operations.major_upgrade import nodes
+from flightmode.operations.major_upgrade import remote_node_calls
 from flightmode.operations.major_upgrade import upgrade as command
-from flightmode.operations.major_upgrade.forecast import DowntimeForecast
+from flightmode.operations.major_upgrade.downtime_and_rollback_messages import DowntimeForecast
 from flightmode.provision.desired_state import PUBLIC, TOML, DesiredFile
 from flightmode.provision.forbidden_config_edits import find_forbidden_edits
 from flightmode.provision.step import HostPlan, ProvisionStep
@@ -149,10 +149,10 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     made = World(tmp_path / "flightmode.toml")
     made.toml.write_text(FILE)
     for name in ("submit_and_wait", "request_backup", "fetch_backups", "wait_until_stable", "config_only_rollout"):
-        monkeypatch.setattr(nodes, name, getattr(made, name))
-    monkeypatch.setattr(nodes, "operator_client", made.api)
-    monkeypatch.setattr(nodes, "connect_to_hosts", made.remotes)
-    monkeypatch.setattr(nodes, "load_desired_host", lambda _, name: name)
+        monkeypatch.setattr(remote_node_calls, name, getattr(made, name))
+    monkeypatch.setattr(remote_node_calls, "operator_client", made.api)
+    monkeypatch.setattr(remote_node_calls, "connect_to_hosts", made.remotes)
+    monkeypatch.setattr(remote_node_calls, "load_desired_host", lambda _, name: name)
     monkeypatch.setattr(command, "_POLL_S", 0.0)
     return made
 

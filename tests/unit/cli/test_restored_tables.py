@@ -3,7 +3,12 @@
 import pytest
 
 from flightmode.cli.restored_tables_report import show_tables, tables_json
-from flightmode.postgres.restore.outcome import RestoredTable, SourceTable, TableRestoreOutcome, UnrestoredObject
+from flightmode.postgres.restore.table_restore_outcome import (
+    RestoredTable,
+    SourceTable,
+    TableRestoreOutcome,
+    UnrestoredObject,
+)
 
 SQL = 'CREATE VIEW ":smile:" AS\n SELECT ' + "1, " * 60 + "2;"
 OUTCOME = TableRestoreOutcome(

@@ -4,10 +4,10 @@ import io
 
 from rich.console import Console
 
-from flightmode.api.routes.status import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.cli.output import render_backup_status, render_status
-from flightmode.model.readiness_survey import EtcdMemberHealth, ReadinessSurvey
-from flightmode.operations.checks.status_concerns import list_concerns
+from flightmode.model.failover_readiness_results import EtcdMemberHealth, ReadinessSurvey
+from flightmode.operations.checks.not_green_reasons import list_concerns
 from flightmode.operations.local.formatting import describe_backup_cost, format_time
 from tests.unit.health.sites import A2, SHOP
 from tests.unit.statuses import status_of

@@ -9,7 +9,7 @@ import pytest
 
 COMMAND = """
 import asyncio, os, pathlib, signal, sys
-from flightmode.cli.signals import run_cancellable
+from flightmode.cli.cancel_on_signal import run_cancellable
 
 async def send(number):
     os.kill(os.getpid(), number)

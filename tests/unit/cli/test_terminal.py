@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flightmode.api.routes.status import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.cli.main import run
 from flightmode.cli.output import out, print_json, render_decision, render_status
 from flightmode.errors import error_from_code

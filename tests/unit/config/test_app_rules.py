@@ -5,7 +5,7 @@ import re
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.machines import app_machines
+from flightmode.config.app_machine_selection import app_machines
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import ConfigInvalid
 from flightmode.model.member import NodeKind

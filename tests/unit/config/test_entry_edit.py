@@ -3,7 +3,7 @@
 import pytest
 
 from flightmode.config import Config, parse_config
-from flightmode.config.entry_site import site_of
+from flightmode.config.derive_entry_site import site_of
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import ConfigInvalid, RequestWrong
 from flightmode.model.member import NodeKind

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from flightmode.config import parse_config
-from flightmode.config.entry_site import find_dns_zone, site_of
+from flightmode.config.derive_entry_site import find_dns_zone, site_of
 from flightmode.config.reference_docs import render_sample_config
 from flightmode.errors import ConfigInvalid
 from flightmode.model.entry import EntrySite

@@ -5,7 +5,7 @@ import pytest
 from flightmode.config import Config, parse_config
 from flightmode.config.derived_values import postgres_parameters
 from flightmode.errors import ConfigInvalid
-from flightmode.model.extensions import extension_packages, installed_extensions
+from flightmode.model.extension_catalog import extension_packages, installed_extensions
 from tests.unit.provision.test_plan import TEXT
 
 

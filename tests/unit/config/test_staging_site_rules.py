@@ -5,10 +5,10 @@ import re
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.entry_site import site_of
-from flightmode.config.machines import app_machines, find_staging_machine
+from flightmode.config.app_machine_selection import app_machines, find_staging_machine
+from flightmode.config.derive_entry_site import site_of
+from flightmode.config.derive_staging_config import derive_staging_config
 from flightmode.config.schema import NodeSettings
-from flightmode.config.staging_config import derive_staging_config
 from flightmode.errors import ConfigInvalid
 from flightmode.model.app_paths import PRODUCTION, STAGING
 from flightmode.model.member import NodeKind

@@ -4,12 +4,12 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.alert.ack_and_flight_records import Acknowledgement
 from flightmode.alert.alert_book import AlertBook, apply_signals, record_acknowledgement
-from flightmode.alert.user_requests import Acknowledgement
 from flightmode.config import Config, parse_config
 from flightmode.daemon.alert_duties import build_ack_validator, build_alert_duties
 from flightmode.pki import CertificateAuthority
-from flightmode.pki.deputy_admissions import DeputyAdmission, write_admissions
+from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, write_admissions
 from flightmode.store.audit_log import read_audit_log
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.contract.test_alerting import Cluster, no_waiting

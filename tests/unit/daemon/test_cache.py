@@ -11,7 +11,7 @@ import pytest
 
 from flightmode.daemon import cache
 from flightmode.model.cache import SERVER, CacheObservation, CacheServerState, CacheSettings
-from flightmode.parts.cache.client import CacheAdminClient
+from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.pki import CertificateAuthority
 from flightmode.store import codec
 from tests.unit.caches import AMS, CACHE, FRA, PRIMARY, REPLICA, WHOLE, seen

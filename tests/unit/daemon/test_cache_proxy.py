@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.daemon import cache_proxy
-from flightmode.parts.cache.reload import digest_fixed_settings
+from flightmode.parts.cache.reload_secrets import digest_fixed_settings
 
 
 def test_a_proxy_gets_what_is_new_and_no_certificate_after_new_cas(

@@ -2,9 +2,9 @@
 
 import pytest
 
-from flightmode.daemon.node_checks import check_storage_key_rights
+from flightmode.daemon.check_command_checks import check_storage_key_rights
 from flightmode.model.backup_archive import StorageTrial
-from flightmode.model.backup_protection import StorageProtection
+from flightmode.model.deletion_protection_report import StorageProtection
 
 SAFE = StorageProtection(
     keeps_versions=True,

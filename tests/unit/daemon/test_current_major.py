@@ -10,11 +10,11 @@ import pytest
 
 from flightmode.config import Config, parse_config
 from flightmode.daemon import factories
+from flightmode.daemon.adapters_by_major_version import CurrentMajor
 from flightmode.daemon.factories import ConfigReloader, postgres_config
-from flightmode.daemon.postgres_by_version import CurrentMajor
 from flightmode.model.major_upgrade import MajorUpgradeRecord, UpgradePhase
 from flightmode.model.postgres_state import FenceView
-from flightmode.postgres.datadir import create
+from flightmode.postgres.datadir import initdb_clone_rewind
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import password_files
 from tests.unit.views import STATE
@@ -90,7 +90,7 @@ async def test_old_data_is_replaced_with_the_new_programs(config: Config, monkey
     async def clone(with_: PostgresConfig, _: str) -> None:
         used.append(with_.pg_major)
 
-    monkeypatch.setattr(create, "clone", clone)
+    monkeypatch.setattr(initdb_clone_rewind, "clone", clone)
     monkeypatch.setattr(password_files, "write_pgpass", lambda _: False)
     await adapters(config).clone("ams")
     assert used == [18]

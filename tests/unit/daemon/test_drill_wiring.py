@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.config.schema import APP
-from flightmode.daemon import alert_duties, drill_writer
+from flightmode.daemon import alert_duties, drill_writer_factory
 from flightmode.model.drill import DRILL_DUTY, DrillKind, DrillsRecord
 from flightmode.parts.drills.hooks import steward as drill_duty
 from flightmode.pki import write_private
@@ -52,10 +52,10 @@ def test_the_steward_gets_the_schedule(tmp_path: Path, monkeypatch: pytest.Monke
 async def test_the_writer_logs_in_at_its_proxy_and_requests_the_website_if_there_is_one(
     more: str, requests: int | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("flightmode.parts.drills.postgres.rows.DrillRows", rows := Mock())
+    monkeypatch.setattr("flightmode.parts.drills.postgres.probe_writes_table.DrillRows", rows := Mock())
     write_private(tmp_path / APP, "s3cret\n")
     config = parse_config(TOML + more, base=tmp_path)
     listening, places = config.proxy.model_copy(update={"port": 7}), Mock(secrets_dir=tmp_path)
-    writer = await drill_writer.build_drill_writer(listening, config, places, "d1 p1", lambda: 0.0)
+    writer = await drill_writer_factory.build_drill_writer(listening, config, places, "d1 p1", lambda: 0.0)
     login = {"host": "127.0.0.1", "port": 7, "user": APP, "password": "s3cret"}
     assert (rows.call_args.args, writer.build_report().web_requests) == ((login, "d1 p1"), requests)

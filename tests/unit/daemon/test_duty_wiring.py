@@ -7,9 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from flightmode.alert.user_requests import FLIGHT, OwnerFlight
+from flightmode.alert.ack_and_flight_records import FLIGHT, OwnerFlight
 from flightmode.config import parse_config
-from flightmode.config.entry_site import CA_SECRET
+from flightmode.config.derive_entry_site import CA_SECRET
 from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon import alert_duties, database_duties
 from flightmode.daemon.api import expected_reporters

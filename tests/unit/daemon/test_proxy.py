@@ -7,7 +7,7 @@ from unittest.mock import Mock
 from flightmode.config import parse_config
 from flightmode.daemon.proxy import ProxyProcess
 from flightmode.pki import CertificateAuthority, write_private
-from flightmode.proxy.settings import ProxyPaths
+from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from tests.unit.provision.test_plan import TEXT
 
 

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from ports import free_port
 
-from flightmode.agent.adapters import AgentAdapters
+from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.clock import SystemClock
 from flightmode.api.server.socket import bind
 from flightmode.daemon.agent_lock import AgentLock
-from flightmode.daemon.agent_stand_in import take_over_as_agent, take_over_as_stand_in
+from flightmode.daemon.stand_in_handover import take_over_as_agent, take_over_as_stand_in
 from flightmode.errors import PortTaken
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.daemon.test_agent_lock import another

@@ -14,9 +14,9 @@ from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
 from flightmode.model.entry import EntryOrders, EntryReport, EntryRequests
 from flightmode.node_client import NodeApiClient, NodeReply
 from flightmode.parts.history.hooks import steward as history
-from flightmode.parts.history.steward import build_status_page as status_page_duty
+from flightmode.parts.history.steward import status_page_duty_factory as status_page_duty
 from flightmode.pki import CertificateAuthority
-from flightmode.proxy.settings import ProxyPaths
+from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from tests.unit.daemon.test_alert_duties import PLACES
 from tests.unit.operations.test_people import TOML
 from tests.unit.steward.test_status_page import SECTION

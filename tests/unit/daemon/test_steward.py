@@ -10,15 +10,15 @@ from unittest.mock import Mock
 import pytest
 
 from flightmode.config import Config, etcd_endpoints, locations_of, parse_config
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.config.derived_values import api_url, client_hba_lines, postgres_parameters
 from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon.steward import build_duties
-from flightmode.model.backup_protection import PROTECTION_DUTY
+from flightmode.model.deletion_protection_report import PROTECTION_DUTY
 from flightmode.notify.build_channels import addresses_secret_name
 from flightmode.pki import CertificateAuthority, write_private
-from flightmode.repository import settings as of_archive
-from flightmode.repository.settings import ArchiveConfig
+from flightmode.repository import pgbackrest_settings as of_archive
+from flightmode.repository.pgbackrest_settings import ArchiveConfig
 from flightmode.steward.backups import base_backup
 from flightmode.steward.duty import DutyPlacement
 from simulator.memory.store import MemoryCluster, MemoryStore

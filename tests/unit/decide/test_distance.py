@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide.member_record import add_publish_if_due
-from flightmode.decide.requests import build_planned_stop
+from flightmode.decide.operator_requests import build_planned_stop
 from flightmode.model.action import Detach, Publish
 from flightmode.model.decision import Decision
 from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip

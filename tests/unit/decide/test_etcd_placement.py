@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide.etcd_placement import better_etcd_leader
+from flightmode.decide.etcd_leader_placement import better_etcd_leader
 from flightmode.model.cluster_state import ClusterPause, Handover, RequestKind
-from flightmode.model.etcd_placement import EtcdLeaderLocation
+from flightmode.model.etcd_leader_location import EtcdLeaderLocation
 from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
 from flightmode.model.view import JobKind, RunningAgentJob, View
 from tests.unit.decide.views import (

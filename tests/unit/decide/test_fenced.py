@@ -9,8 +9,8 @@ from flightmode.api.state.health_findings import findings_at
 from flightmode.decide import decide
 from flightmode.model.action import SwapState
 from flightmode.model.cluster_state import Handover
+from flightmode.model.failover_readiness_results import ReadinessSurvey
 from flightmode.model.postgres_state import FenceView
-from flightmode.model.readiness_survey import ReadinessSurvey
 from tests.unit.decide.views import CRASHED, IDLE, NOW_S, memory, view
 
 EXPIRED = replace(IDLE, expired=True, ended_by="deadline")

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.decide.host_loss import term_if_leader_lost
+from flightmode.decide.detect_leader_host_loss import term_if_leader_lost
 from flightmode.model.action import Publish, SwapState
 from flightmode.model.cluster_state import ClusterPause, CommitMode
 from flightmode.model.decision import Decision

@@ -9,8 +9,8 @@ from flightmode.decide.invariants import check_invariants
 from flightmode.model.action import ExtendFence, LiftFence, Promote, Publish, SetSyncNames, SwapState
 from flightmode.model.cluster_state import ClusterPause, CommitMode, RequestKind
 from flightmode.model.decision import Decision
+from flightmode.model.failover_readiness_results import NodeReadiness, ReadinessSurvey
 from flightmode.model.postgres_state import PostgresRunState, PostgresView
-from flightmode.model.readiness_survey import NodeReadiness, ReadinessSurvey
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,

@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from flightmode.first_aid.causes import diagnose_causes
-from flightmode.first_aid.remedies import choose_remedies
+from flightmode.first_aid.choose_remedies import choose_remedies
+from flightmode.first_aid.diagnose_causes import diagnose_causes
 from flightmode.model.customer_verdict import HarmCause, HarmCauses
 from flightmode.model.postgres_activity import PostgresActivity, PostgresSession, VacuumHorizon
 from tests.unit.activities import IDLE, JAM, REPORT, activity, alter, crowd

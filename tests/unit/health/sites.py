@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 from typing import Any, Self
 
-from flightmode.api.routes.status import ClusterStatus, build_cluster_status
+from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
 from flightmode.model.customer_verdict import WebsiteCheck, WebsiteChecks
 from flightmode.model.entry import (

@@ -10,14 +10,14 @@ import pytest
 from flightmode.alert.signal import AlertLevel
 from flightmode.alert.status_signals import signals_from_status
 from flightmode.api.state.health_findings import findings_at
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.model.cache import CacheObservation, CacheReport, CacheServerState
 from flightmode.model.status import Status, StatusFinding
-from flightmode.parts.cache.client import CacheAdminClient
 from flightmode.parts.cache.hooks.api import poll_cache_report
+from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.store import codec, keys
 from flightmode.store.port import Put

@@ -8,7 +8,7 @@ import pytest
 from flightmode.health.client_findings import check_proxy_reports
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
 from flightmode.health.finding import Finding
-from flightmode.health.traffic_window import TrafficWindow, add_sample, build_traffic_report
+from flightmode.health.proxy_traffic_window import TrafficWindow, add_sample, build_traffic_report
 from flightmode.model.customer_verdict import HarmCause, HarmCauses
 from flightmode.model.proxy_traffic import (
     EVERY_S,

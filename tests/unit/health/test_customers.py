@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.routes.status import ClusterStatus, build_cluster_status
+from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
 from flightmode.decide.member_record import add_publish_if_due
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
 from flightmode.model.customer_verdict import WebsiteCheck, WebsiteChecks

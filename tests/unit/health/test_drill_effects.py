@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.health import entry_codes as entry_lacks
+from flightmode.health import entry_finding_codes as entry_lacks
 from flightmode.health import finding_codes as lacks
-from flightmode.health.outside_heartbeat import HURT, reason_to_withhold_ping
+from flightmode.health.outside_heartbeat_rules import HURT, reason_to_withhold_ping
 from flightmode.model.drill import SETTLE_S, DrillKind, DrillPhase, DrillsRecord, DrillVerdict
 from flightmode.model.status import Status, StatusFinding
 from flightmode.parts.drills.rules.alert_suppression import REJOINS_S, REPORTED_S, drop_drill_findings

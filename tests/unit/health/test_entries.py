@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.routes.status import redact_status
+from flightmode.api.routes.build_status_response import redact_status
 from flightmode.model.entry import (
     AddressProbe,
     DnsChange,

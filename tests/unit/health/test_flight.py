@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.health.machine_load import HOUR_S, HourlyPeak, MachineReadings, add_load_sample
+from flightmode.health.machine_load_history import HOUR_S, HourlyPeak, MachineReadings, add_load_sample
 from flightmode.health.preflight import (
     DAY_S,
     BackupFacts,

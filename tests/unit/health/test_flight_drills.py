@@ -5,7 +5,7 @@ from datetime import UTC
 
 from flightmode.health.preflight import DAY_S, FlightCheck, run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
-from flightmode.health.weekly_readiness import format_weekly_report
+from flightmode.health.weekly_preflight_results import format_weekly_report
 from flightmode.model.drill import (
     DrillKind,
     DrillRequest,
@@ -17,7 +17,7 @@ from flightmode.model.drill import (
 )
 from flightmode.parts.drills.hooks.steward import HOOKS
 from flightmode.parts.drills.rules.preflight import OLD_S, DrillFacts, build_drill_readiness
-from flightmode.steward.alerts.weekly_report import WeeklyReportDuty
+from flightmode.steward.alerts.hourly_preflight_checks import WeeklyReportDuty
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
 from tests.unit.drill_values import NOW, result, running

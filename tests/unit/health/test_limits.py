@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.alert.limit_signals import limit_signals
+from flightmode.alert.resource_limit_signals import limit_signals
 from flightmode.health.preflight import FlightCheck
 from flightmode.health.resource_limit_checks import check_resource_limits
 from flightmode.health.resource_shortages import find_cluster_shortages, find_shortages

@@ -13,10 +13,10 @@ from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReport
 from flightmode.health.finding import Finding, Level
 from flightmode.health.hooks import CheckStage, HealthCheck, HealthHooks
 from flightmode.model.cluster_state import ClusterPause, CommitMode
+from flightmode.model.failover_readiness_results import NOT_SURVEYED, EtcdMemberHealth, ReadinessSurvey
 from flightmode.model.lsn import Lsn
 from flightmode.model.member import NO_FENCE, MemberRecord, NodeKind
 from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.readiness_survey import NOT_SURVEYED, EtcdMemberHealth, ReadinessSurvey
 from flightmode.model.view import JobKind, StoreView, View
 from flightmode.store import codec
 from tests.house.typable import is_a_command

@@ -6,16 +6,16 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from flightmode.api.state.duty_reports import poll_origins_report
+from flightmode.api.state.duty_report_cache import poll_origins_report
 from flightmode.api.state.health_findings import findings_at
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
 from flightmode.errors import PostgresError
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.model.replication_origins import ORIGINS_DUTY, OriginCapacity, OriginsReport
 from flightmode.postgres.replication_origins import OriginInventory
-from flightmode.steward.replication_origins import OriginsDuty
+from flightmode.steward.create_replication_origins import OriginsDuty
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore

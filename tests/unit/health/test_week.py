@@ -1,7 +1,7 @@
 """Tests the weekly summary: on which days the owner could have flown, and why not on the others."""
 
 from flightmode.health.preflight import FlightCheck
-from flightmode.health.weekly_readiness import WeekReadiness, add_check_results, format_weekly_report
+from flightmode.health.weekly_preflight_results import WeekReadiness, add_check_results, format_weekly_report
 
 GO = FlightCheck("disk", True, "it lasts")
 FULL = FlightCheck("disk", False, "full in 2 days")

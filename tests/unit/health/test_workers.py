@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.alert.signal import AlertLevel
 from flightmode.alert.status_signals import signals_from_status
-from flightmode.api.routes.status import ClusterStatus, build_cluster_status, redact_status
+from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status, redact_status
 from flightmode.api.routes.traffic_reports import TrafficBody
 from flightmode.cli.output import render_status
 from flightmode.cli.terminal import out
@@ -18,7 +18,7 @@ from flightmode.model.proxy_traffic import ProxyTraffic
 from flightmode.model.status import Status, StatusFinding
 from flightmode.parts.app.api.status import build_app_status
 from flightmode.parts.dashboard.api.render import render_template
-from flightmode.proxy.traffic_report import encode_report
+from flightmode.proxy.traffic_report_encoding import encode_report
 from tests.unit.config.test_parsing import GOOD
 from tests.unit.views import WALL_S, view
 

@@ -12,9 +12,9 @@ from flightmode.machine import home_scan
 from flightmode.model import app_paths, app_report
 from flightmode.model.worker_lease import LeaseMemory, LeaseRow
 from flightmode.parts.app.provision.units import render_app_units
-from flightmode.parts.app.provision.worker_script import WORKER_SCRIPT
-from flightmode.parts.app.workers.app_watcher import AppWatcher
-from flightmode.parts.app.workers.lease_file import LeaseFile
+from flightmode.parts.app.provision.worker_exit_lease_script import WORKER_SCRIPT
+from flightmode.parts.app.workers.lease_deadline_file import LeaseFile
+from flightmode.parts.app.workers.local_app_state import AppWatcher
 from tests.unit.provision.test_plan import TEXT
 from tests.wait import until
 

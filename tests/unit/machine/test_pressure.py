@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.agent.clock import SystemClock
-from flightmode.agent.readiness_survey import ReadinessSurveyor
+from flightmode.agent.failover_readiness_survey import ReadinessSurveyor
 from flightmode.machine.pressure import PressureMeter
 from tests.wait import until
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.machine.debian import PATH, DebianMachine, _find_apt_list_problem
+from flightmode.machine.debian_load_and_updates import PATH, DebianMachine, _find_apt_list_problem
+from flightmode.machine.pending_update_queries import NEWER_KERNEL, REFRESHING, UPGRADE
 from flightmode.machine.port import PendingUpdates
-from flightmode.machine.updates import NEWER_KERNEL, REFRESHING, UPGRADE
-from flightmode.provision import automatic_updates
+from flightmode.provision import block_automatic_restarts
 from tests.apt import Apt
 
 OLD, NEW = "6.1.0-9-cloud-amd64", "6.1.0-28-cloud-amd64"
@@ -103,7 +103,7 @@ def test_a_refresh_that_has_failed_is_noticed_until_one_succeeds(tmp_path: Path)
     stamp, lists = tmp_path / "state/periodic" / Path(REFRESHING).name, tmp_path / "state/lists"
     with Apt(tmp_path) as apt:
         stamp.parent.mkdir()
-        hooks = (each for each in automatic_updates._APT.splitlines() if each.startswith("APT::"))
+        hooks = (each for each in block_automatic_restarts._APT.splitlines() if each.startswith("APT::"))
         (tmp_path / "etc/apt.conf.d/ours").write_text("\n".join(hooks).replace(REFRESHING, str(stamp)))
         sources = tmp_path / "etc/sources.list"
         good = sources.read_text()

@@ -5,7 +5,7 @@ import pytest
 from flightmode.errors import RequestWrong
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.transaction import TransactionId
+from flightmode.model.wal_transaction_summary import TransactionId
 
 
 def test_an_id_names_the_timeline_on_which_its_record_was_written() -> None:

@@ -10,18 +10,23 @@ from pathlib import Path
 from flightmode.errors import HostUnreachable, RequestRefused, RequestWrong, StepFailed
 from flightmode.model.member import NodeKind
 from flightmode.model.status import Status
-from flightmode.operations.checks.extensions import UNLOADABLE
-from flightmode.operations.checks.locales import MISSING, SUPPORTED, USED
-from flightmode.operations.clients.requests import OperatorRequest
+from flightmode.operations.checks.extensions_before_switchover import UNLOADABLE
+from flightmode.operations.checks.missing_locales import MISSING, SUPPORTED, USED
+from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Report
+from flightmode.operations.local.progress_events import Report
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.operations.rollout.rolling_update import Planner, RollingUpdate
 from flightmode.provision.apply import run_plans
 from flightmode.provision.desired_state import AUTHORITY, DesiredFile, DesiredHost
 from flightmode.provision.postgres_package_check import DATABASES
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.provision.rollout.etcd_members import HELD, OFFERED, describe_moved_nodes, nodes_without_member
+from flightmode.provision.rollout.reconcile_etcd_members import (
+    HELD,
+    OFFERED,
+    describe_moved_nodes,
+    nodes_without_member,
+)
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.store.etcd_members import EtcdMembers
 from tests.unit.provision.rollout.test_etcd_members import Members, three

@@ -7,7 +7,7 @@ from typing import Any, cast
 import pytest
 
 from flightmode.operations.clients.api import ClusterClient, NodeResponse, StatusAnswer
-from flightmode.operations.clients.best_answer import choose_best_status, fetch_alerts
+from flightmode.operations.clients.choose_best_status import choose_best_status, fetch_alerts
 from tests.unit.statuses import status_of
 
 

@@ -18,10 +18,10 @@ from flightmode.daemon.proxy import _render_user_list
 from flightmode.errors import DatabaseNotMade, ExtensionMissing, PasswordNotChanged, RequestWrong
 from flightmode.model.database_url import database_url
 from flightmode.model.status import Status
-from flightmode.operations import database_access as ways_in
-from flightmode.operations.credentials.app_password import PasswordChange, check_changeable
+from flightmode.operations import database_url_and_shell as ways_in
+from flightmode.operations.credentials.rotate_app_password import PasswordChange, check_changeable
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
-from flightmode.operations.local.progress import Caution, News, ignore_progress
+from flightmode.operations.local.progress_events import Caution, News, ignore_progress
 from flightmode.operations.rollout import create_databases
 from flightmode.pki import read_secret, write_private
 from flightmode.postgres.sql import scram_verifier
@@ -29,7 +29,7 @@ from flightmode.provision import database_sql
 from flightmode.provision.desired_state import PROXY, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
-from flightmode.proxy.settings import ProxyPaths
+from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import Cut, World

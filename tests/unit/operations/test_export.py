@@ -10,10 +10,10 @@ from typing import Any, cast
 import pytest
 
 from flightmode.errors import ExportFailed, HostUnreachable
-from flightmode.operations.local.progress import ignore_progress
+from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.parts.exports.dump_rewriter import ScriptRewriter
 from flightmode.parts.exports.export import receive_dump, write_file_atomically
-from flightmode.parts.exports.facts import ExportFacts
+from flightmode.parts.exports.source_database_properties import ExportFacts
 
 DUMP = gzip.compress(b"SELECT 1;\n")
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.routes.status import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.errors import NotNeeded
 from flightmode.model.cluster_state import CommitMode
 from flightmode.operations.failover import refuse_if_leader_alive

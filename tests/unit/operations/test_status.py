@@ -12,7 +12,7 @@ import pytest
 from flightmode.cli.output import render_status
 from flightmode.cli.terminal import out
 from flightmode.errors import NodeUnreachable
-from flightmode.operations.checks.status_concerns import list_concerns
+from flightmode.operations.checks.not_green_reasons import list_concerns
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.operations.status import fetch_full_status

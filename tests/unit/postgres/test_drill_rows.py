@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.errors import ServerRefusedConnection
-from flightmode.parts.drills.postgres import rows
+from flightmode.parts.drills.postgres import probe_writes_table
 
 
 @pytest.mark.parametrize(("sqlstate", "counts"), [("01000", False), ("57P01", True), ("57P02", True)])
@@ -15,7 +15,7 @@ async def test_a_success_with_a_warning(monkeypatch, sqlstate: str, counts: bool
     handlers = []
     link = SimpleNamespace(add_notice_handler=handlers.append)
     said = SimpleNamespace(severity_nonlocalized="WARNING", sqlstate=sqlstate, message_primary="x")
-    monkeypatch.setattr(rows, "connect", AsyncMock(return_value=link))
-    monkeypatch.setattr(rows, "fetch_rows", AsyncMock(side_effect=lambda *_, **__: handlers[0](said)))
+    monkeypatch.setattr(probe_writes_table, "connect", AsyncMock(return_value=link))
+    monkeypatch.setattr(probe_writes_table, "fetch_rows", AsyncMock(side_effect=lambda *_, **__: handlers[0](said)))
     with nullcontext() if counts else pytest.raises(ServerRefusedConnection):
-        await rows.DrillRows({}, "web").insert(1)
+        await probe_writes_table.DrillRows({}, "web").insert(1)

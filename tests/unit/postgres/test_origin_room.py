@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.postgres import origin_limit, settings
+from flightmode.postgres import replication_origin_limit, settings
 from flightmode.postgres.settings import ReplicationSettings
 from tests.unit.postgres.sample_node import CONFIG
 
@@ -42,12 +42,12 @@ def test_the_file_of_an_older_release_has_the_users_own_value() -> None:
 
 
 def test_alter_system_may_only_raise_the_room() -> None:
-    assert origin_limit.find_too_low_override(f"{SLOTS} = '137'\n", {}, 15) == (SLOTS,)
-    assert origin_limit.find_too_low_override(f"{SLOTS} = '138'\n", {}, 15) == ()
-    assert origin_limit.find_too_low_override(f"{SLOTS} = '5'\n", {}, 18) == ()
+    assert replication_origin_limit.find_too_low_override(f"{SLOTS} = '137'\n", {}, 15) == (SLOTS,)
+    assert replication_origin_limit.find_too_low_override(f"{SLOTS} = '138'\n", {}, 15) == ()
+    assert replication_origin_limit.find_too_low_override(f"{SLOTS} = '5'\n", {}, 18) == ()
 
 
 def test_a_restored_server_has_room_beyond_its_own_and_todays_value() -> None:
-    assert origin_limit.origin_limit_for_restore([f"#{SLOTS} = 90\n"], {}, 15) == {SLOTS: "138"}
-    assert origin_limit.origin_limit_for_restore([f"{SLOTS} = '50'\n"], {SLOTS: "20"}, 15) == {SLOTS: "178"}
-    assert origin_limit.origin_limit_for_restore([f"{SLOTS} = '10'\n"], {SLOTS: "20"}, 15) == {SLOTS: "148"}
+    assert replication_origin_limit.origin_limit_for_restore([f"#{SLOTS} = 90\n"], {}, 15) == {SLOTS: "138"}
+    assert replication_origin_limit.origin_limit_for_restore([f"{SLOTS} = '50'\n"], {SLOTS: "20"}, 15) == {SLOTS: "178"}
+    assert replication_origin_limit.origin_limit_for_restore([f"{SLOTS} = '10'\n"], {SLOTS: "20"}, 15) == {SLOTS: "148"}

@@ -19,8 +19,8 @@ from flightmode.provision.desired_state import ETC, DesiredFile, DesiredHost, Ho
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import DebianCluster, HostFacts, UnitState
 from flightmode.provision.plan import HostPlan, ProvisionStep, plan_host_steps, summarize_plans
-from flightmode.provision.rollout.etcd_members import build_join_drop_in
-from flightmode.provision.rollout.host_order import order_nodes, split_off_restarts
+from flightmode.provision.rollout.host_restart_order import order_nodes, split_off_restarts
+from flightmode.provision.rollout.reconcile_etcd_members import build_join_drop_in
 from flightmode.provision.uninstall import plan_uninstall
 from flightmode.store.etcd_members import EtcdMember
 from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done

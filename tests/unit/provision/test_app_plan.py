@@ -9,9 +9,9 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.model import app_paths
-from flightmode.model.part_facts import AppFacts, EntryHostFacts, PortHolder
-from flightmode.parts.app.provision import commands
+from flightmode.model.optional_part_host_facts import AppFacts, EntryHostFacts, PortHolder
 from flightmode.parts.app.provision import facts as app_facts
+from flightmode.parts.app.provision import unit_change_commands
 from flightmode.parts.app.provision.plan import list_app_units
 from flightmode.parts.app.provision.units import RUN_SCRIPT, render_sandbox
 from flightmode.parts.entry.provision.plan import plan_entry_removal
@@ -172,11 +172,11 @@ def test_a_change_can_be_taken_back_even_after_an_interruption(tmp_path: Path) -
         dict.fromkeys(("environment", app_paths.WEB_UNIT, app_paths.worker_unit("b")), "new"),
     )
     for _ in range(2):
-        run(commands.BEGIN)
+        run(unit_change_commands.BEGIN)
         for name in new:
-            (at(commands.NEXT) / name).write_text("new")
-            os.chmod(at(commands.NEXT) / name, 0o600)
-        run(commands.install_files_command(commands.NEXT))
+            (at(unit_change_commands.NEXT) / name).write_text("new")
+            os.chmod(at(unit_change_commands.NEXT) / name, 0o600)
+        run(unit_change_commands.install_files_command(unit_change_commands.NEXT))
     assert installed() == {**new, PROXY: "old"}
     assert at(app_paths.ENVIRONMENT).stat().st_mode & 0o777 == 0o600
     assert at("calls").read_text().splitlines()[:4] == [
@@ -186,11 +186,11 @@ def test_a_change_can_be_taken_back_even_after_an_interruption(tmp_path: Path) -
         f"enable --quiet {app_paths.WEB_UNIT} {app_paths.worker_unit('b')}",
     ]
     assert app_facts.parse_app_facts(run(app_facts.SCRIPT)).is_unfinished
-    run(commands.install_files_command(commands.BEFORE))
-    run(commands.END)
+    run(unit_change_commands.install_files_command(unit_change_commands.BEFORE))
+    run(unit_change_commands.END)
     assert installed() == old
     assert host_facts.parse_facts(f"{run(app_facts.SCRIPT)}end") == replace(
         host_facts.parse_facts("end") or HostFacts(), app=has(WITH_MAIL).app
     )
-    run(commands.STOP_ALL)
+    run(unit_change_commands.STOP_ALL)
     assert [each.name for each in at(UNITS).iterdir()] == [PROXY]

@@ -7,7 +7,7 @@ from cryptography import x509
 
 from flightmode.config import Config, parse_config
 from flightmode.errors import BundleMissing, CertificateInvalid
-from flightmode.operations.credentials.certificates import issue_certificates
+from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import CertificateAuthority, app_certificates
 from flightmode.provision.desired_with_parts import build_desired_host

@@ -10,9 +10,9 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.errors import ConfigInvalid
 from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
-from flightmode.model.part_facts import CacheFacts, PortHolder
-from flightmode.model.processes import CURRENT
-from flightmode.operations.credentials.certificates import issue_certificates
+from flightmode.model.host_process_releases import CURRENT
+from flightmode.model.optional_part_host_facts import CacheFacts, PortHolder
+from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
 from flightmode.parts.app.provision.environment import (
@@ -25,7 +25,7 @@ from flightmode.parts.cache.provision import units as cache_units
 from flightmode.parts.cache.provision.credentials import account_password, cache_tls_dir
 from flightmode.pki import write_private
 from flightmode.pki.certificate_checks import is_signed_by_cluster_ca
-from flightmode.provision import service_check
+from flightmode.provision import service_health_scripts
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
@@ -86,7 +86,7 @@ def test_each_machine_gets_its_part_once(name: str, units: list[str], masked: st
     assert masked in titles[0]
     assert f"add the user {USER}" in titles
     assert planned(name, running(name)).steps == ()
-    check = service_check.render_service_check(parse_config(TEXT + TABLE), want(name))
+    check = service_health_scripts.render_service_check(parse_config(TEXT + TABLE), want(name))
     assert ("CACHE_URL" if name == "web" else "its cache does not serve") in check
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.errors import HostUnfit
 from flightmode.operations.checks.network_latency import check_round_trips
-from flightmode.operations.local.progress import Caution
+from flightmode.operations.local.progress_events import Caution
 from flightmode.provision.port_check import PortRoundTrip
 from tests.unit.provision.test_plan import CONFIG
 from tests.unit.provision.test_port_check import Answers, checked

@@ -6,9 +6,9 @@ import pytest
 import tomlkit
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.entry_settings import PAGE_BYTES
-from flightmode.operations.credentials.certificates import issue_certificates
-from flightmode.operations.credentials.regain_directory import rebuild_cluster_dir
+from flightmode.model.entry_controller_settings import PAGE_BYTES
+from flightmode.operations.credentials.rebuild_operator_directory import rebuild_cluster_dir
+from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.init import reissue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only

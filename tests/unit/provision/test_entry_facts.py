@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.model.entry_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, EntrySettings
-from flightmode.model.part_facts import EntryHostFacts, PortHolder
+from flightmode.model.entry_controller_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, EntrySettings
+from flightmode.model.optional_part_host_facts import EntryHostFacts, PortHolder
 from flightmode.parts.entry.provision import host_facts
-from flightmode.provision import process_releases, service_check, ufw_and_firewalld
+from flightmode.provision import probe_process_releases, service_health_scripts, ufw_and_firewalld
 from flightmode.provision.desired_state import AGENT, PROXY, PROXY_SOCKET, STEWARD, UNITS, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import FileState, HostFacts
 from flightmode.provision.plan import TAKEOVER, HostPlan, plan_host_steps, summarize_plans
-from flightmode.provision.rollout.host_order import format_rolling_steps, split_off_proxy_takeover
+from flightmode.provision.rollout.host_restart_order import format_rolling_steps, split_off_proxy_takeover
 from flightmode.provision.step import LOSES_ENTRY
 from flightmode.store import codec
 from tests.unit.provision.golden import ENTRY
@@ -151,11 +151,13 @@ def test_a_former_entry_is_removed_apart_from_the_steps() -> None:
 def test_success_needs_the_proxy_the_controller_and_haproxy_s_settings() -> None:
     assert {PROXY_SOCKET, PROXY}.isdisjoint(want("fra").units)
     for name, is_entry in (("ams", True), ("fra", False)):
-        script = service_check.render_service_check(CONFIG, want(name))
+        script = service_health_scripts.render_service_check(CONFIG, want(name))
         assert ("--check" in script, "psycopg" in script) == (is_entry, is_entry)
-        unseen = " ".join(process_releases.describe_outdated(want(name), process_releases.HostProcesses(), RELEASE))
+        unseen = " ".join(
+            probe_process_releases.describe_outdated(want(name), probe_process_releases.HostProcesses(), RELEASE)
+        )
         assert ("its entry" in unseen, "its proxy" in unseen) == (is_entry, is_entry)
-    assert CONTROLLER in process_releases.render_process_probe(want("web"))
+    assert CONTROLLER in probe_process_releases.render_process_probe(want("web"))
 
 
 def test_the_script_names_the_program_on_a_port() -> None:

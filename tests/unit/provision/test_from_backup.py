@@ -8,10 +8,10 @@ import pytest
 from flightmode.cli.commands import provision as command
 from flightmode.config import parse_config
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import RequestWrong
 from flightmode.model.provision_progress import ProvisionProgress
-from flightmode.provision.from_backup import (
+from flightmode.provision.plan_cluster_from_backup import (
     BackupStartPoint,
     add_restore_to_plans,
     extract_restore_output,

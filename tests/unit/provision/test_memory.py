@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.machine.memory import memory_mb
+from flightmode.machine.total_memory import memory_mb
 from flightmode.provision import memory_requirements
 from flightmode.provision.desired_state import KERNEL, MEMORY_FITS
 from flightmode.provision.host_facts import parse_facts, render_facts_script

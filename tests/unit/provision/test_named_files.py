@@ -13,7 +13,7 @@ from flightmode.provision.desired_state import ETC, PROXY, STEWARD, TOML, Desire
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import FileState, HostFacts, render_facts_script
 from flightmode.provision.plan import HostPlan, plan_host_steps
-from flightmode.provision.referenced_files import read_named_files
+from flightmode.provision.read_config_referenced_files import read_named_files
 from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, TEXT, done
 
 PEM = CertificateAuthority.create("storage").pem

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.machine.nat import MARK, listen_address
+from flightmode.machine.nat_listen_address import MARK, listen_address
 from flightmode.model.cache import SENTINEL_CONF, SERVER_CONF
 from flightmode.provision import nat
 from flightmode.provision.desired_state import ETCD, PROXY

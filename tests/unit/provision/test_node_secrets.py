@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.daemon.node_checks import check_secrets
+from flightmode.daemon.check_command_checks import check_secrets
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import SECRETS, write_private
 from flightmode.provision.desired_state import AGENT, ETC
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import FileState, render_facts_script
 from flightmode.provision.host_file_bundle import load_host_bundle
-from flightmode.provision.removed_files import list_removed_files, list_units_using_removed
+from flightmode.provision.plan_file_removals import list_removed_files, list_units_using_removed
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import RELEASE, done, planned, titles, want
 

@@ -3,8 +3,8 @@
 import pytest
 
 from flightmode.errors import HostUnfit
-from flightmode.operations.checks.ports import check_ports
-from flightmode.operations.local.progress import Caution
+from flightmode.operations.checks.port_connectivity import check_ports
+from flightmode.operations.local.progress_events import Caution
 from flightmode.provision.port_check import PortRoundTrip, ProbeOutcome, RequiredPort, judge_probe, list_required_ports
 from flightmode.provision.port_probe import ProbedPort, parse_probe_output
 from flightmode.remote.port import RemoteCommandResult

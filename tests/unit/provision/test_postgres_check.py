@@ -6,9 +6,9 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from flightmode.config import Config, parse_config
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import HostUnfit
-from flightmode.machine.updates import count_security_updates
+from flightmode.machine.pending_update_queries import count_security_updates
 from flightmode.model.stanza import ClusterOrigin
 from flightmode.provision import apply
 from flightmode.provision.clock_check import ClockOffset, HostClock
@@ -17,13 +17,13 @@ from flightmode.provision.desired_state import TOML, DesiredHost, HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.forbidden_config_edits import find_forbidden_edits
 from flightmode.provision.host_facts import HostFacts, parse_facts
+from flightmode.provision.install_postgres_packages import RequiredPackages, required_packages, simulate_install_command
 from flightmode.provision.postgres_package_check import find_uncertain_packages, list_dropped_extensions
-from flightmode.provision.postgres_packages import RequiredPackages, required_packages, simulate_install_command
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.step import HostPlan
 from flightmode.remote.port import RemoteCommandResult
-from flightmode.repository import ancestry_file
-from flightmode.repository.passphrases import encrypt_old_passphrase
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.old_passphrase_chain import encrypt_old_passphrase
 from tests.unit.provision.test_plan import BARE, BUNDLE, RELEASE, TEXT, done, planned, want
 
 BACKUP = '[backup]\nkind = "s3"\nbucket = "backups"\nendpoint = "s3.example"\n'
@@ -179,7 +179,7 @@ def test_the_passphrase_of_the_backups_is_never_replaced() -> None:
 
 def test_a_renewed_passphrase_replaces_only_the_one_that_it_leads_to() -> None:
     birth = ClusterOrigin("main--2", 1.0, sealed_passphrase=encrypt_old_passphrase("old", "new"))
-    ancestry = {"secrets/backup-ancestry": ancestry_file.dump((ClusterOrigin("main"), birth)).encode()}
+    ancestry = {"secrets/backup-ancestry": stanza_ancestry_file.dump((ClusterOrigin("main"), birth)).encode()}
     backed_up, path = config(more=BACKUP), "secrets/backup-passphrase"
     old, new, other = (
         build_desired_host(backed_up, "ams", HostBundle({**BUNDLE.files, **ancestry, path: words}))

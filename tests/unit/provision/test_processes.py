@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from flightmode.machine.processes import inspect_installation
-from flightmode.model.processes import HostProcess
+from flightmode.model.host_process_releases import HostProcess
 from flightmode.provision import host_facts
 from flightmode.provision.apt_upgrade import render_stale_units_script
 from flightmode.provision.desired_state import AGENT, FENCE, PROXY
-from flightmode.provision.process_releases import (
+from flightmode.provision.probe_process_releases import (
     HostProcesses,
     describe_outdated,
     parse_process_probe,

@@ -10,8 +10,13 @@ from typing import Any
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.operations.checks.health import list_health_problems
-from flightmode.provision.service_check import PYTHON, parse_service_problems, render_proxy_probe, render_service_check
+from flightmode.operations.checks.cluster_health import list_health_problems
+from flightmode.provision.service_health_scripts import (
+    PYTHON,
+    parse_service_problems,
+    render_proxy_probe,
+    render_service_check,
+)
 from tests.unit.provision.test_plan import CONFIG, TEXT, want
 from tests.unit.statuses import status_of
 from tests.wait import WAIT_S

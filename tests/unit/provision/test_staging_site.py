@@ -5,12 +5,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.config import parse_config
-from flightmode.config.staging_config import derive_staging_config
+from flightmode.config.derive_staging_config import derive_staging_config
 from flightmode.model.app_paths import STAGING
 from flightmode.model.staging_site import SECRET, digest_password
-from flightmode.parts.app.operations.staging_install import render_cache_command
+from flightmode.parts.app.operations.staging_install_scripts import render_cache_command
 from flightmode.parts.app.provision import facts as app_facts
-from flightmode.parts.app.provision import staging_site_units
+from flightmode.parts.app.provision import staging_site_isolation
 from flightmode.parts.app.provision.removal import REMOVE_SITE
 from flightmode.parts.app.provision.units import render_app_units
 from flightmode.parts.staging.provision.site_password import describe_staging_site
@@ -40,12 +40,12 @@ def list_titles(text: str, name: str, said: str = "") -> list[str]:
 
 def test_only_the_site_s_machine_gets_its_user_firewall_and_slice() -> None:
     steps = {f"add the user {STAGING.user}", f"write {UNITS}/{STAGING.slice}"}
-    steps |= {f"write {staging_site_units.RULES}", f"start {staging_site_units.FIREWALL_UNIT}"}
+    steps |= {f"write {staging_site_isolation.RULES}", f"start {staging_site_isolation.FIREWALL_UNIT}"}
     assert steps <= {*list_titles(STAGED, "fra")}
     assert not steps & {*list_titles(STAGED, "ams")}
     assert (
-        f"BindsTo={staging_site_units.FIREWALL_UNIT}\nAfter={staging_site_units.FIREWALL_UNIT}\n"
-        in staging_site_units.SLICE_UNIT
+        f"BindsTo={staging_site_isolation.FIREWALL_UNIT}\nAfter={staging_site_isolation.FIREWALL_UNIT}\n"
+        in staging_site_isolation.SLICE_UNIT
     )
 
 
@@ -68,7 +68,7 @@ def test_an_older_flightmode_gets_no_table_that_it_can_t_read() -> None:
 
 def test_the_rules_close_every_machine_and_every_port_of_production() -> None:
     text = f'{WITH_CACHE}[entry.addresses]\nams = ["203.0.113.1", "2001:db8::1"]\n'
-    lines = [each.strip() for each in staging_site_units.render_firewall_rules(parse_config(text)).splitlines()]
+    lines = [each.strip() for each in staging_site_isolation.render_firewall_rules(parse_config(text)).splitlines()]
     places = [f"ip daddr {each}" for each in ("10.0.0.1", "10.0.0.2", "10.0.0.3", "203.0.113.1")]
     for place in (*places, "ip6 daddr 2001:db8::1", 'oifname "lo"'):
         assert f"{place} goto refuse" in lines
@@ -89,12 +89,12 @@ def test_the_password_is_made_once_and_entries_get_only_its_hash(tmp_path: Path)
 
 
 def test_the_site_is_stopped_only_if_its_user_listens_on_a_port_of_production() -> None:
-    assert "sport = :8000 or" in staging_site_units.render_firewall_unit(parse_config(STAGED))
+    assert "sport = :8000 or" in staging_site_isolation.render_firewall_unit(parse_config(STAGED))
     # The loop ends at its second pause.  The site's user is 990.
     stand_ins = """sleep() { [ -z "$slept" ] || exit 0; slept=1; }; id() { echo 990; }
 systemctl() { echo "$@"; }; ss() { echo "LISTEN 0 5 127.0.0.1:8000 0.0.0.0:* uid:UID ino:7"; }"""
     for uid, is_stopped in ((990, True), (9901, False)):
-        script = f"{stand_ins.replace('UID', str(uid))}\n{staging_site_units.render_site_port_watch([8000])}"
+        script = f"{stand_ins.replace('UID', str(uid))}\n{staging_site_isolation.render_site_port_watch([8000])}"
         done = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=True)
         assert (f"stop {STAGING.slice}" in done.stdout) is is_stopped
 

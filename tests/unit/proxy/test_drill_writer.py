@@ -13,14 +13,14 @@ from aiohttp.test_utils import TestServer
 from structlog.testing import capture_logs
 
 from flightmode.config import parse_config
-from flightmode.daemon.drill_writer import writer_address
+from flightmode.daemon.drill_writer_factory import writer_address
 from flightmode.errors import ProxySettingsWrong, ServerRefusedConnection
 from flightmode.model.drill import WriterOrders, WriterReport
 from flightmode.model.entry import EntryMachine, EntrySite
+from flightmode.parts.drills.proxy.probe_row_writer import DrillWriter, Visit
 from flightmode.parts.drills.proxy.site_visitor import SiteVisitor
-from flightmode.parts.drills.proxy.writer import DrillWriter, Visit
 from flightmode.parts.drills.proxy.writer_supervisor import WriterSupervisor
-from flightmode.proxy.traffic_report import sample_from_stats
+from flightmode.proxy.traffic_report_encoding import sample_from_stats
 from tests.unit.operations.test_people import TOML
 from tests.wait import until
 
@@ -91,7 +91,7 @@ class World:
 @pytest.fixture
 async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
     for name in ("EVERY_S", "AGAIN_S", "WEB_EVERY_S"):
-        monkeypatch.setattr(f"flightmode.parts.drills.proxy.writer.{name}", 0.001)
+        monkeypatch.setattr(f"flightmode.parts.drills.proxy.probe_row_writer.{name}", 0.001)
     made = World()
     yield made
     await made.report(WriterOrders())

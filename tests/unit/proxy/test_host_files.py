@@ -12,7 +12,7 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.errors import FileMissing
 from flightmode.process.send_files import read_files_as_base64
-from flightmode.proxy.config_file_copies import use_file_copies
+from flightmode.proxy.fetch_unreadable_referenced_files import use_file_copies
 from tests.unit.provision.test_plan import TEXT
 
 PROXY = """

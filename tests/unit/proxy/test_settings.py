@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
+from flightmode.config.needs_replication_origins import needs_replication_origins
 from flightmode.config.proxy import Proxy
-from flightmode.config.replay_origins import needs_replication_origins
 from flightmode.errors import FlightmodeError
 from flightmode.pki import create_missing_secrets
-from flightmode.proxy.settings import ProxyPaths, build_data_path_settings
+from flightmode.proxy.rust_proxy_settings import ProxyPaths, build_data_path_settings
 
 native = pytest.importorskip("flightmode._native", reason="./dev setup builds it")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import TakeOverFailed
-from flightmode.proxy.takeover import TakeoverReceiver, TakeoverSender, listen_for_successor
+from flightmode.proxy.process_takeover_protocol import TakeoverReceiver, TakeoverSender, listen_for_successor
 
 
 @dataclass

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.api.routes.traffic_reports import TrafficBody
 from flightmode.model.proxy_traffic import ErrorCount, PoolCounts, PoolQueue, PoolTraffic, ProxyTraffic, RecentErrors
-from flightmode.proxy.traffic_report import encode_report, mask_error_message, sample_from_stats
+from flightmode.proxy.traffic_report_encoding import encode_report, mask_error_message, sample_from_stats
 
 
 @pytest.mark.parametrize(

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.backup.deletion_protection import judge_protection
+from flightmode.backup.deletion_protection_verdict import judge_protection
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.repository import s3_client
-from flightmode.repository.bucket_protection import BucketProtectionTest
+from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, ArchiveConfig
+from flightmode.repository.probe_bucket_protection import BucketProtectionTest
 from flightmode.repository.s3_client import S3Response
-from flightmode.repository.settings import KEY, KEY_ID, ArchiveConfig
 
 NOW = 1.8e9
 PLACE = Backup(kind=BackupStorageKind.S3, bucket="backups", endpoint="localhost:1", path="/fm")

@@ -10,7 +10,7 @@ from flightmode.model.cluster_state import LeaderChange
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name
 from flightmode.repository.catalog import read_catalog
-from flightmode.steward.backups.forced_failovers import read_forced_failovers
+from flightmode.steward.backups.find_legacy_forced_failovers import read_forced_failovers
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.repository import MemoryArchive, MemoryRepository

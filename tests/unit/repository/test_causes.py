@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveTaken, BackupCutShort
 from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, PASSPHRASE, ArchiveConfig
 from flightmode.repository.run_pgbackrest import classify_error
-from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, ArchiveConfig
 
 real = pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
 SEGMENT = "000000010000000000000002"

@@ -11,8 +11,8 @@ from flightmode import process
 from flightmode.config.backup import Backup
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
 from flightmode.repository import pgbackrest_commands
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from flightmode.repository.run_pgbackrest import classify_error, run_pgbackrest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 
 HOME = Path("/srv/ams")
 SECRETS = {PASSPHRASE: "open"}

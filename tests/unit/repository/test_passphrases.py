@@ -8,15 +8,15 @@ from typing import cast
 
 import pytest
 
-from flightmode.backup.stanzas import choose_cluster_to_restore, list_earlier_stanzas, stanzas_ended_by_upgrade
+from flightmode.backup.stanza_naming import choose_cluster_to_restore, list_earlier_stanzas, stanzas_ended_by_upgrade
 from flightmode.config.backup import Backup
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
 from flightmode.model.stanza import UPGRADES, Ancestry, ClusterOrigin, StanzaUpgrade, StoredCluster
 from flightmode.operations.backups.new_passphrase import StanzaRekeying
-from flightmode.postgres.wal.retention import LocalWal
-from flightmode.repository import ancestry_file, pgbackrest
-from flightmode.repository.passphrases import encrypt_old_passphrase, find_older_passphrases
-from flightmode.repository.settings import PASSPHRASE, RENEWALS, ArchiveConfig
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
+from flightmode.repository import pgbackrest, stanza_ancestry_file
+from flightmode.repository.old_passphrase_chain import encrypt_old_passphrase, find_older_passphrases
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, RENEWALS, ArchiveConfig
 
 FIRST = ClusterOrigin("main")
 SECOND = ClusterOrigin("main--2", 200.0, sealed_passphrase=encrypt_old_passphrase("one", "two"))
@@ -25,10 +25,10 @@ ALL = (FIRST, SECOND, THIRD)
 
 
 def read_own(home: Path, passphrase: str) -> Ancestry:
-    (home / RENEWALS).write_text(ancestry_file.dump(ALL))
+    (home / RENEWALS).write_text(stanza_ancestry_file.dump(ALL))
     config = ArchiveConfig("main", Backup(), {}, home, home, home, home, 1, 0, 0)
-    renewed = ancestry_file.read_passphrase_stanzas(home, passphrase)
-    return ancestry_file.read_full_ancestry(replace(config, renewed=renewed))
+    renewed = stanza_ancestry_file.read_passphrase_stanzas(home, passphrase)
+    return stanza_ancestry_file.read_full_ancestry(replace(config, renewed=renewed))
 
 
 def test_a_passphrase_opens_the_older_ones_and_no_newer_one() -> None:
@@ -44,7 +44,7 @@ def test_a_node_writes_to_the_stanza_of_its_passphrase(tmp_path: Path) -> None:
 def test_a_cluster_made_from_backups_never_writes_to_its_parent_s_stanza(tmp_path: Path) -> None:
     for parent in (ALL[:1], ALL):
         own = (*parent, ClusterOrigin("main--4", 400.0, restored_wall_s=100.0))
-        (tmp_path / ancestry_file.NAME).write_text(ancestry_file.dump(own))
+        (tmp_path / stanza_ancestry_file.NAME).write_text(stanza_ancestry_file.dump(own))
         assert (read_own(tmp_path, "three"), list_earlier_stanzas(own)) == (own, {})
 
 
@@ -59,9 +59,9 @@ def test_a_major_upgrade_follows_the_renewals(tmp_path: Path) -> None:
 def test_a_damaged_file_is_an_error_and_an_older_record_opens(tmp_path: Path) -> None:
     (tmp_path / RENEWALS).write_text("[{")
     with pytest.raises(ArchiveError, match="damaged"):
-        ancestry_file.read_passphrase_stanzas(tmp_path, "two")
+        stanza_ancestry_file.read_passphrase_stanzas(tmp_path, "two")
     older = '[{"stanza": "main", "wall_s": 0.0, "restored_wall_s": null, "upgrade": null}]'
-    assert ancestry_file.load(older) == (FIRST,)
+    assert stanza_ancestry_file.load(older) == (FIRST,)
 
 
 def test_a_restore_takes_the_new_stanza_unless_the_old_one_has_later_writes() -> None:

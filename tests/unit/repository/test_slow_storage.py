@@ -8,9 +8,9 @@ import sys
 from pathlib import Path
 
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 
 ANSWER_S = 5.0
 FOLDERS, FILES = 3, 100

@@ -8,18 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.backup.stanzas import new_cluster_ancestry
+from flightmode.backup.stanza_naming import new_cluster_ancestry
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ClusterUnclear, RequestWrong
 from flightmode.model.backup_archive import BackupKind, Lineage, LineageBranch, RepositoryContents, StoredFile
 from flightmode.model.stanza import ClusterOrigin, StoredCluster
 from flightmode.model.timeline import TimelineHistory
 from flightmode.operations.backups.choose_stanza import StanzaChooser
-from flightmode.repository import ancestry_file
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
-from flightmode.repository.stanzas import StanzaFinder
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from tests.unit.steward.backups.fake_restore import backup
 
 BORN_S = 1_800_000_000.0
@@ -37,8 +37,8 @@ class Program:
     async def __call__(self, _: ArchiveConfig, argv: Sequence[str], **__: object) -> str:
         self.stanzas += [each.partition("=")[2] for each in argv if each.startswith("--stanza=")]
         if "repo-get" in argv:
-            return ancestry_file.dump(ANCESTRY)
-        names = ("main", SECOND, "other") if argv[-1] == "backup" else (ancestry_file.NAME,)
+            return stanza_ancestry_file.dump(ANCESTRY)
+        names = ("main", SECOND, "other") if argv[-1] == "backup" else (stanza_ancestry_file.NAME,)
         return json.dumps({each: {} for each in names} if "repo-ls" in argv else [])
 
 
@@ -69,8 +69,8 @@ def restored(config: ArchiveConfig) -> Path:
     """Make the data directory that of the second cluster, and return its ancestry file."""
     (config.data_dir / "global").mkdir(parents=True)
     (config.data_dir / "global" / "pg_control").touch()
-    path = config.data_dir / ancestry_file.NAME
-    path.write_text(ancestry_file.dump(ANCESTRY))
+    path = config.data_dir / stanza_ancestry_file.NAME
+    path.write_text(stanza_ancestry_file.dump(ANCESTRY))
     return path
 
 
@@ -112,12 +112,12 @@ async def test_a_reader_writes_nothing(config: ArchiveConfig, program: Program) 
 def test_a_damaged_file_is_an_error_and_not_the_first_cluster(config: ArchiveConfig, text: str) -> None:
     restored(config).write_text(text)
     with pytest.raises(ArchiveError, match="is damaged"):
-        ancestry_file.read_ancestry(config.data_dir, "main")
+        stanza_ancestry_file.read_ancestry(config.data_dir, "main")
 
 
 def test_data_adopted_under_another_name_has_that_name_as_its_stanza(config: ArchiveConfig) -> None:
     restored(config)
-    assert ancestry_file.read_ancestry(config.data_dir, "shop") == (ClusterOrigin("shop"),)
+    assert stanza_ancestry_file.read_ancestry(config.data_dir, "shop") == (ClusterOrigin("shop"),)
 
 
 @pytest.mark.parametrize(

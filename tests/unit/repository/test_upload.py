@@ -11,16 +11,16 @@ import pytest
 
 from flightmode import process
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
 from flightmode.model.backup_archive import Lineage, LineageBranch
 from flightmode.model.timeline import TimelineHistory
-from flightmode.repository import lineage_file, pgbackrest_commands, s3_client
+from flightmode.repository import pgbackrest_commands, s3_client, timeline_lineage_file
 from flightmode.repository.pgbackrest import PgBackRest, _prepare_lock_dir
+from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, PASSPHRASE, SSH_KEY, ArchiveConfig
 from flightmode.repository.run_pgbackrest import _choose_user, classify_error, run_pgbackrest
-from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, SSH_KEY, ArchiveConfig
-from flightmode.repository.sftp import asyncssh  # type: ignore[attr-defined]
-from flightmode.repository.upload import upload
+from flightmode.repository.sftp_upload import asyncssh  # type: ignore[attr-defined]
+from flightmode.repository.upload_small_file import upload
 
 LINEAGE = Lineage((LineageBranch(TimelineHistory(1)),))
 OF_2_60 = "ERROR: [048]: invalid command 'repo-put'\n"
@@ -53,7 +53,7 @@ async def test_the_lineage_is_stored_by_a_pgbackrest_without_repo_put(
     refuse_with(monkeypatch, OF_2_60)
     await PgBackRest(config).store_lineage(LINEAGE)
     await PgBackRest(config).old_stanza_client("old").store_lineage(LINEAGE)
-    record = (lineage_file.dump(LINEAGE), 0o640)
+    record = (timeline_lineage_file.dump(LINEAGE), 0o640)
     assert stored(config) == {f"lineage/{each}/00000001.json": record for each in ("main", "old")}
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from flightmode.errors import ServerSilent
 from flightmode.model.drill import DrillKind, DrillPhase, DrillRequest, DrillsRecord
-from flightmode.parts.drills.steward.table_duty import DrillTableDuty
+from flightmode.parts.drills.steward.create_table_duty import DrillTableDuty
 from tests.unit.drill_values import NOW, running
 
 

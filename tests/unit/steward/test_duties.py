@@ -24,7 +24,7 @@ from flightmode.model.backup_archive import (
 )
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.postgres.wal.retention import WalReplayPosition, WalWritePosition
+from flightmode.postgres.wal.position_and_retention_slot import WalReplayPosition, WalWritePosition
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups.archive_from_standby import StandbyArchiveDuty
 from flightmode.steward.backups.archive_wal import WalArchiveDuty

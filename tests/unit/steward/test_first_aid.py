@@ -9,17 +9,17 @@ from typing import Any, cast
 
 import pytest
 
+from flightmode.alert.ack_and_flight_records import OwnerFlight
 from flightmode.alert.alert_book import AlertBook
+from flightmode.alert.apply_cluster_observation import ClusterObservation, apply_observation
+from flightmode.alert.availability_periods import ServiceLevel
 from flightmode.alert.due_messages import EscalationPlan, list_due_messages
 from flightmode.alert.first_aid_signals import first_aid_signals
-from flightmode.alert.observation import ClusterObservation, apply_observation
-from flightmode.alert.service_periods import ServiceLevel
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.alert.status_signals import STOPPED
-from flightmode.alert.user_requests import OwnerFlight
 from flightmode.api.server.auth import AccessControl
-from flightmode.api.state.report_inbox import ReportInbox
-from flightmode.api.state.steward_files import StewardFiles
+from flightmode.api.state.offline_alert_files import StewardFiles
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import ServerSilent, StoreUnknown
 from flightmode.model.first_aid import PATH, AppliedRemedy, RemedyOutcome, merge_applied_remedies
 from flightmode.model.postgres_activity import PostgresActivity, PostgresSession, VacuumHorizon
@@ -27,7 +27,7 @@ from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.operations.first_aid import FirstAidOverview, fetch_actions_since, fetch_overview, wait_for_remedies
 from flightmode.steward.duty import DutyContext, DutyReports
 from flightmode.steward.first_aid import FirstAidDependencies, FirstAidDuty
-from flightmode.store.first_aid_files import read_recorded_acts
+from flightmode.store.first_aid_log_files import read_recorded_acts
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.activities import IDLE, JAM, REPORT, activity, crowd
 from tests.unit.api.apps import make_app

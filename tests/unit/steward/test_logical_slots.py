@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from flightmode.alert.lost_slot_signals import lost_slot_signals
 from flightmode.model.logical_slots import LogicalSlot, SlotsReport
 from flightmode.steward.duty import Duty, DutyPlacement
-from flightmode.steward.logical_slots import NAME, LogicalSlotsDuty
+from flightmode.steward.sync_logical_slots import NAME, LogicalSlotsDuty
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore

@@ -10,17 +10,17 @@ from structlog.testing import capture_logs
 
 from flightmode.alert.status_signals import signals_from_status
 from flightmode.api.state.health_findings import findings_at
-from flightmode.api.state.report_inbox import ReportInbox
-from flightmode.api.state.service_proofs import poll_service_proofs
+from flightmode.api.state.service_proof_cache import poll_service_proofs
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.daemon.service_proof_duty import EVERY_S, StorageProof, probe_interval_s, probe_person_addresses
 from flightmode.errors import ArchiveError, NotDelivered
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters
 from flightmode.model.backup_archive import BackupReport, RepositoryContents
-from flightmode.model.service_proofs import InconclusiveProof, NodeProofs, ServiceProof
+from flightmode.model.external_service_probes import InconclusiveProof, NodeProofs, ServiceProof
 from flightmode.model.status import Status, StatusFinding
 from flightmode.notify.apprise_channel import AppriseChannel
 from flightmode.steward.loop import StewardClocks
-from flightmode.steward.service_proofs import RequiredService, ServiceProver
+from flightmode.steward.probe_service_reachability import RequiredService, ServiceProver
 from flightmode.store import codec, keys
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.views import WALL_S, view

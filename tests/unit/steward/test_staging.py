@@ -9,8 +9,8 @@ import pytest
 
 from flightmode.errors import RequestOpen
 from flightmode.model.backup_archive import REHEARSAL_DUTY, RehearsalReport
-from flightmode.model.staging_copy import StagingCopyRecord
-from flightmode.parts.staging.steward.staging_duty import StagingDuty, StagingRecordFile
+from flightmode.model.staging_copy_record import StagingCopyRecord
+from flightmode.parts.staging.steward.copy_lifetime_duty import StagingDuty, StagingRecordFile
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import Steward, StewardClocks
 from flightmode.store import codec, keys

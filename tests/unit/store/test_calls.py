@@ -3,8 +3,8 @@
 import asyncio
 
 from flightmode.store.etcd_calls import EtcdCall, EtcdCaller
-from flightmode.store.etcd_endpoints import EtcdEndpoints
-from flightmode.store.etcd_gateway import EtcdGateway
+from flightmode.store.etcd_endpoint_selection import EtcdEndpoints
+from flightmode.store.etcd_http_request import EtcdGateway
 from flightmode.store.etcd_messages import Json
 from simulator.loop import VirtualLoop
 

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from flightmode.store.etcd_endpoints import EtcdEndpoints, FreshnessFloor
+from flightmode.store.etcd_endpoint_selection import EtcdEndpoints, FreshnessFloor
 from flightmode.store.etcd_messages import EtcdHeader, MalformedEtcdAnswer
 
 

@@ -5,8 +5,8 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from flightmode.alert.user_requests import FLIGHT
-from flightmode.api.routes.operator_requests import read_request_progress, store_request
+from flightmode.alert.ack_and_flight_records import FLIGHT
+from flightmode.api.routes.record_operator_request import read_request_progress, store_request
 from flightmode.errors import AgentUnavailable, FileUnsafe, StoreUnknown
 from flightmode.model import drill
 from flightmode.model.backup_archive import BACKUP_DUTY, REHEARSAL_DUTY
@@ -18,10 +18,10 @@ from flightmode.parts.drills.store.records import DrillRecords
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.store import codec, keys
 from flightmode.store.port import Delete, Put
-from flightmode.store.request_guard import RequestGuard
+from flightmode.store.read_freshness_tracker import StoreViewTracker
 from flightmode.store.signatures import WITHIN_REVISIONS
+from flightmode.store.signed_request_guard import RequestGuard
 from flightmode.store.signed_store import VOID, SignedStore
-from flightmode.store.view_tracker import StoreViewTracker
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.views import SYNC
 

@@ -7,7 +7,7 @@ from flightmode.model.cluster_state import CommitMode, RequestKind
 from flightmode.model.view import LastRenewal
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, StoreSnapshot
-from flightmode.store.view_tracker import StoreViewTracker
+from flightmode.store.read_freshness_tracker import StoreViewTracker
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.views import FRA, STANDBY, SYNC, member, request
 

@@ -1,6 +1,6 @@
 """The application's part of /status."""
 
-from flightmode.api.routes.status_sections import AppMachineStatus, WorkerStatus
+from flightmode.api.routes.optional_status_models import AppMachineStatus, WorkerStatus
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.parts.app.rules.worker_findings import AppMachine, list_app_machines
 

@@ -1,11 +1,11 @@
 """The application's steps in a change of the machines."""
 
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks
-from flightmode.parts.app.operations.settings_update import AppUpdate
+from flightmode.parts.app.operations.apply_app_settings import AppUpdate
 
 
 def _app_update(run: Rollout) -> AppUpdate:
-    return AppUpdate(run.here, run.planned if run.with_app else (), run.report, run.lost, run.caught_up)
+    return AppUpdate(run.cluster_dir, run.planned if run.with_app else (), run.report, run.lost, run.caught_up)
 
 
 async def _update_machines(run: Rollout) -> int:

@@ -8,30 +8,30 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
-from flightmode.config.entry_site import candidate_app_machines
+from flightmode.config.derive_entry_site import candidate_app_machines
 from flightmode.errors import DeployUnfinished, DirectoryOutdated, FlightmodeError, MachineLeftOut, RequestWrong
 from flightmode.model.app_paths import ENVIRONMENT
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.operations import deploy_rules, deploy_scripts
-from flightmode.parts.app.operations.commit import PackedRelease
-from flightmode.parts.app.operations.deploy_events import report_deploy_events
-from flightmode.parts.app.operations.machines import (
+from flightmode.parts.app.operations.best_effort_drain import open_optional_traffic
+from flightmode.parts.app.operations.deploy_connections import (
     Connect,
     DeployMachines,
     connect_by_ssh,
     connect_machines,
     run_on_each,
 )
-from flightmode.parts.app.operations.optional_traffic import open_optional_traffic
+from flightmode.parts.app.operations.deploy_drains import DeployTraffic, open_traffic
+from flightmode.parts.app.operations.pack_git_commit import PackedRelease
+from flightmode.parts.app.operations.report_deploy_events import report_deploy_events
 from flightmode.parts.app.operations.restart import check_and_undrain
 from flightmode.parts.app.operations.rollout import CHECK_S, DeployRollout
-from flightmode.parts.app.operations.traffic import DeployTraffic, open_traffic
 from flightmode.parts.app.provision.environment import build_app_environment, render_environment_file
 from flightmode.parts.app.provision.units import render_app_units
-from flightmode.pki.password_changes import read_password_changes
+from flightmode.pki.password_change_log import read_password_changes
 from flightmode.provision.desired_state import UNITS
-from flightmode.provision.outdated_directory import LAST_CHANGE, refuse_outdated_directory
+from flightmode.provision.detect_stale_local_passwords import LAST_CHANGE, refuse_outdated_directory
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,16 +49,16 @@ class DeployResult:
 class Deployer:
     """The three ways to change the application.  Each continues if it is repeated."""
 
-    here: ClusterDir
+    cluster_dir: ClusterDir
     report: Report
     without: Sequence[str] = ()
     connect: Connect = connect_by_ssh
 
     def refuse_without_app(self) -> None:
         """Raise RequestWrong if Flightmode does not run the application."""
-        if not self.here.config.app.command:
+        if not self.cluster_dir.config.app.command:
             raise RequestWrong(
-                f"{self.here.path} has no [app] with a command. Add it, and run "
+                f"{self.cluster_dir.path} has no [app] with a command. Add it, and run "
                 "`flightmode provision`. To deploy with a tool of your own instead, name its "
                 "command: -- ./release.sh {host}",
                 hint="flightmode deploy --help",
@@ -93,9 +93,9 @@ class Deployer:
         if record.target:
             does = "Continuing" if record.target == release else "Giving up"
             self.report(f"{does} the interrupted change to {record.target}.")
-        migrates = bool(self.here.config.app.migrate)
+        migrates = bool(self.cluster_dir.config.app.migrate)
         given = deploy_rules.DeployInputs(migrates, tuple(self.without), await traffic.list_user_drains())
-        async with report_deploy_events(self.here, "rollback" if is_rollback else "deploy", release):
+        async with report_deploy_events(self.cluster_dir, "rollback" if is_rollback else "deploy", release):
             await rollout.roll_out(release, given, is_rollback=is_rollback)
         names = self._require_all_machines(machines, release)
         restarted = tuple(name for name in names if name in rollout.memory.switched)
@@ -103,10 +103,10 @@ class Deployer:
 
     async def _warn_of_pending_settings(self, machines: DeployMachines) -> None:
         """Warn of edits that `provision` has not installed.  They must not hold up a rollback."""
-        config = self.here.config
+        config = self.cluster_dir.config
         try:
-            variables = build_app_environment(config, self.here.path.absolute().parent)
-            known = read_password_changes(self.here.path.absolute().parent / "secrets")
+            variables = build_app_environment(config, self.cluster_dir.path.absolute().parent)
+            known = read_password_changes(self.cluster_dir.path.absolute().parent / "secrets")
             for each in machines.present:
                 last = (await machines.remotes[each.name].run(LAST_CHANGE)).out.strip()
                 refuse_outdated_directory(each.name, last, known)
@@ -126,9 +126,9 @@ class Deployer:
 
     async def deploy_by_command(self, words: Sequence[str]) -> DeployResult:
         """Run the user's own command for each machine, while that is drained."""
-        config = self.here.config
+        config = self.cluster_dir.config
         if not config.entry.domains and not config.app.command:
-            text = f"{self.here.path} has no [entry] and no [app], so there is nothing to drain"
+            text = f"{self.cluster_dir.path} has no [entry] and no [app], so there is nothing to drain"
             raise RequestWrong(text, hint="flightmode deploy --help")
         if shutil.which(words[0]) is None:
             text = f"{words[0]} is not an executable file, so nothing was changed"
@@ -139,7 +139,7 @@ class Deployer:
             check = deploy_scripts.check_health(config, within_s=CHECK_S, is_steady=False, units=())
             problems = await run_on_each(names, lambda name: machines.run_checked_step(name, check))
             idle = await traffic.list_user_drains()
-            async with report_deploy_events(self.here, "deploy"):
+            async with report_deploy_events(self.cluster_dir, "deploy"):
                 for name in deploy_rules.sort_idle_first(names, problems, machines.record.drained, idle):
                     await traffic.drain_machine(name, is_up=not problems[name])
                     await self._run_user_command(words, name)
@@ -150,7 +150,7 @@ class Deployer:
             return DeployResult(served, restarted=served)
 
     async def _run_user_command(self, words: Sequence[str], machine: str) -> None:
-        host = self.here.host_of(machine)
+        host = self.cluster_dir.host_of(machine)
         filled = [each.replace("{host}", host).replace("{name}", machine) for each in words]
         self.report(f"{machine}: running {filled[0]}")
         try:
@@ -174,20 +174,20 @@ class Deployer:
 
     @asynccontextmanager
     async def _lock_machines(self, *, needs_nodes: bool = True) -> AsyncIterator[tuple[DeployMachines, DeployTraffic]]:
-        names = candidate_app_machines(self.here.config)
+        names = candidate_app_machines(self.cluster_dir.config)
         if unknown := [each for each in self.without if each not in names]:
             text = f"{unknown[0]!r} runs no application; choose from: {', '.join(names)}"
             raise RequestWrong(text, hint="flightmode deploy --help")
         if {*self.without} == {*names}:
             raise RequestWrong("--without leaves no machine", hint="flightmode deploy --help")
-        async with connect_machines(self.here, self.connect, self.report, optional=self.without) as machines:
+        async with connect_machines(self.cluster_dir, self.connect, self.report, optional=self.without) as machines:
             machines.left_out = self.without
             drains = open_traffic if needs_nodes else open_optional_traffic
-            async with machines.hold_lock(), drains(self.here, machines) as traffic:
+            async with machines.hold_lock(), drains(self.cluster_dir, machines) as traffic:
                 await traffic.refuse_without_nodes()
                 for name in await traffic.list_other_serving(names):
                     text = f"{name} serves customers, but is not changed: it is no application"
-                    self.report(Caution(f"{text} machine in {self.here.path}. Is that file old?"))
+                    self.report(Caution(f"{text} machine in {self.cluster_dir.path}. Is that file old?"))
                 yield machines, traffic
 
     def _require_all_machines(self, machines: DeployMachines, release: str) -> tuple[str, ...]:

@@ -8,14 +8,14 @@ from shlex import join, quote
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.entry_site import health_check_path, site_of
+from flightmode.config.derive_entry_site import health_check_path, site_of
 from flightmode.model.app_paths import PROJECT_LINK, AppInstance
 from flightmode.parts.app.operations import health_check, static_scripts
+from flightmode.parts.app.operations.build_command_wrapper import wrap_command
 from flightmode.parts.app.operations.install_scripts import install_packages, install_tools, prune_pythons
-from flightmode.parts.app.operations.user_shell import wrap_command
 from flightmode.parts.app.project.build_failures import OLD_RUN_SCRIPT
 from flightmode.parts.app.project.build_plan import BuildPlan
-from flightmode.parts.app.provision.commands import list_units_command
+from flightmode.parts.app.provision.unit_change_commands import list_units_command
 from flightmode.parts.app.provision.units import render_sandbox
 from flightmode.provision.desired_state import UNITS
 from flightmode.remote.system_python import module_source_argv

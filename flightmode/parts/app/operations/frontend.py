@@ -13,7 +13,7 @@ from typing import Final
 
 from flightmode.config.app import Frontend
 from flightmode.errors import FrontendFailed
-from flightmode.parts.app.operations.user_shell import wrap_command
+from flightmode.parts.app.operations.build_command_wrapper import wrap_command
 
 _PASSED_ON: Final = re.compile(
     r"PATH|HOME|USER|LOGNAME|LANG|TERM|TMPDIR|(HTTPS?|NO)_PROXY|SSL_CERT_\w+|NODE_(?!ENV$)\w+"

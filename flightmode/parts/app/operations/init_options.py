@@ -9,12 +9,12 @@ from pathlib import Path
 from textwrap import fill
 from typing import Any, Final
 
-from flightmode.config.entry_site import normalize_domain
+from flightmode.config.derive_entry_site import normalize_domain
 from flightmode.errors import ProjectUnclear, RequestWrong
 from flightmode.operations.init import ExtraSettings
-from flightmode.parts.app.operations.commit import read_project
+from flightmode.parts.app.operations.pack_git_commit import read_project
+from flightmode.parts.app.project.detect.describe_project import describe_project
 from flightmode.parts.app.project.detect.description import ProjectDescription
-from flightmode.parts.app.project.detect.project import describe_project
 from flightmode.pki.authority import CA_DAYS, CertificateAuthority
 from flightmode.pki.private_files import make_private_directory, write_private
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from typing import Final
 
-from flightmode.config.machines import app_machines
+from flightmode.config.app_machine_selection import app_machines
 from flightmode.errors import (
     CommandCutOff,
     CommandNotStarted,
@@ -19,10 +19,10 @@ from flightmode.errors import (
 from flightmode.model.app_paths import STAGING
 from flightmode.operations.clients.ssh import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.operations import deploy_scripts, one_off_scripts
+from flightmode.parts.app.operations.deploy_connections import DeployMachines, run_on_each
 from flightmode.parts.app.operations.deploy_rules import DeployMachineState
-from flightmode.parts.app.operations.machines import DeployMachines, run_on_each
 from flightmode.parts.app.operations.one_off_placement import OneOffCandidate, choose_machine, find_newest_record
 from flightmode.parts.app.operations.one_off_scripts import OneOffRun
 from flightmode.provision.desired_state import PROXY
@@ -37,30 +37,30 @@ _RENEW_S: Final = one_off_scripts.LEASE_S / 6
 _ANSWER_S: Final = 60.0
 
 
-async def connect_shell(here: ClusterDir, name: str) -> InteractiveHost:
+async def connect_shell(cluster_dir: ClusterDir, name: str) -> InteractiveHost:
     """Connect to a machine, unless the command was typed on it."""
-    if here.is_installed:
+    if cluster_dir.is_installed:
         return LocalHost(name)
-    return SshShell(await SshHost.connect(name, here.host_of(name), ssh_login_of(here)))
+    return SshShell(await SshHost.connect(name, cluster_dir.host_of(name), ssh_login_of(cluster_dir)))
 
 
 async def run_command(
-    here: ClusterDir, words: Sequence[str], named: str | None, report: Report, connect: Connect = connect_shell
+    cluster_dir: ClusterDir, words: Sequence[str], named: str | None, report: Report, connect: Connect = connect_shell
 ) -> int:
     """Run the command at most once, and return its exit status.
 
     Raises CommandCutOff if it may have run.  After any other error it has not.
     """
-    names = _list_machines(here, named)
+    names = _list_machines(cluster_dir, named)
     shells, failures = dict[str, InteractiveHost](), dict[str, FlightmodeError]()
     async with AsyncExitStack() as stack:
 
         async def inspect(name: str) -> OneOffCandidate | None:
             try:
-                shells[name] = await connect(here, name)
+                shells[name] = await connect(cluster_dir, name)
                 stack.push_async_callback(shells[name].close)
                 async with asyncio.timeout(_ANSWER_S):
-                    return await _inspect_machine(here, name, shells[name], report, is_alone=not names[1:])
+                    return await _inspect_machine(cluster_dir, name, shells[name], report, is_alone=not names[1:])
             except FlightmodeError as failure:
                 failures[name] = failure
             except TimeoutError:
@@ -70,29 +70,29 @@ async def run_command(
         found = [each for each in (await run_on_each(names, inspect)).values() if each is not None]
         if not found and len(names) == 1:
             raise failures[names[0]]
-        deploy = f"flightmode deploy{' --staging' if here.config.app.instance == STAGING else ''}"
+        deploy = f"flightmode deploy{' --staging' if cluster_dir.config.app.instance == STAGING else ''}"
         machine = _choose_and_report_machine(found, failures, report, deploy, is_named=named is not None)
         if has_terminal():
             report(f"running on {machine.name}, in release {machine.current}")
-        run = OneOffRun(here.config.app.instance, machine.current, secrets.token_hex(6))
-        return await _run_on_machine(here, machine.name, shells[machine.name], run, words)
+        run = OneOffRun(cluster_dir.config.app.instance, machine.current, secrets.token_hex(6))
+        return await _run_on_machine(cluster_dir, machine.name, shells[machine.name], run, words)
 
 
-def _list_machines(here: ClusterDir, named: str | None) -> Sequence[str]:
+def _list_machines(cluster_dir: ClusterDir, named: str | None) -> Sequence[str]:
     """Return the machines to choose from.  A machine has no key for the others."""
-    names = app_machines(here.config)
+    names = app_machines(cluster_dir.config)
     if not names:
-        raise RequestWrong(f"{here.path} has no [app]", hint="flightmode deploy --help")
+        raise RequestWrong(f"{cluster_dir.path} has no [app]", hint="flightmode deploy --help")
     if named is not None and named not in names:
         text = f"{named!r} runs no application; choose from: {', '.join(names)}"
         raise RequestWrong(text, hint="flightmode run --help")
-    if not here.is_installed:
+    if not cluster_dir.is_installed:
         return names if named is None else [named]
-    mine = here.find_own_machine()
+    mine = cluster_dir.find_own_machine()
     if (
         named not in (None, mine)
         or mine not in (None, *names)
-        or not os.path.exists(here.config.app.instance.run_script)
+        or not os.path.exists(cluster_dir.config.app.instance.run_script)
     ):
         there = named or " or ".join(names)
         text = f"this machine can't run it: type the command on your own computer, or on {there}"
@@ -101,14 +101,14 @@ def _list_machines(here: ClusterDir, named: str | None) -> Sequence[str]:
 
 
 async def _inspect_machine(
-    here: ClusterDir, name: str, shell: InteractiveHost, report: Report, *, is_alone: bool
+    cluster_dir: ClusterDir, name: str, shell: InteractiveHost, report: Report, *, is_alone: bool
 ) -> OneOffCandidate:
-    one = DeployMachines(here.config, {name: shell}, report)
+    one = DeployMachines(cluster_dir.config, {name: shell}, report)
     await one.read_state()
     has_proxy = is_healthy = True
     if not is_alone:
-        units = [here.config.app.instance.web_unit]
-        web = deploy_scripts.check_health(here.config, within_s=0, is_steady=False, units=units)
+        units = [cluster_dir.config.app.instance.web_unit]
+        web = deploy_scripts.check_health(cluster_dir.config, within_s=0, is_steady=False, units=units)
         checks = await asyncio.gather(shell.run(f"systemctl is-active {PROXY}"), shell.run(web))
         has_proxy, is_healthy = (each.status == 0 for each in checks)
     return OneOffCandidate(one.seen[name], one.record, has_proxy, is_healthy)
@@ -140,7 +140,7 @@ def _choose_and_report_machine(
 
 
 async def _run_on_machine(
-    here: ClusterDir, name: str, shell: InteractiveHost, run: OneOffRun, words: Sequence[str]
+    cluster_dir: ClusterDir, name: str, shell: InteractiveHost, run: OneOffRun, words: Sequence[str]
 ) -> int:
     async with shell.open_command_streams(one_off_scripts.hold_lease(run)) as lease:
         lease.write(one_off_scripts.encode_command(run, [*map(os.fsencode, words)]))
@@ -150,7 +150,7 @@ async def _run_on_machine(
             raise CommandNotStarted(f"{name} did not start the command: {why}")
         renewal = asyncio.create_task(_keep_renewing_lease(lease))
         try:
-            start = one_off_scripts.start_command(here.config, run, has_terminal=has_terminal())
+            start = one_off_scripts.start_command(cluster_dir.config, run, has_terminal=has_terminal())
             await shell.run_attached(start, lambda: lease.write(one_off_scripts.INTERRUPT))
         except HostUnreachable as failure:
             raise _build_cut_off_error(failure.message) from None
@@ -161,8 +161,8 @@ async def _run_on_machine(
     outcome = b"".join(said[-1:]).decode(errors="replace").strip()
     if outcome == one_off_scripts.OUTCOME:
         hint = f"sudo journalctl --unit={run.unit}"
-        if not here.is_installed:
-            hint = f"ssh {here.ssh_arguments(here.host_of(name))} journalctl --unit={run.unit}"
+        if not cluster_dir.is_installed:
+            hint = f"ssh {cluster_dir.ssh_arguments(cluster_dir.host_of(name))} journalctl --unit={run.unit}"
         text = f"systemd on {name} could not start the command in its sandbox"
         raise CommandNotStarted(text, hint=hint)
     status = outcome.removeprefix(one_off_scripts.OUTCOME)

@@ -5,15 +5,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.entry_site import normalize_domain
+from flightmode.config.derive_entry_site import normalize_domain
 from flightmode.errors import AppProgramMissing, DjangoSettingsMissing
-from flightmode.parts.app.operations.commit import check_project, read_project
+from flightmode.parts.app.operations.pack_git_commit import check_project, read_project
+from flightmode.parts.app.project.choose_dependency_file import find_package_list, list_packages
+from flightmode.parts.app.project.committed_files import ProjectFiles
+from flightmode.parts.app.project.detect.describe_project import describe_project
 from flightmode.parts.app.project.detect.django import SETTINGS_VARIABLE
 from flightmode.parts.app.project.detect.extra_packages import find_missing_programs
-from flightmode.parts.app.project.detect.project import describe_project
-from flightmode.parts.app.project.files import ProjectFiles
 from flightmode.parts.app.project.lock_files import LOCK_FILES
-from flightmode.parts.app.project.packages import find_package_list, list_packages
 from flightmode.parts.app.project.requirements import parse_requirements
 from flightmode.parts.app.provision.environment import read_app_secrets
 

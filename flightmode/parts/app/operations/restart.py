@@ -2,19 +2,19 @@
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
-from flightmode.config.entry_site import candidate_app_machines
+from flightmode.config.derive_entry_site import candidate_app_machines
 from flightmode.errors import ReleaseUnhealthy
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Report
+from flightmode.operations.local.progress_events import Report
 from flightmode.parts.app.operations import deploy_scripts
-from flightmode.parts.app.operations.machines import Connect, DeployMachines, connect_by_ssh, connect_machines
-from flightmode.parts.app.operations.traffic import DeployTraffic, open_traffic
+from flightmode.parts.app.operations.deploy_connections import Connect, DeployMachines, connect_by_ssh, connect_machines
+from flightmode.parts.app.operations.deploy_drains import DeployTraffic, open_traffic
 
 Act = Callable[[], Awaitable[object]]
 
 
 async def restart_drained(
-    here: ClusterDir,
+    cluster_dir: ClusterDir,
     machine: str,
     act: Act,
     *,
@@ -29,8 +29,11 @@ async def restart_drained(
     until `restart_drained`, `catch_up` or a deploy finds it healthy.  Raises DeployBusy, DeployUnfinished,
     ReleaseUnhealthy, and what `act` raises.  `units` are checked instead of those of [app].
     """
-    others = [each for each in candidate_app_machines(here.config) if each != machine]
-    async with connect_machines(here, connect, report, optional=others, lost=lost) as machines, machines.hold_lock():
+    others = [each for each in candidate_app_machines(cluster_dir.config) if each != machine]
+    async with (
+        connect_machines(cluster_dir, connect, report, optional=others, lost=lost) as machines,
+        machines.hold_lock(),
+    ):
         current = machines.seen[machine].current
         if not current:
             await act()
@@ -39,10 +42,10 @@ async def restart_drained(
         is_behind = current != machines.record.good and machine in machines.record.drained
         # A new machine without a release can't take the customers over.
         is_alone = not any(each.current for each in machines.present if each.name != machine)
-        async with open_traffic(here, machines) as traffic:
+        async with open_traffic(cluster_dir, machines) as traffic:
             await traffic.drain_machine(machine, is_up=True, at_any_cost=is_alone)
             await act()
-            units = deploy_scripts.list_app_units(here.config) if units is None else units
+            units = deploy_scripts.list_app_units(cluster_dir.config) if units is None else units
             await check_and_undrain(machines, traffic, machine, units, undrain=not is_behind)
 
 

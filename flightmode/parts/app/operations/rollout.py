@@ -6,9 +6,10 @@ from shlex import join
 from typing import Final
 
 from flightmode.errors import BuildFailed, DeployUnfinished, FlightmodeError, MigrationFailed, ReleaseUnhealthy
-from flightmode.operations.local.progress import Caution
+from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.operations import deploy_rules, deploy_scripts
-from flightmode.parts.app.operations.archive import list_paths, read_plan
+from flightmode.parts.app.operations.deploy_connections import LONG_S, DeployMachines, failure_output, run_on_each
+from flightmode.parts.app.operations.deploy_drains import DeployTraffic
 from flightmode.parts.app.operations.deploy_rules import (
     DeployFailure,
     DeployInputs,
@@ -16,10 +17,9 @@ from flightmode.parts.app.operations.deploy_rules import (
     DeployStep,
     DeployStepKind,
 )
-from flightmode.parts.app.operations.digests import compute_digest
-from flightmode.parts.app.operations.machines import LONG_S, DeployMachines, failure_output, run_on_each
-from flightmode.parts.app.operations.static_files import StaticFiles
-from flightmode.parts.app.operations.traffic import DeployTraffic
+from flightmode.parts.app.operations.distribute_static_files import StaticFiles
+from flightmode.parts.app.operations.release_archive import list_paths, read_plan
+from flightmode.parts.app.operations.trusted_release_digests import compute_digest
 from flightmode.parts.app.project import build_failures
 
 CHECK_S: Final = 10.0

@@ -11,7 +11,7 @@ from pathlib import Path
 from shlex import join
 from typing import Final
 
-from flightmode.config.entry_site import entry_machines, health_check_path, normalize_domain
+from flightmode.config.derive_entry_site import entry_machines, health_check_path, normalize_domain
 from flightmode.errors import (
     DeployUnfinished,
     FlightmodeError,
@@ -21,12 +21,10 @@ from flightmode.errors import (
 )
 from flightmode.model.staging_site import SECRET, authorization_header
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, Report, ignore_progress
-from flightmode.parts.app.operations import deploy_scripts, staging_install, staging_probe
-from flightmode.parts.app.operations.commit import PackedRelease
+from flightmode.operations.local.progress_events import Caution, Report, ignore_progress
+from flightmode.parts.app.operations import deploy_scripts, staging_install_scripts, staging_probe
 from flightmode.parts.app.operations.deploy import DeployResult
-from flightmode.parts.app.operations.deploy_rules import DeployInputs, DeployRecord
-from flightmode.parts.app.operations.machines import (
+from flightmode.parts.app.operations.deploy_connections import (
     Connect,
     DeployMachines,
     connect_by_ssh,
@@ -34,9 +32,11 @@ from flightmode.parts.app.operations.machines import (
     failure_output,
     run_on_each,
 )
+from flightmode.parts.app.operations.deploy_drains import DeployTraffic
+from flightmode.parts.app.operations.deploy_rules import DeployInputs, DeployRecord
+from flightmode.parts.app.operations.find_staging_database import StagingCopyAccess, find_copy
+from flightmode.parts.app.operations.pack_git_commit import PackedRelease
 from flightmode.parts.app.operations.rollout import CHECK_S, DeployRollout
-from flightmode.parts.app.operations.staging_copy import StagingCopyAccess, find_copy
-from flightmode.parts.app.operations.traffic import DeployTraffic
 from flightmode.parts.app.provision.environment import read_app_secrets
 from flightmode.parts.app.provision.staging_environment import (
     build_staging_environment,
@@ -61,13 +61,13 @@ class _StagingTraffic(DeployTraffic):
 class StagingDeploy:
     """Deploys to the staging site.  It continues if it is repeated."""
 
-    here: ClusterDir
+    cluster_dir: ClusterDir
     report: Report
     connect: Connect = connect_by_ssh
 
     @property
     def url(self) -> str:
-        port = self.here.config.entry.https_port
+        port = self.cluster_dir.config.entry.https_port
         return f"https://{self._domain}{'' if port == 443 else f':{port}'}/"
 
     @property
@@ -76,17 +76,17 @@ class StagingDeploy:
 
     @property
     def _domain(self) -> str:
-        return normalize_domain(self.here.config.app.staging.domain)
+        return normalize_domain(self.cluster_dir.config.app.staging.domain)
 
     @property
     def _cluster_dir(self) -> Path:
-        return self.here.path.absolute().parent
+        return self.cluster_dir.path.absolute().parent
 
     def refuse_without_site(self) -> None:
         """Raise RequestWrong if flightmode.toml describes no staging site."""
-        if not self.here.config.app.staging.domain:
+        if not self.cluster_dir.config.app.staging.domain:
             raise RequestWrong(
-                f"{self.here.path} has no staging site. Add these lines, and run `flightmode "
+                f"{self.cluster_dir.path} has no staging site. Add these lines, and run `flightmode "
                 'provision`:\n  [app.staging]\n  domain = "staging.example.org"',
                 hint="flightmode provision",
             )
@@ -102,21 +102,23 @@ class StagingDeploy:
             raise
 
     async def _deploy(self, packed: PackedRelease) -> DeployResult:
-        config = self.here.config
+        config = self.cluster_dir.config
         self._warn_of_shared_secrets()
-        copy = await find_copy(self.here, self.connect)
+        copy = await find_copy(self.cluster_dir, self.connect)
         self.report(f"using the staging copy on {copy.node}")
         variables = build_staging_environment(config, self._cluster_dir, copy.url)
         at = config.nodes[copy.node].host, copy.staged.proxy_port
-        site = select_staging_site(self.here)
+        site = select_staging_site(self.cluster_dir)
         async with connect_machines(site, self.connect, self.report) as machines:
             ((name, remote),) = machines.remotes.items()
-            is_ready = (await remote.run(staging_install.IS_PROVISIONED)).status == 0
+            is_ready = (await remote.run(staging_install_scripts.IS_PROVISIONED)).status == 0
             if not (is_ready and self.password_file.exists()):
                 text = f"{name} is not set up for [app.staging] yet"
                 raise RequestWrong(text, hint="flightmode provision")
             async with machines.hold_lock():
-                await _install_site_files(machines, name, staging_install.list_site_files(config, variables, at))
+                await _install_site_files(
+                    machines, name, staging_install_scripts.list_site_files(config, variables, at)
+                )
                 await _check_copy_login(machines, name, copy)
                 rollout = DeployRollout(machines, _StagingTraffic(None, machines), packed.archive)
                 previous = machines.record.good
@@ -126,9 +128,9 @@ class StagingDeploy:
         return DeployResult((name,), packed.release, previous, restarted, rollout.has_migrated)
 
     def _warn_of_shared_secrets(self) -> None:
-        ours = read_staging_secrets(self.here.config, self._cluster_dir)
+        ours = read_staging_secrets(self.cluster_dir.config, self._cluster_dir)
         try:
-            theirs = read_app_secrets(self.here.config, self._cluster_dir)
+            theirs = read_app_secrets(self.cluster_dir.config, self._cluster_dir)
         except FlightmodeError as failure:
             self.report(f"The secrets were not compared with production's: {failure.message}")
             return
@@ -138,12 +140,12 @@ class StagingDeploy:
 
     async def _probe_site(self, machines: DeployMachines, name: str) -> None:
         """The site's own entry must lead to it.  Another one may be down."""
-        config = self.here.config
+        config = self.cluster_dir.config
         login = authorization_header(read_secret(self.password_file.parent, SECRET))
         command = join(module_source_argv(staging_probe))
 
         async def visit(entry: str) -> str:
-            host, port = self.here.host_of(entry), config.entry.https_port
+            host, port = self.cluster_dir.host_of(entry), config.entry.https_port
             path = health_check_path(config)
             asked = staging_probe.StagingProbe(host, port, self._domain, path, login, CHECK_S)
             ran = await machines.remotes[name].run(command, stdin=json.dumps(asdict(asked)).encode())
@@ -157,10 +159,10 @@ class StagingDeploy:
                 self.report(Caution(f"The site works, but {text}"))
 
 
-def select_staging_site(here: ClusterDir) -> ClusterDir:
+def select_staging_site(cluster_dir: ClusterDir) -> ClusterDir:
     """Return the settings in which the staging site is the application.  Raises RequestWrong."""
-    StagingDeploy(here, ignore_progress).refuse_without_site()
-    return ClusterDir(staging_install.derive_site_config(here.config), here.path)
+    StagingDeploy(cluster_dir, ignore_progress).refuse_without_site()
+    return ClusterDir(staging_install_scripts.derive_site_config(cluster_dir.config), cluster_dir.path)
 
 
 async def _install_site_files(machines: DeployMachines, name: str, files: Sequence[DesiredFile]) -> None:
@@ -169,10 +171,10 @@ async def _install_site_files(machines: DeployMachines, name: str, files: Sequen
     command, sums = deploy_scripts.find_changed_files({each.path: each.content for each in files})
     units = {basename(each.path) for each in files if each.path.startswith(UNITS)}
     differs = (await remote.run(command, stdin=sums)).out.strip()
-    if not differs and units == {*(await remote.run(staging_install.LIST_OWN_UNITS)).out.split()}:
+    if not differs and units == {*(await remote.run(staging_install_scripts.LIST_OWN_UNITS)).out.split()}:
         return
     machines.report(f"{name}: installing the site's settings, and the address of the copy")
-    for script, written in ((staging_install.RESET, files[:-1]), (staging_install.LOAD, files[-1:])):
+    for script, written in ((staging_install_scripts.RESET, files[:-1]), (staging_install_scripts.LOAD, files[-1:])):
         if problem := await machines.try_step(name, script):
             raise DeployUnfinished(f"{name} can't set up the staging site:\n{problem}")
         for each in written:
@@ -182,7 +184,7 @@ async def _install_site_files(machines: DeployMachines, name: str, files: Sequen
 
 
 async def _check_copy_login(machines: DeployMachines, name: str, copy: StagingCopyAccess) -> None:
-    if problem := await machines.try_step(name, staging_install.log_in_to_copy(machines.config)):
+    if problem := await machines.try_step(name, staging_install_scripts.log_in_to_copy(machines.config)):
         quoted = "".join(f"\n  | {line}" for line in problem.splitlines())
         raise StagingCopyUnusable(
             f"the staging site on {name} can't use the copy on {copy.node}:{quoted}\n"

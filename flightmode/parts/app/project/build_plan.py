@@ -11,9 +11,9 @@ from packaging.utils import canonicalize_name
 
 from flightmode.errors import LockStale, ProjectUnfit
 from flightmode.parts.app.project import requirements
-from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
+from flightmode.parts.app.project.choose_dependency_file import find_package_list, list_packages, refuse_malformed
+from flightmode.parts.app.project.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.lock_files import LOCK_FILES, read_versions
-from flightmode.parts.app.project.packages import find_package_list, list_packages, refuse_malformed
 from flightmode.parts.app.project.python_version import PythonRange, choose_python
 from flightmode.parts.app.project.stale_locks import find_unmet_requirements, has_old_pdm_hash, refuse_stale_lock
 

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from packaging.utils import canonicalize_name
 
-from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
+from flightmode.parts.app.project.committed_files import ProjectFiles, find_nested_table
 
 LOCK_FILES: Final = ("uv.lock", "poetry.lock", "pdm.lock", "Pipfile.lock", "pylock.toml")
 

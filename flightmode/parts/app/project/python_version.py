@@ -7,9 +7,9 @@ from typing import Final
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from flightmode.errors import PythonUnfit
-from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
+from flightmode.parts.app.project.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.lock_files import find_lock_files
-from flightmode.parts.app.project.workspace import list_members
+from flightmode.parts.app.project.uv_workspace import list_members
 
 _MINORS: Final = range(8, 30)
 """uv has no Python before 3.8."""

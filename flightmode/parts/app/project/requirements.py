@@ -8,7 +8,7 @@ from typing import Final
 from packaging.requirements import InvalidRequirement, Requirement
 
 from flightmode.errors import ProjectUnfit
-from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
+from flightmode.parts.app.project.committed_files import ProjectFiles, find_nested_table
 
 _FILES: Final = ("requirements.txt", "requirements/production.txt", "requirements/prod.txt")
 _INCLUDE: Final = re.compile(r"(?:-r|--requirement\b)[ =]*(.+)")

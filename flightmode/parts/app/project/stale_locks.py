@@ -14,7 +14,7 @@ from packaging.utils import canonicalize_name
 
 from flightmode.errors import LockStale
 from flightmode.parts.app.project import requirements, stale_uv_lock
-from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
+from flightmode.parts.app.project.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.lock_files import LOCK_FILES, find_lock_files, read_versions
 from flightmode.parts.app.project.python_version import PythonRange
 

@@ -15,10 +15,10 @@ from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 
-from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
+from flightmode.parts.app.project.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.lock_files import is_local_package
 from flightmode.parts.app.project.requirements import parse_requirements
-from flightmode.parts.app.project.workspace import list_members
+from flightmode.parts.app.project.uv_workspace import list_members
 
 Table = Mapping[str, Any]
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.model import app_paths
-from flightmode.parts.app.provision.port_watch import REFUSE_CHAIN, render_port_watch
+from flightmode.parts.app.provision.port_guard_template import REFUSE_CHAIN, render_port_watch
 from flightmode.parts.app.provision.units import SLICE
 from flightmode.provision.desired_state import PUBLIC, UNITS, DesiredFile, DesiredHost, HostBundle, unit_files
 from flightmode.provision.systemd_units import quote_argument

@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from flightmode.model import app_paths
 from flightmode.parts.app.provision import firewall, staging_site_state, worker_monitoring
-from flightmode.parts.app.provision.commands import STOP_ALL
+from flightmode.parts.app.provision.unit_change_commands import STOP_ALL
 from flightmode.parts.app.provision.units import SLICE
 from flightmode.provision.desired_state import PROXY, PROXY_SOCKET, UNITS, DesiredHost
 from flightmode.provision.host_facts import HostFacts

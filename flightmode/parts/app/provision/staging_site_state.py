@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.machines import find_staging_machine
+from flightmode.config.app_machine_selection import find_staging_machine
 from flightmode.model.app_paths import STAGING
-from flightmode.parts.app.provision import staging_site_units
+from flightmode.parts.app.provision import staging_site_isolation
 from flightmode.provision.desired_state import (
     PUBLIC,
     UNITS,
@@ -48,14 +48,14 @@ def add_staging_site(config: Config, host: DesiredHost, _: HostBundle) -> Desire
     if host.name != find_staging_machine(config):
         return host
     files = (
-        *unit_files({staging_site_units.FIREWALL_UNIT: staging_site_units.render_firewall_unit(config)}),
+        *unit_files({staging_site_isolation.FIREWALL_UNIT: staging_site_isolation.render_firewall_unit(config)}),
         DesiredFile(
-            staging_site_units.RULES,
-            staging_site_units.render_firewall_rules(config).encode(),
+            staging_site_isolation.RULES,
+            staging_site_isolation.render_firewall_rules(config).encode(),
             PUBLIC,
-            (staging_site_units.FIREWALL_UNIT,),
+            (staging_site_isolation.FIREWALL_UNIT,),
         ),
-        DesiredFile(f"{UNITS}/{STAGING.slice}", staging_site_units.SLICE_UNIT.encode(), PUBLIC),
+        DesiredFile(f"{UNITS}/{STAGING.slice}", staging_site_isolation.SLICE_UNIT.encode(), PUBLIC),
     )
     cache = () if config.cache.memory_mb is None else (f"{config.cache.server}-server",)
     return replace(
@@ -67,5 +67,5 @@ def add_staging_site(config: Config, host: DesiredHost, _: HostBundle) -> Desire
             STAGING.home: Ownership(0o700, f"{STAGING.user}:{STAGING.user}"),
         },
         files=(*host.files, *files),
-        units=(*host.units, staging_site_units.FIREWALL_UNIT),
+        units=(*host.units, staging_site_isolation.FIREWALL_UNIT),
     )

@@ -8,8 +8,8 @@ from flightmode.config import Config, locations_of
 from flightmode.model import app_paths
 from flightmode.model.app_report import SCRIPT as WORKER_SCRIPT
 from flightmode.model.member import NodeKind
-from flightmode.parts.app.provision.staging_site_units import render_isolation
-from flightmode.parts.app.provision.worker_script import render_lease_lines
+from flightmode.parts.app.provision.staging_site_isolation import render_isolation
+from flightmode.parts.app.provision.worker_exit_lease_script import render_lease_lines
 from flightmode.provision.systemd_units import escape_specifiers, quote_argument
 
 SLICE: Final = app_paths.PRODUCTION.slice

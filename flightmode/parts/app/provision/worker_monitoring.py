@@ -5,11 +5,11 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.machines import app_machines
+from flightmode.config.app_machine_selection import app_machines
 from flightmode.machine import home_scan
 from flightmode.model import app_paths, app_report
 from flightmode.parts.app.provision.units import STOP_LINE, render_sandbox
-from flightmode.parts.app.provision.worker_script import WORKER_SCRIPT, render_exit_hooks
+from flightmode.parts.app.provision.worker_exit_lease_script import WORKER_SCRIPT, render_exit_hooks
 from flightmode.provision.desired_state import (
     PUBLIC,
     UNITS,

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from flightmode.health import worker_codes as lacks
+from flightmode.health import worker_finding_codes as lacks
 from flightmode.health.customer_evidence import SILENT_S, CustomerEvidence
 from flightmode.health.customer_impact import is_rolling_out
 from flightmode.health.facts import HealthFacts

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from flightmode.model.worker_lease import LeaseRow
-from flightmode.postgres.jobs_database import JobsConnection, connect_through_proxy
+from flightmode.postgres.jobs_database_connection import JobsConnection, connect_through_proxy
 from flightmode.postgres.sql.connection import Connection
 
 _ANSWER_S: Final = 10.0

@@ -1,8 +1,8 @@
 """Brings the steward's report on the cache to the nodes' API."""
 
 from flightmode.api.hooks import ApiHooks, ApiPart
-from flightmode.api.state.duty_reports import follow_duty_report
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.duty_report_cache import follow_duty_report
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.model.cache import DUTY, CacheReport
 from flightmode.store.port import Store
 

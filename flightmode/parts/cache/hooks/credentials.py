@@ -3,14 +3,14 @@
 from collections.abc import Iterator
 from typing import Final
 
+from flightmode.config.app_machine_selection import cache_client_machines
 from flightmode.config.derived_values import cache_of
-from flightmode.config.machines import cache_client_machines
 from flightmode.model import cache
 from flightmode.model.member import NodeKind
 from flightmode.operations.credentials.hooks import CredentialHooks
-from flightmode.operations.credentials.old_secret_checks import OldSecretChecks, SecretTrial
 from flightmode.operations.credentials.renew_secrets import SecretRenewal
 from flightmode.operations.credentials.renewal_record import write_secret
+from flightmode.operations.credentials.verify_old_secrets_refused import OldSecretChecks, SecretTrial
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.parts.cache.provision import credentials
 from flightmode.parts.cache.provision.plan import RENEW_PROXY
@@ -26,14 +26,14 @@ _CERTIFICATE: Final = f"{cache.DIRECTORY}/tls/peer.pem"
 
 def _write_old_and_new(run: SecretRenewal) -> None:
     if cache.SECRET in run.record.old:
-        home = run.here.path.absolute().parent
+        home = run.cluster_dir.path.absolute().parent
         accepted = dict.fromkeys((*credentials.list_accepted_secrets(home), run.record.cache_secret))
         write_secret(home, cache.SECRET + BOTH, "".join(f"{x}\n" for x in accepted))
 
 
 async def _renew_proxies(run: SecretRenewal) -> None:
-    hosts = [load_desired_host(run.here, name) for name in cache_client_machines(run.here.config)]
-    async with run.access.connect_to_hosts(run.here, hosts) as remotes:
+    hosts = [load_desired_host(run.cluster_dir, name) for name in cache_client_machines(run.cluster_dir.config)]
+    async with run.access.connect_to_hosts(run.cluster_dir, hosts) as remotes:
         for host in hosts:
             files = tuple(each for each in host.files if each.path == _CERTIFICATE)
             steps = (ProvisionStep(f"write {_CERTIFICATE}", files=files), RENEW_PROXY)
@@ -41,7 +41,7 @@ async def _renew_proxies(run: SecretRenewal) -> None:
 
 
 def _list_trials(checks: OldSecretChecks, source: str, target: str, trusted: str) -> Iterator[SecretTrial]:
-    config, home = checks.here.config, checks.here.path.absolute().parent
+    config, home = checks.cluster_dir.config, checks.cluster_dir.path.absolute().parent
     found, node, tls = cache_of(config), config.nodes[target], credentials.cache_tls_dir(home, source)
     if found is None or not checks.with_cache:
         return

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
+from flightmode.config.app_machine_selection import cache_client_machines
 from flightmode.config.derived_values import cache_of
-from flightmode.config.machines import cache_client_machines
 from flightmode.errors import BundleMissing
 from flightmode.model.cache import APP, NODE, PEER_NAME, QUEUE, QUEUE_DATABASE, SECRET, STEERER, WATCHER, WATCHER_SECRET
 from flightmode.model.member import NodeKind

@@ -4,8 +4,8 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
+from flightmode.config.app_machine_selection import cache_client_machines
 from flightmode.config.derived_values import cache_of
-from flightmode.config.machines import cache_client_machines
 from flightmode.model import cache as names
 from flightmode.model.cache import DIRECTORY, PROXY, SENTINEL, SERVER, USER, CacheSettings, CacheTopology
 from flightmode.parts.cache.provision import conf

@@ -2,8 +2,8 @@
 
 from flightmode.model import cache
 from flightmode.model.cache import DIRECTORY, STATE_DIR
-from flightmode.model.part_facts import CacheFacts, PortHolder
-from flightmode.model.processes import CURRENT
+from flightmode.model.host_process_releases import CURRENT
+from flightmode.model.optional_part_host_facts import CacheFacts, PortHolder
 from flightmode.parts.cache.provision.units import TABLE
 from flightmode.parts.entry.provision.host_facts import port_holders_script
 from flightmode.provision.desired_state import UNITS, DesiredHost

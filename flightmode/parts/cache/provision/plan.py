@@ -13,7 +13,7 @@ from flightmode.parts.cache.provision.conf import NO_EVICTION
 from flightmode.parts.cache.provision.units import LOAD_RULES, RELOAD_PROXY, RELOAD_SERVER, RULES, TABLE, daemon_command
 from flightmode.provision.desired_state import UNITS, DesiredHost
 from flightmode.provision.host_facts import HostFacts
-from flightmode.provision.service_check import KNOCK, PYTHON
+from flightmode.provision.service_health_scripts import KNOCK, PYTHON
 from flightmode.provision.step import ProvisionStep
 
 RULES_GONE: Final = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}"

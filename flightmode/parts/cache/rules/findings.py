@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from flightmode.health import cache_codes as lacks
+from flightmode.health import cache_finding_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.model.cache import FULL_ABOVE, CacheObservation

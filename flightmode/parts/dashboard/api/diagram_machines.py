@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.api.routes.status import ClusterStatus, NodeStatus
+from flightmode.api.routes.build_status_response import ClusterStatus, NodeStatus
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.model.plural import format_count
 from flightmode.parts.dashboard.api.format_units import format_size

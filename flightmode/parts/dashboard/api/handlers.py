@@ -13,7 +13,7 @@ from flightmode.api.server.auth import caller_of
 from flightmode.api.server.security_headers import FOR_DASHBOARD
 from flightmode.errors import FlightmodeError, RequestUnknown, RequestWrong
 from flightmode.model.history_record import KEPT_DAYS
-from flightmode.parts.dashboard.api import incidents, plots, slow_queries
+from flightmode.parts.dashboard.api import incident_pages, plot_data, slow_queries
 from flightmode.parts.dashboard.api.live_view import LiveView, ViewerRights
 from flightmode.parts.dashboard.api.render import render_template, run_in_render_thread
 from flightmode.parts.dashboard.api.sources import DashboardSources
@@ -59,15 +59,15 @@ class DashboardHandlers:
 
     async def get_series(self, request: Request) -> Response:
         period, readings = self._parse_period(request), await self._present.leader_readings()
-        found = await plots.read_series(self._sources, *period)
-        body = await run_in_render_thread(lambda: json.dumps(plots.build_plot_data(found, *period, readings)))
+        found = await plot_data.read_series(self._sources, *period)
+        body = await run_in_render_thread(lambda: json.dumps(plot_data.build_plot_data(found, *period, readings)))
         return Response(body, media_type="application/json")
 
     async def list_incidents(self, request: Request) -> Response:
-        return JSONResponse(await incidents.render_incident_list(self._sources, *self._parse_period(request)))
+        return JSONResponse(await incident_pages.render_incident_list(self._sources, *self._parse_period(request)))
 
     async def get_timeline(self, request: Request) -> Response:
-        return JSONResponse(await incidents.render_timeline(self._sources, *self._parse_period(request)))
+        return JSONResponse(await incident_pages.render_timeline(self._sources, *self._parse_period(request)))
 
     async def get_query_table(self, _: Request) -> Response:
         return JSONResponse({"parts": {"queries": await slow_queries.render_query_table(self._sources)}})

@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import Final
 
 from flightmode.api.routes.alerts import Alerts, AlertStatus
-from flightmode.api.routes.status import ClusterStatus
+from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.errors import ReachTested
 from flightmode.model.customer_verdict import CustomerVerdict
 

@@ -6,9 +6,9 @@ from typing import Final
 
 from flightmode.api.routes.alerts import Alerts, ReadingStatus, build_alerts_answer, build_readings_answer
 from flightmode.api.routes.backups import Backups, build_backups_answer
-from flightmode.api.routes.operator_requests import read_leader_history
-from flightmode.api.routes.resource_limits import build_limits_answer
-from flightmode.api.routes.status import ClusterStatus, redact_status
+from flightmode.api.routes.build_status_response import ClusterStatus, redact_status
+from flightmode.api.routes.record_operator_request import read_leader_history
+from flightmode.api.routes.resource_limits_report import build_limits_answer
 from flightmode.api.server.auth import KNOWN, OWNER, OWNER_OR_DEPUTY, CallerKind
 from flightmode.api.state.response_cache import KEPT_S
 from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence

@@ -8,15 +8,15 @@ from pydantic import BaseModel
 
 from flightmode.api.routes.alerts import Alerts, ReadingsAnswer
 from flightmode.api.routes.backups import Backups
-from flightmode.api.routes.resource_limits import LimitsAnswer
-from flightmode.api.routes.status import ClusterStatus
+from flightmode.api.routes.build_status_response import ClusterStatus
+from flightmode.api.routes.resource_limits_report import LimitsAnswer
 from flightmode.health.preflight import FlightCheck, FlightFacts, run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers
 from flightmode.model.plural import format_count
 from flightmode.model.status import Status
 from flightmode.parts.dashboard.api.headline import DashboardTone
 from flightmode.store import codec
-from flightmode.store.limit_reports import decode_limit_reports
+from flightmode.store.decode_resource_limit_reports import decode_limit_reports
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup
 
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.plural import format_count
 from flightmode.model.printable import escape_unprintable
 from flightmode.parts.dashboard.api.format_units import format_short_time, format_size

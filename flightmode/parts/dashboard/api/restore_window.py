@@ -5,7 +5,7 @@ from typing import Final
 
 from flightmode.api.routes.backups import Backups
 from flightmode.health.preflight import RESTORABLE_S
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.parts.dashboard.api.headline import DashboardTone
 
 _THINNEST: Final = 0.6

@@ -1,6 +1,6 @@
 """The table of the slowest queries, from the primary, whichever node serves the page."""
 
-from flightmode.api.routes.status import ClusterStatus
+from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.errors import FlightmodeError, ServerRefusedConnection
 from flightmode.model.member import NodeKind
 from flightmode.model.statement_stats import PATH, TopStatements

@@ -15,7 +15,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from flightmode.api.server.security_headers import add_security_headers
 from flightmode.errors import FlightmodeError, NodeUnreachable, NotAllowed, RequestUnfinished, RequestWrong
 from flightmode.parts.dashboard.operations.browser_session import COOKIE, BrowserSession
-from flightmode.parts.dashboard.operations.node_pool import DashboardNodePool, ForwardedRequest
+from flightmode.parts.dashboard.operations.node_failover_client import DashboardNodePool, ForwardedRequest
 
 PAGE: Final = "/dashboard"
 BUTTONS: Final = frozenset(("/alerts/acknowledge", "/first-aid", "/switchover", "/restart", "/pause", "/resume"))

@@ -18,11 +18,15 @@ import uvicorn
 from flightmode.config.derived_values import list_database_nodes
 from flightmode.errors import FlightmodeError, NodeTooOld, NotAllowed, PortTaken, WrongAnswer
 from flightmode.operations.clients.api import ClusterClient, fetch_statuses
-from flightmode.operations.clients.requests import operator_client, operator_tls_context
+from flightmode.operations.clients.submit_and_await_request import operator_client, operator_tls_context
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.dashboard.operations.browser_session import LOOPBACK, BrowserSession
 from flightmode.parts.dashboard.operations.forwarder import PAGE, build_forwarder_app, render_redirect_page
-from flightmode.parts.dashboard.operations.node_pool import DashboardConnections, DashboardNodePool, ForwardedRequest
+from flightmode.parts.dashboard.operations.node_failover_client import (
+    DashboardConnections,
+    DashboardNodePool,
+    ForwardedRequest,
+)
 
 _LOOK_S: Final = 3.0
 
@@ -35,15 +39,15 @@ class _Server(uvicorn.Server):
 
 
 async def serve_dashboard(
-    here: ClusterDir, tls: tuple[Path, str], port: int, ready: Callable[[BrowserSession], None]
+    cluster_dir: ClusterDir, tls: tuple[Path, str], port: int, ready: Callable[[BrowserSession], None]
 ) -> None:
     """Forward until cancelled.  Calls `ready` when the port listens and a node has the page.
 
     Port 0 is any free one.  Raises PortTaken, and what `check_page_is_served` and `operator_tls_context` raise.
     """
-    connections = DashboardConnections(here.contacts, operator_tls_context(here, tls))
-    witnesses = set(here.contacts).difference(list_database_nodes(here.config))
-    nodes = DashboardNodePool(list(here.contacts), connections.send, witnesses=witnesses)
+    connections = DashboardConnections(cluster_dir.contacts, operator_tls_context(cluster_dir, tls))
+    witnesses = set(cluster_dir.contacts).difference(list_database_nodes(cluster_dir.config))
+    nodes = DashboardNodePool(list(cluster_dir.contacts), connections.send, witnesses=witnesses)
     with contextlib.closing(connections), listen_on_loopback(port) as listener:
         await check_page_is_served(nodes)
         session = BrowserSession(listener.getsockname()[1], time.time)
@@ -63,7 +67,7 @@ async def serve_dashboard(
         serving = asyncio.create_task(server.serve([listener]))
         try:
             ready(session)
-            async with operator_client(here, tls) as cluster:
+            async with operator_client(cluster_dir, tls) as cluster:
                 while not serving.done():
                     await _check_for_stale_node(cluster, nodes)
                     await asyncio.wait([serving], timeout=_LOOK_S)

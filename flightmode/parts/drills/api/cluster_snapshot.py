@@ -3,10 +3,10 @@
 from dataclasses import replace
 from typing import Final
 
-from flightmode.alert import trial_alarm
+from flightmode.alert import reachability_test_alarm
+from flightmode.alert.ack_and_flight_records import DUTY, FLIGHT, OwnerFlight
 from flightmode.alert.alert_book import AlertBook
-from flightmode.alert.user_requests import DUTY, FLIGHT, OwnerFlight
-from flightmode.api.routes.status import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.backup.wal_gaps import describe_reported_damage
 from flightmode.health.customer_evidence import SILENT_S, CustomerEvidence
 from flightmode.health.finding import Finding, Level
@@ -79,7 +79,7 @@ def add_steward_reports(
         answered=tuple(
             each.signal.person
             for each in book.alerts
-            if each.signal.code == trial_alarm.CODE
+            if each.signal.code == reachability_test_alarm.CODE
             and each.signal.subject.split()[1:2] == [drill]
             and each.acknowledged_by is not None
         ),

@@ -13,8 +13,8 @@ from starlette.responses import JSONResponse, Response
 from flightmode.api.endpoint import ETCD_SILENT, GET, POST, Route
 from flightmode.api.routes import bodies
 from flightmode.api.server.auth import OWNER, OWNER_OR_DEPUTY, OWNER_OR_PROXY, PROXIES, WITNESS, CallerKind, caller_of
-from flightmode.api.state.agent_state import AgentStateReader, require_view
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.agent_state_interface import AgentStateReader, require_view
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import DrillRefused, RequestOpen, RequestUnknown, RequestWrong, StoreUnknown
 from flightmode.model import drill as model
 from flightmode.model.audit_log import AuditEntry

@@ -14,23 +14,23 @@ from typing import Final
 
 from flightmode.config import Config, locations_of
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.config.derived_values import bootstrap_node_name
-from flightmode.model.configured_file import NamedFile
+from flightmode.model.config_referenced_file import NamedFile
 from flightmode.model.member import NodeKind
 from flightmode.model.node_users import NODE_GROUP
 from flightmode.parts.drills.disaster.copy_config import SILENCED, STORAGE_CA, render_restore_toml
 from flightmode.parts.drills.disaster.spare_checks import MARK
 from flightmode.postgres.settings import quote_conf_value
 from flightmode.provision.desired_state import ETC, FENCE, STATE, UNITS, DesiredHost
-from flightmode.provision.from_backup import BackupStartPoint, insert_before_first_start, restore_step
-from flightmode.provision.postgres_packages import RequiredPackages, install_step, min_pgbackrest_version
+from flightmode.provision.install_postgres_packages import RequiredPackages, install_step, min_pgbackrest_version
+from flightmode.provision.plan_cluster_from_backup import BackupStartPoint, insert_before_first_start, restore_step
 from flightmode.provision.referenced_files_plan import locate_on_host
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.provision.symlink_safe_commands import render_as_user, render_in_data_parent
 from flightmode.provision.uninstall import KEPT, plan_uninstall, stop_units_command
-from flightmode.repository import ancestry_file
-from flightmode.repository.settings import PROGRAM
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.pgbackrest_settings import PROGRAM
 
 RESTORE: Final = "restore production's backups, and delete the storage's key"
 """The title of the step that prints when it began, in Unix time, and then the ancestry file."""
@@ -162,7 +162,7 @@ systemctl start --quiet {_UNIT} 2>/dev/null || {{
     if [ -s {_LOG} ]; then cat {_LOG}; else journalctl --no-pager -n 4 -u {_UNIT}; fi >&2
     exit 1
 }}
-{render_as_user(copy.postgres.user, shlex.join(["cat", str(data_dir / ancestry_file.NAME)]))}
+{render_as_user(copy.postgres.user, shlex.join(["cat", str(data_dir / stanza_ancestry_file.NAME)]))}
 """
     return ProvisionStep(RESTORE, command, _pack_files(files), tells=True, lasts=True)
 

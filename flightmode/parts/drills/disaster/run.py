@@ -25,24 +25,24 @@ from flightmode.errors import (
     StepFailed,
     shell_quote,
 )
-from flightmode.model.configured_file import FileReader, NamedFile
+from flightmode.model.config_referenced_file import FileReader, NamedFile
 from flightmode.model.drill import DrillKind, DrillMeasurements, DrillResultRecord, DrillVerdict
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.provision_progress import ProvisionProgress
-from flightmode.operations.backups.backup import require_backups_configured
+from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, News, Provisioned, Report
-from flightmode.parts.drills.disaster import copy_dir, spare_machines
-from flightmode.parts.drills.disaster.cluster_access import DisasterDrillAccess, ProductionBackups
+from flightmode.operations.local.progress_events import Caution, News, Provisioned, Report
+from flightmode.parts.drills.disaster import claim_and_release_spares, copy_dir
 from flightmode.parts.drills.disaster.copy_config import make_copy_name, render_copy_toml
+from flightmode.parts.drills.disaster.machine_access_interface import DisasterDrillAccess, ProductionBackups
 from flightmode.parts.drills.disaster.provision_steps import RESTORE, add_drill_steps
 from flightmode.parts.drills.disaster.spare_checks import find_address_conflicts
 from flightmode.parts.drills.disaster.verify_copy import CopyVerification, verify_copy
 from flightmode.pki import read_private_text
-from flightmode.provision.from_backup import BackupStartPoint
-from flightmode.provision.referenced_files import read_named_files
-from flightmode.repository import ancestry_file
-from flightmode.repository.settings import PASSPHRASE, all_secret_names
+from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
+from flightmode.provision.read_config_referenced_files import read_named_files
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, all_secret_names
 
 _REASON_MAX: Final = 300
 _CLOCKS_S: Final = 60.0
@@ -93,7 +93,7 @@ def plan_disaster_drill(
     except ConfigInvalid:
         text = f"--on needs a different IP address for each machine; found {' '.join(hosts)}"
         raise RequestWrong(text, hint="flightmode drill disaster --help") from None
-    spare_machines.raise_if_problems(find_address_conflicts(config, copy))
+    claim_and_release_spares.raise_if_problems(find_address_conflicts(config, copy))
     assert config.backup.kind is not None
     home = production.path.absolute().parent / "secrets"
     paths = {name: home / name for name in all_secret_names(config.backup.kind)}
@@ -129,8 +129,8 @@ class DisasterDrill:
         own = await self._fetch_production_backups()
         copy = copy_dir.make_directory(planned.copy.cluster.name, planned.toml)
         try:
-            await spare_machines.check_spares(planned.production, copy, self.access)
-            await spare_machines.check_ca_file(planned.ca_file, copy, self.access)
+            await claim_and_release_spares.check_spares(planned.production, copy, self.access)
+            await claim_and_release_spares.check_ca_file(planned.ca_file, copy, self.access)
         except BaseException as failure:
             copy_dir.delete_directory(copy)
             if isinstance(failure, FlightmodeError):
@@ -167,7 +167,7 @@ class DisasterDrill:
         self, copy: ClusterDir, began_s: float, own: ProductionBackups
     ) -> DisasterDrillOutcome:
         production = self.planned.production.config
-        await spare_machines.claim_machines(copy, self.access)
+        await claim_and_release_spares.claim_machines(copy, self.access)
         checked_s = time.monotonic()
         secrets, ca_file = self.planned.secrets, self.planned.ca_file
         amend = partial(add_drill_steps, production, copy.config, secrets, self.backup, ca_file=ca_file)
@@ -180,7 +180,7 @@ class DisasterDrill:
             raise
         whole_s, restore = time.monotonic(), self._restore
         began, _, listed = ("" if restore is None else restore.said).partition("\n")
-        ancestry = ancestry_file.load(listed) or ()
+        ancestry = stanza_ancestry_file.load(listed) or ()
         restored_wall_s = ancestry[-1].restored_wall_s if len(ancestry) > 1 else None
         if restore is None or restored_wall_s is None:
             raise DisasterDrillFailed("the copy runs, but nothing shows that it has the backups")
@@ -228,7 +228,7 @@ class DisasterDrill:
     async def _remove_copy(self, copy: ClusterDir) -> None:
         if not self.keep:
             self.report("removing the copy and its data")
-            await spare_machines.remove_copy(copy, self.access, self.report)
+            await claim_and_release_spares.remove_copy(copy, self.access, self.report)
             self.left = None
 
 

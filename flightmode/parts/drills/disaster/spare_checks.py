@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 
 from flightmode.config import Config, locations_of
-from flightmode.model import app_paths, cache, entry_settings
-from flightmode.model.node_contact import canonical_host
-from flightmode.model.processes import CURRENT
+from flightmode.model import app_paths, cache, entry_controller_settings
+from flightmode.model.api_and_ssh_address import canonical_host
+from flightmode.model.host_process_releases import CURRENT
 from flightmode.provision.desired_state import ETC, STATE, UNITS
 
 MARK = f"{ETC}/drill"
@@ -20,7 +20,7 @@ BOOT_ID = "/proc/sys/kernel/random/boot_id"
 """Unlike the machine id, it differs between machines that were made from one image."""
 
 _SERVERS = "postgres|postmaster|etcd|haproxy|pgbouncer|patroni|redis-server|mysqld|mariadbd|minio"
-_OF_PARTS = (CURRENT, app_paths.ROOT, app_paths.HOME, cache.STATE_DIR, entry_settings.DIRECTORY)
+_OF_PARTS = (CURRENT, app_paths.ROOT, app_paths.HOME, cache.STATE_DIR, entry_controller_settings.DIRECTORY)
 
 
 @dataclass(frozen=True, slots=True)

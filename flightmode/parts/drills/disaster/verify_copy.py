@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.errors import DatabaseNotMade, DisasterDrillFailed
-from flightmode.operations.checks.health import list_health_problems
+from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.clients.psql import SuperuserPsql
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.parts.drills.disaster.cluster_access import DisasterDrillAccess
-from flightmode.parts.drills.disaster.spare_machines import wanted_host_states
+from flightmode.parts.drills.disaster.claim_and_release_spares import wanted_host_states
+from flightmode.parts.drills.disaster.machine_access_interface import DisasterDrillAccess
 from flightmode.postgres.settings import member_of_slot
 
 COMMIT: Final = r"""BEGIN;

@@ -7,7 +7,7 @@ from flightmode.errors import FlightmodeError
 from flightmode.health.hooks import PartReadiness
 from flightmode.model import drill
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.clients.best_answer import fetch_or_none
+from flightmode.operations.clients.choose_best_status import fetch_or_none
 from flightmode.operations.hooks import ReportHooks
 from flightmode.parts.drills.operations.drill_client import is_fault_on_or_pending, refuse_during_drill
 from flightmode.parts.drills.rules.preflight import DrillFacts, build_drill_readiness

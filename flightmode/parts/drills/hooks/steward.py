@@ -10,11 +10,11 @@ from flightmode.agent.clock import SystemClock
 from flightmode.alert.signal import AlertSignal
 from flightmode.config import locations_of
 from flightmode.config.derived_values import api_url
-from flightmode.config.replay_origins import needs_replication_origins
+from flightmode.config.needs_replication_origins import needs_replication_origins
 from flightmode.health.hooks import PartReadiness
 from flightmode.health.preflight_facts import FlightExpectations
 from flightmode.model.drill import DRILL_DUTY, DrillsRecord
-from flightmode.model.drill_rows import TABLE_DUTY
+from flightmode.model.drill_database_name import TABLE_DUTY
 from flightmode.model.member import NodeKind
 from flightmode.model.status import Status
 from flightmode.parts.drills.fault.runner_client import local_fault_client
@@ -22,15 +22,15 @@ from flightmode.parts.drills.read_schedule import read_drill_schedule
 from flightmode.parts.drills.rules.alert_suppression import drop_drill_findings, is_drilled_failover
 from flightmode.parts.drills.rules.alerts import drill_signals
 from flightmode.parts.drills.rules.preflight import build_drill_readiness
+from flightmode.parts.drills.steward.create_table_duty import DrillTableDuty
 from flightmode.parts.drills.steward.duty import DrillDuty
-from flightmode.parts.drills.steward.local_copy import DrillCopy
-from flightmode.parts.drills.steward.table_duty import DrillTableDuty
+from flightmode.parts.drills.steward.local_drill_record import DrillCopy
 from flightmode.parts.drills.store.preflight_facts import DRILL_PATHS, decode_drill_facts
 from flightmode.parts.drills.store.records import DrillRecords
 from flightmode.pki.signing_keys import refuses_unsigned
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.settings import APPLICATION
-from flightmode.process.guarded_path import GuardedPath
+from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.duty import Duty, DutyPlacement, DutyReports
 from flightmode.steward.hooks import AlertSource, AskNodes, StewardHooks, StewardSetup
@@ -63,7 +63,7 @@ def _build_drill_duty(config: "Config", node: str, store: Store) -> Duty:
 def _build_duties(setup: StewardSetup) -> Iterator[Duty]:
     async def create_table() -> None:
         # Imported here, because only a drill needs this module.
-        from flightmode.parts.drills.postgres.rows import create_drill_table
+        from flightmode.parts.drills.postgres.probe_writes_table import create_drill_table
 
         for_replay = needs_replication_origins(setup.config)
         await create_drill_table(setup.postgres_config(), APPLICATION, for_replay=for_replay)

@@ -27,7 +27,7 @@ from flightmode.model.drill import (
     DrillStartRequest,
     RunningDrill,
 )
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.operations.clients.api import ClusterClient, error_from_response
 from flightmode.parts.drills.rules.command_holds import explain_holds
 from flightmode.parts.drills.rules.state_machine import LATE_S

@@ -9,11 +9,11 @@ from shlex import join
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model import entry_settings
+from flightmode.model import entry_controller_settings
 from flightmode.model.drill_fault import ENTRY_RUNNER, LONGEST_S, NODE_RUNNER, DrillFaultKind, fault_runner_socket
-from flightmode.model.entry_settings import CONTROLLER, HAPROXY
+from flightmode.model.entry_controller_settings import CONTROLLER, HAPROXY
+from flightmode.model.host_process_releases import CURRENT
 from flightmode.model.node_users import NODE_GROUP
-from flightmode.model.processes import CURRENT
 from flightmode.parts.drills.fault.nftables_rules import REMOVE, render_isolation_rules
 from flightmode.provision.desired_state import (
     AGENT,
@@ -77,7 +77,7 @@ def _runners_for_host(host: DesiredHost) -> list[_Runner]:
         dying = (STEWARD, STAND_IN, AGENT, ETCD)
         found.append(_Runner(NODE_RUNNER, STEWARD, OWN_USER, (DrillFaultKind.WITNESS,), dying))
     if host.has_entry:
-        user = entry_settings.USER
+        user = entry_controller_settings.USER
         found.append(_Runner(ENTRY_RUNNER, CONTROLLER, user, (DrillFaultKind.ENTRY,), (HAPROXY,), False))
     return found
 

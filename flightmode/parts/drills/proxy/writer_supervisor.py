@@ -16,7 +16,7 @@ import structlog
 from flightmode.errors import FlightmodeError
 from flightmode.model.drill import WRITER_BUSY_S, WRITER_IDLE_S, WRITER_PATH, WriterOrders, WriterReport
 from flightmode.node_client import NodeApiClient
-from flightmode.parts.drills.proxy.writer import DrillWriter
+from flightmode.parts.drills.proxy.probe_row_writer import DrillWriter
 from flightmode.pki.tls_contexts import ReloadingClientTls
 from flightmode.store import codec
 

@@ -8,11 +8,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
-from flightmode.health import cache_codes
-from flightmode.health import entry_codes as entry_lacks
+from flightmode.health import cache_finding_codes
+from flightmode.health import entry_finding_codes as entry_lacks
 from flightmode.health import finding_codes as lacks
-from flightmode.health.worker_codes import WorkersUnseen
-from flightmode.health.write_pause import NO_PRIMARY, PAUSE_HARM, REPORTED_S
+from flightmode.health.worker_finding_codes import WorkersUnseen
+from flightmode.health.write_pause_findings import NO_PRIMARY, PAUSE_HARM, REPORTED_S
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.drill import NEW_LEADER, DrillKind, DrillsRecord, DrillWindow
 from flightmode.model.status import Status, StatusFinding
@@ -48,8 +48,8 @@ _OF_A_NODE: Final = _OF_AN_ENTRY | {
         lacks.ProxySilent,
         lacks.Unseen,
         entry_lacks.EntriesUnseen,
-        cache_codes.CacheAlone,
-        cache_codes.SentinelSilent,
+        cache_finding_codes.CacheAlone,
+        cache_finding_codes.SentinelSilent,
         WorkersUnseen,
     )
 }

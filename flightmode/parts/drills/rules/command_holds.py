@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.model.drill import DrillHold, DrillHoldRequest, DrillRefusal, DrillsRecord
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 
 HOLD_S: Final = 300.0
 """A hold ends after this time unless it is renewed, because its command may have been killed."""

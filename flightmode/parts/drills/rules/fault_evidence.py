@@ -4,7 +4,7 @@ from typing import Final
 
 from flightmode.model.cluster_state import is_planned_change
 from flightmode.model.drill import NEW_LEADER, DrillKind, DrillVerdict, RunningDrill, WriterReport
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
 
 _GONE_S: Final = 5.0

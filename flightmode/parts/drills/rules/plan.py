@@ -3,10 +3,10 @@
 from dataclasses import replace
 from typing import Final
 
-from flightmode.alert.trial_alarm import LASTS_S as ANSWER_S
+from flightmode.alert.reachability_test_alarm import LASTS_S as ANSWER_S
 from flightmode.model.drill import DrillKind, DrillPlan, DrillsRecord
 from flightmode.model.drill_fault import LONGEST_S
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.member import NodeKind
 from flightmode.model.policy import Policy
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot

@@ -6,12 +6,12 @@ It does not ask for a calm week: drills are how a new cluster earns trust.
 from collections.abc import Iterator
 from typing import Final
 
-from flightmode.health import entry_codes, finding_codes
-from flightmode.health.service_reachability import ServiceOutOfReach, ServiceUnproved
-from flightmode.health.worker_codes import FilesOnOneMachine
+from flightmode.health import entry_finding_codes, finding_codes
+from flightmode.health.external_service_checks import ServiceOutOfReach, ServiceUnproved
+from flightmode.health.worker_finding_codes import FilesOnOneMachine
 from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.model.drill import NEW_LEADER, WITH_FAULT, DrillKind, DrillRefusal, DrillsRecord
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.major_upgrade import ENDED
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
 from flightmode.parts.drills.rules.command_holds import explain_holds
@@ -20,7 +20,7 @@ UNSEEN: Final = DrillRefusal("the cluster's state is unknown: etcd or the agent 
 ENTRY_FLAPS_S: Final = 3600.0
 """Each removal of an address within this time doubles its wait before it returns to DNS."""
 
-_NO_SPARE_ENTRY: Final = (entry_codes.SingleEntry.code, entry_codes.DnsUnmanaged.code)
+_NO_SPARE_ENTRY: Final = (entry_finding_codes.SingleEntry.code, entry_finding_codes.DnsUnmanaged.code)
 _LASTING: Final = (
     finding_codes.CertificateEnds.code,
     finding_codes.IndexesOutdated.code,

@@ -15,7 +15,7 @@ from flightmode.model.drill import (
     DrillVerdict,
     DrillWindow,
 )
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.parts.drills.rules.alert_suppression import is_drilled_failover
 
 OLD_S: Final = 90 * DAY_S

@@ -22,7 +22,7 @@ from flightmode.model.drill import (
     RunningDrill,
     WriterOrders,
 )
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.parts.drills.rules import fault_evidence, verdict
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
 from flightmode.parts.drills.rules.plan import plan_drill

@@ -10,7 +10,7 @@ from flightmode.errors import FaultRefused, FaultUnknown, RecordUnreadable, Stor
 from flightmode.model.audit_log import AuditEntry
 from flightmode.model.drill import DRILL_DUTY, WITH_FAULT, DrillRequest, DrillsRecord, RunningDrill
 from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
-from flightmode.model.fault_injector import FaultInjector
+from flightmode.model.drill_fault_interface import FaultInjector
 from flightmode.parts.drills.rules import cluster_snapshot as looks
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
 from flightmode.parts.drills.rules.state_machine import (
@@ -113,8 +113,8 @@ class DrillDuty:
         request = self._due(stored.value, wall_s)
         if request is None:
             return False
-        deed = AuditEntry(request.asked_by, f"drill {' '.join(request.kinds)}", wall_s)
-        await self._records.store_step(stored, DrillStep(begin_next_drill(stored.value, request, wall_s)), deed)
+        entry = AuditEntry(request.asked_by, f"drill {' '.join(request.kinds)}", wall_s)
+        await self._records.store_step(stored, DrillStep(begin_next_drill(stored.value, request, wall_s)), entry)
         return True
 
     async def _fetch_cluster_snapshot(self) -> DrillSnapshot | None:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from flightmode.alert.user_requests import TEST, ReachTest
+from flightmode.alert.ack_and_flight_records import TEST, ReachTest
 from flightmode.model.audit_log import AuditEntry
 from flightmode.model.backup_archive import REHEARSAL_DUTY, RehearsalRequest
 from flightmode.model.drill import (
@@ -66,7 +66,7 @@ class DrillRecords:
         return True
 
     async def store_step(
-        self, before: StoredRecord[DrillsRecord], step: DrillStep, deed: AuditEntry | None = None
+        self, before: StoredRecord[DrillsRecord], step: DrillStep, entry: AuditEntry | None = None
     ) -> StoredRecord[DrillsRecord] | None:
         """Store a step with all that belongs to it, or return None if the record has changed."""
         compares = [Compare(before.key, before.revision)]
@@ -76,10 +76,10 @@ class DrillRecords:
             past = await self._read_stored_history()
             compares.append(Compare(past.key, past.revision))
             puts.append(Put(past.key, codec.dump(add_to_history(past.value, step.result))))
-        if deed is not None:
+        if entry is not None:
             log = await read_audit_log(self.store, self.cluster)
             compares.append(log.unchanged)
-            puts.append(log.build_put(log.deeds.add_missing_entries((deed,))))
+            puts.append(log.build_put(log.deeds.add_missing_entries((entry,))))
         done = await self.store.commit(tuple(compares), tuple(puts))
         return StoredRecord(before.key, step.drills, done.revision) if done.succeeded else None
 
@@ -113,8 +113,8 @@ class DrillRecords:
             order = EntryFault(drill.id, plan.target, plan.fault_s, drill.fault_wall_s, is_wanted)
             return (Put(key, codec.dump(order)),)
         if kind is DrillKind.RESTORE and step.begins:
-            wish = RehearsalRequest(drill.id, before.request.asked_by)
-            return (Put(keys.duty_request(self.cluster, REHEARSAL_DUTY), codec.dump(wish)),)
+            request = RehearsalRequest(drill.id, before.request.asked_by)
+            return (Put(keys.duty_request(self.cluster, REHEARSAL_DUTY), codec.dump(request)),)
         if kind is DrillKind.ALERT and step.begins:
             test = ReachTest(drill.id, drill.fault_wall_s)
             return (Put(keys.duty_request(self.cluster, TEST), codec.dump(test)),)

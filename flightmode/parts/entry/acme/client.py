@@ -27,8 +27,8 @@ from josepy.jwk import JWK
 from flightmode.errors import AcmeError, OrderFailed, SiteCertificateInvalid
 from flightmode.model.entry import is_wildcard, strip_wildcard
 from flightmode.parts.entry.acme.error_messages import describe_failure, describe_refusal
-from flightmode.parts.entry.acme.network import AcmeNetwork
-from flightmode.pki.site_certificate import describe_certificate, validate_and_order_pem
+from flightmode.parts.entry.acme.http_transport import AcmeNetwork
+from flightmode.pki.validate_site_certificate import describe_certificate, validate_and_order_pem
 from flightmode.signals import reset_signals
 
 _FAILURES: Final = (errors.Error, JoseError, OSError, ValueError, LookupError, TypeError)

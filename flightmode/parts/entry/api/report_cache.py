@@ -18,7 +18,7 @@ from flightmode.model.entry import EntryOrders, EntryProbes, EntryReport, EntryS
 from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.parts.entry.rules.address_health import ProbeFreshness
 from flightmode.parts.entry.rules.drain_requests import drop_stale_drains
-from flightmode.parts.entry.rules.overview import RECORDS_FRESH_S, REPORT_FRESH_S
+from flightmode.parts.entry.rules.overview_queries import RECORDS_FRESH_S, REPORT_FRESH_S
 from flightmode.parts.entry.store.records import EntryRecords, EntryState
 from flightmode.store import keys
 
@@ -70,8 +70,8 @@ class EntryReportCache:
         copy = self._copy
         if copy is None or self._now_s() - copy.read_s > RECORDS_FRESH_S:
             return None
-        wishes, certificate = copy.state.wishes, copy.state.certificate.value
-        orders = EntryOrders(copy.state.revision, wishes.revision, wishes.value)
+        requests, certificate = copy.state.wishes, copy.state.certificate.value
+        orders = EntryOrders(copy.state.revision, requests.revision, requests.value)
         fault = copy.state.fault
         if fault.machine == report.machine and fault.is_due(self.wall_s()):
             order = FaultOrder(DrillFaultKind.ENTRY, fault.drill, round(fault.seconds))

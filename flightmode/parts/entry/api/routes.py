@@ -11,16 +11,16 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from flightmode.api.endpoint import Route
+from flightmode.api.fetch_missing_proxy_reports import poll_peers
 from flightmode.api.hooks import ApiContext, ApiPart
-from flightmode.api.peer_reports import poll_peers
 from flightmode.api.routes import bodies
 from flightmode.api.server.auth import caller_of
 from flightmode.errors import NotAllowed, RequestWrong, StoreUnknown
 from flightmode.model.audit_log import AuditEntry
 from flightmode.model.entry import EntryRequests, MachineDrain, MaintenanceMode, entry_common_name
 from flightmode.model.entry_overview import PATH, LatestEntryReport
-from flightmode.parts.entry.api import endpoints
-from flightmode.parts.entry.api.endpoints import (
+from flightmode.parts.entry.api import endpoint_definitions
+from flightmode.parts.entry.api.endpoint_definitions import (
     DrainBody,
     EntryAnswer,
     EntryReportBody,
@@ -49,12 +49,12 @@ class EntryRoutes:
 
     def list_routes(self) -> list[Route]:
         return [
-            (endpoints.GET_OVERVIEW, self.get_overview),
-            (endpoints.RECEIVE_REPORT, self.receive_report),
-            (endpoints.DRAIN, self.drain),
-            (endpoints.UNDRAIN, self.undrain),
-            (endpoints.SET_MAINTENANCE, self.set_maintenance),
-            (endpoints.REQUEST_DNS_TRIAL, self.request_dns_trial),
+            (endpoint_definitions.GET_OVERVIEW, self.get_overview),
+            (endpoint_definitions.RECEIVE_REPORT, self.receive_report),
+            (endpoint_definitions.DRAIN, self.drain),
+            (endpoint_definitions.UNDRAIN, self.undrain),
+            (endpoint_definitions.SET_MAINTENANCE, self.set_maintenance),
+            (endpoint_definitions.REQUEST_DNS_TRIAL, self.request_dns_trial),
         ]
 
     async def get_overview(self, _: Request) -> Response:

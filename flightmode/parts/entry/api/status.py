@@ -1,6 +1,6 @@
 """The web entry's part of /status."""
 
-from flightmode.api.routes.status_sections import EntryMachineStatus, EntryStatus
+from flightmode.api.routes.optional_status_models import EntryMachineStatus, EntryStatus
 from flightmode.parts.entry.rules.site_facts import EntryMachineFacts, SiteFacts
 
 

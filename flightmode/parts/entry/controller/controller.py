@@ -16,18 +16,18 @@ import structlog
 from flightmode import __version__
 from flightmode.errors import HaproxyRefuses, HaproxySilent
 from flightmode.model.entry import REPORT_EVERY_S, EntryOrders, EntryReport, EntryRequests, EntrySite
-from flightmode.model.entry_settings import EntrySettings
+from flightmode.model.entry_controller_settings import EntrySettings
 from flightmode.model.haproxy import HaproxyPlan, HaproxyWorkers
+from flightmode.parts.entry.controller.haproxy_config_planner import SITE, HaproxyPlanner
+from flightmode.parts.entry.controller.last_accepted_config import EntryStateDir
 from flightmode.parts.entry.controller.nginx_watch import NginxWatch
-from flightmode.parts.entry.controller.planner import SITE, HaproxyPlanner
 from flightmode.parts.entry.controller.report_sender import EntryReportSender
-from flightmode.parts.entry.controller.state_dir import EntryStateDir
 from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
 from flightmode.parts.entry.rules import haproxy_state
-from flightmode.parts.entry.rules.controller_orders import OrdersRevision, have_orders_changed, report_interval_s
 from flightmode.parts.entry.rules.haproxy_config import CUSTOMERS, plan_marker_backend
-from flightmode.parts.entry.rules.haproxy_nginx import BODIES
-from flightmode.pki.site_certificate import describe_certificate
+from flightmode.parts.entry.rules.haproxy_routes_to_nginx import BODIES
+from flightmode.parts.entry.rules.order_acceptance import OrdersRevision, have_orders_changed, report_interval_s
+from flightmode.pki.validate_site_certificate import describe_certificate
 
 _log = structlog.get_logger("entry.controller")
 
@@ -116,9 +116,9 @@ class EntryController:
                 # A node that lags must not undo a drain from before this process.
                 self._heard = self._heard or OrdersRevision(plan.wishes_revision, self._now_s())
             # A drain is followed even if it can't be stored.  It is not confirmed then.
-            wishes = orders.wishes if orders else plan.wishes if plan else None
+            requests = orders.wishes if orders else plan.wishes if plan else None
             try:
-                report = await self._apply_plan(plan, wishes, problems)
+                report = await self._apply_plan(plan, requests, problems)
             except HaproxySilent as silent:
                 problems.insert(0, silent.message)
                 report = replace(self._last, is_running=False, apps=(), obeys=-1)
@@ -126,16 +126,16 @@ class EntryController:
             report = replace(report, problem="; ".join(problems))
             self._remember_report(report)
         for observer in self.observers:
-            report = observer(report, self._settings.site, wishes or EntryRequests())
+            report = observer(report, self._settings.site, requests or EntryRequests())
         return report
 
     async def _apply_plan(
-        self, plan: HaproxyPlan | None, wishes: EntryRequests | None, problems: list[str]
+        self, plan: HaproxyPlan | None, requests: EntryRequests | None, problems: list[str]
     ) -> EntryReport:
         workers = await self._master.read_worker_stats()
         try:
-            if wishes is not None:
-                workers = await self._send_runtime_commands(workers, wishes)
+            if requests is not None:
+                workers = await self._send_runtime_commands(workers, requests)
             await self._stop_uploads_on_low_disk(workers)
             is_stored = plan is not None and self._state.is_config_current(plan)
             if plan is not None and is_stored and plan_marker_backend(plan) not in workers.current.rows:
@@ -157,8 +157,8 @@ class EntryController:
             problems.append(f"a file of HAProxy can't be read: {wrong}")
             return report
 
-    async def _send_runtime_commands(self, workers: HaproxyWorkers, wishes: EntryRequests) -> HaproxyWorkers:
-        commands = haproxy_state.plan_runtime_commands(self._settings, wishes, workers.current)
+    async def _send_runtime_commands(self, workers: HaproxyWorkers, requests: EntryRequests) -> HaproxyWorkers:
+        commands = haproxy_state.plan_runtime_commands(self._settings, requests, workers.current)
         for command in commands:
             await self._master.send_worker_command(workers.current.pid, command)
             _log.info("told HAProxy", command=command)

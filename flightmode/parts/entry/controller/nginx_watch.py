@@ -5,7 +5,7 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
-from flightmode.model import nginx
+from flightmode.model import nginx_paths
 
 SILENT_S: Final = 20.0
 """How long nginx may be silent.  Its restart can take ten seconds."""
@@ -23,14 +23,14 @@ class NginxWatch:
 
     async def find_problems(self, run_dir: str) -> list[str]:
         """Ask nginx once.  Return the problem, if it has been silent for too long."""
-        if await _is_nginx_answering(f"{run_dir}/{nginx.BODIES_SOCKET}"):
+        if await _is_nginx_answering(f"{run_dir}/{nginx_paths.BODIES_SOCKET}"):
             self._silent_since_s = None
             return []
         if self._silent_since_s is None:
             self._silent_since_s = self._now_s()
         if self._now_s() - self._silent_since_s < SILENT_S:
             return []
-        return [f"{nginx.UNIT} does not answer, so chunked uploads and static files fail"]
+        return [f"{nginx_paths.UNIT} does not answer, so chunked uploads and static files fail"]
 
 
 async def _is_nginx_answering(socket_path: str) -> bool:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import EntryFilesUnusable, RecordUnreadable
-from flightmode.model.entry_settings import CERTIFICATE, PAGE, PAGE_BYTES, SETTINGS, EntrySettings
+from flightmode.model.entry_controller_settings import CERTIFICATE, PAGE, PAGE_BYTES, SETTINGS, EntrySettings
 from flightmode.model.haproxy import HaproxySetup
 from flightmode.model.text_file import decode_text_file
 from flightmode.pki.private_files import APPS

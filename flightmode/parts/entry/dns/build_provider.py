@@ -8,15 +8,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from flightmode import process
-from flightmode.config.entry_site import DNS_SECRET, normalize_domain
+from flightmode.config.derive_entry_site import DNS_SECRET, normalize_domain
 from flightmode.errors import ConfigError, DnsError, DnsSettingsInvalid
 from flightmode.model.entry import DnsRecordSet
-from flightmode.parts.entry.dns.checked_provider import CheckedDnsProvider
 from flightmode.parts.entry.dns.cloudflare import CloudflareApi
 from flightmode.parts.entry.dns.credentials import parse_token, parse_tsig_key
-from flightmode.parts.entry.dns.lexicon import LexiconProvider
+from flightmode.parts.entry.dns.lexicon_subprocess_provider import LexiconProvider
 from flightmode.parts.entry.dns.linode import LinodeApi
 from flightmode.parts.entry.dns.port import DEADLINE_S, DnsProvider, NameServers
+from flightmode.parts.entry.dns.provider_safety_wrapper import CheckedDnsProvider
 from flightmode.pki.private_files import read_private_text
 
 if TYPE_CHECKING:

@@ -5,8 +5,8 @@ from itertools import count
 from typing import Any, Final
 
 from flightmode.errors import DnsError, DnsRefused
-from flightmode.parts.entry.dns.checked_provider import Steps
-from flightmode.parts.entry.dns.records import DnsRecord, RecordLocation, to_zone_file_value
+from flightmode.parts.entry.dns.provider_safety_wrapper import Steps
+from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation, to_zone_file_value
 from flightmode.parts.entry.dns.rest_client import DnsRestClient
 
 URL: Final = "https://api.cloudflare.com/client/v4"

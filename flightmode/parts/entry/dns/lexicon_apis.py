@@ -14,10 +14,10 @@ from lexicon.config import ConfigResolver
 from lexicon.exceptions import AuthenticationError
 
 from flightmode.errors import DnsError, DnsRefused, DnsSettingsInvalid
-from flightmode.parts.entry.dns.checked_provider import Steps
 from flightmode.parts.entry.dns.credentials import mask_secrets
 from flightmode.parts.entry.dns.http_failure import error_for_http_status
-from flightmode.parts.entry.dns.records import DnsRecord, RecordLocation, build_record_set
+from flightmode.parts.entry.dns.provider_safety_wrapper import Steps
+from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation, build_record_set
 
 _HETZNER_LOWEST_S: Final = 60
 

@@ -1,4 +1,4 @@
-"""Makes one call of `parts/entry/dns/lexicon.py`: it reads JSON from its input, and prints JSON."""
+"""Makes one call of `parts/entry/dns/lexicon_subprocess_provider.py`: it reads JSON from its input, and prints JSON."""
 
 import asyncio
 import json
@@ -13,10 +13,10 @@ from typing import Any
 
 from flightmode.errors import DnsError
 from flightmode.model.entry import DnsRecordSet
-from flightmode.parts.entry.dns.checked_provider import CheckedDnsProvider
 from flightmode.parts.entry.dns.credentials import check_credentials, parse_options
 from flightmode.parts.entry.dns.lexicon_apis import DigitalOceanApi, HetznerApi, LexiconApi
-from flightmode.parts.entry.dns.records import locate_in_zone
+from flightmode.parts.entry.dns.provider_safety_wrapper import CheckedDnsProvider
+from flightmode.parts.entry.dns.record_types import locate_in_zone
 from flightmode.parts.entry.dns.route53 import Route53Api
 from flightmode.parts.entry.dns.scaleway import ScalewayApi
 from flightmode.signals import reset_signals

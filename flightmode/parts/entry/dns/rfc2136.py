@@ -10,9 +10,9 @@ import dns.tsig
 import dns.update
 
 from flightmode.errors import DnsError
-from flightmode.parts.entry.dns.checked_provider import Steps, records_changed_error
 from flightmode.parts.entry.dns.credentials import TsigKey
-from flightmode.parts.entry.dns.records import DnsRecord, RecordLocation, to_zone_file_value
+from flightmode.parts.entry.dns.provider_safety_wrapper import Steps, records_changed_error
+from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation, to_zone_file_value
 from flightmode.parts.entry.dns.tcp_exchange import exchange_message, extract_records
 
 

@@ -10,10 +10,10 @@ from functools import partial
 from typing import Any, Final
 
 from flightmode.errors import DnsError, DnsRefused
-from flightmode.parts.entry.dns.checked_provider import Steps, records_changed_error
 from flightmode.parts.entry.dns.credentials import mask_secrets
 from flightmode.parts.entry.dns.lexicon_apis import LexiconApi
-from flightmode.parts.entry.dns.records import DnsRecord, RecordLocation, to_zone_file_value
+from flightmode.parts.entry.dns.provider_safety_wrapper import Steps, records_changed_error
+from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation, to_zone_file_value
 
 _PLAIN: Final = {"Name", "Type", "TTL", "ResourceRecords"}
 _STAR: Final = r"\052"

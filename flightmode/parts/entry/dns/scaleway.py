@@ -9,9 +9,9 @@ from itertools import count
 from typing import Any
 
 from flightmode.errors import DnsError
-from flightmode.parts.entry.dns.checked_provider import Steps
 from flightmode.parts.entry.dns.lexicon_apis import LexiconApi
-from flightmode.parts.entry.dns.records import DnsRecord, RecordLocation
+from flightmode.parts.entry.dns.provider_safety_wrapper import Steps
+from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation
 
 
 class ScalewayApi(LexiconApi):

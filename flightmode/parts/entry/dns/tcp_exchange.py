@@ -12,7 +12,7 @@ import dns.rdatatype
 import dns.tsig
 
 from flightmode.errors import DnsError, DnsRefused
-from flightmode.parts.entry.dns.records import DnsRecord, RecordLocation
+from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation
 
 
 async def exchange_message(message: dns.message.Message, server: str, port: int) -> dns.message.Message:

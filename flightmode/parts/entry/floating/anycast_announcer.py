@@ -9,10 +9,10 @@ from typing import Final
 
 from flightmode.errors import HookFailed
 from flightmode.model.entry import EntryMachine, EntryReport, EntryRequests, EntrySite
-from flightmode.model.entry_settings import EntrySettings
+from flightmode.model.entry_controller_settings import EntrySettings
 from flightmode.model.floating_address import OWN_HOOK, SECRET
-from flightmode.parts.entry.floating.hook import AddressHook, HookProgram, Verb
-from flightmode.parts.entry.rules.floating_address import should_announce
+from flightmode.parts.entry.floating.run_address_hook import AddressHook, HookProgram, Verb
+from flightmode.parts.entry.rules.floating_holder_choice import should_announce
 
 EVERY_S: Final = 9.0
 """The call is repeated with every second report: a restart of BIRD withdraws the route."""
@@ -38,9 +38,9 @@ class AnycastAnnouncer:
         self._outcome: tuple[bool | None, str] = None, ""
         self.call: asyncio.Task[None] | None = None
 
-    def update_route(self, report: EntryReport, site: EntrySite, wishes: EntryRequests) -> EntryReport:
+    def update_route(self, report: EntryReport, site: EntrySite, requests: EntryRequests) -> EntryReport:
         """Start a call if one is due, and add the route's state to the report."""
-        verb = self._choose_hook_verb(report, site, wishes)
+        verb = self._choose_hook_verb(report, site, requests)
         is_due = verb != self._verb or self._now_s() - self._called_s >= EVERY_S
         if verb is not None and is_due and (self.call is None or self.call.done()):
             if verb != self._verb:
@@ -50,13 +50,13 @@ class AnycastAnnouncer:
             self.call = asyncio.create_task(self._call_hook(verb, machine))
         return replace(report, announces=self._outcome[0], hook_problem=self._outcome[1])
 
-    def _choose_hook_verb(self, report: EntryReport, site: EntrySite, wishes: EntryRequests) -> Verb | None:
+    def _choose_hook_verb(self, report: EntryReport, site: EntrySite, requests: EntryRequests) -> Verb | None:
         """None leaves the route as it is: one missed answer of HAProxy proves nothing."""
         if site.floating is None:
             return None
         if report.is_running:
             self._gone_s = None
-            announces = should_announce(report.machine, site.machines, wishes)
+            announces = should_announce(report.machine, site.machines, requests)
             return "announce" if announces else "withdraw"
         if self._gone_s is None:
             # Its unit may have withdrawn the route, so announce again as soon as it is back.

@@ -1,8 +1,8 @@
 """Adds the web entry to the nodes' API."""
 
 from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
-from flightmode.config.entry_site import site_of
-from flightmode.parts.entry.api.endpoints import list_unused_routes
+from flightmode.config.derive_entry_site import site_of
+from flightmode.parts.entry.api.endpoint_definitions import list_unused_routes
 
 
 def _start(api: ApiContext, node: ApiNode) -> ApiPart:

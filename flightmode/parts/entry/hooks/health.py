@@ -2,7 +2,7 @@
 
 from flightmode.health.hooks import CheckStage, HealthHooks
 from flightmode.parts.entry.rules import certificate_findings, dns_findings, findings, floating_findings
-from flightmode.parts.entry.rules.bypassed_app_findings import soften_bypassed_findings
+from flightmode.parts.entry.rules.soften_proxy_findings import soften_bypassed_findings
 
 HOOKS = HealthHooks(
     checks={

@@ -5,7 +5,7 @@ from flightmode.config.derived_values import list_database_nodes
 from flightmode.health.hooks import PartReadiness
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.hooks import ReportHooks
-from flightmode.operations.local.progress import Report
+from flightmode.operations.local.progress_events import Report
 from flightmode.parts.entry.operations.node_requests import fetch_address_changes
 from flightmode.parts.entry.operations.preflight_facts import collect_entry_facts
 from flightmode.parts.entry.rules.preflight import build_entry_readiness

@@ -1,9 +1,9 @@
 """The web entry's steps in a change of the machines."""
 
 from flightmode.errors import shell_quote
-from flightmode.model.entry_settings import HAPROXY
+from flightmode.model.entry_controller_settings import HAPROXY
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks
-from flightmode.parts.entry.operations.drain_leaving import drain_leaving_machines
+from flightmode.parts.entry.operations.drain_leaving_machines import drain_leaving_machines
 from flightmode.parts.entry.operations.remove_entries import raise_if_entry_kept, remove_entries
 from flightmode.parts.entry.operations.temporary_drain import drain_for_operation, end_operation_drain
 from flightmode.parts.entry.provision.operator_files import entry_tls_dir
@@ -11,7 +11,7 @@ from flightmode.parts.entry.provision.operator_files import entry_tls_dir
 
 def _list_next_steps(rollout: Rollout) -> list[str]:
     """Say what the user must do before customers are served through the entries that have just started."""
-    here, entry = rollout.here, rollout.here.config.entry
+    cluster_dir, entry = rollout.cluster_dir, rollout.cluster_dir.config.entry
     names = " and ".join(plan.name for _, plan in rollout.planned if f"start {HAPROXY}" in plan.step_titles)
     if not names:
         return []
@@ -20,9 +20,9 @@ def _list_next_steps(rollout: Rollout) -> list[str]:
         f"     {entry.health_path} must answer {entry.health_status}, without the database."
     )
     steps = [
-        *([] if here.config.app.command else [start]),
+        *([] if cluster_dir.config.app.command else [start]),
         *([] if entry.dns.provider else ["Point the DNS records of your domains at the entry."]),
-        f"flightmode entry --config {shell_quote(here.path)}",
+        f"flightmode entry --config {shell_quote(cluster_dir.path)}",
     ]
     listed = (f"\n  {number}. {step}" for number, step in enumerate(steps, start=1))
     return [f"The web entry runs on {names}. Next:{''.join(listed)}"]

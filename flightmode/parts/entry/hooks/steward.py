@@ -10,26 +10,26 @@ import structlog
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
+from flightmode.config.derive_entry_site import CA_SECRET, find_dns_zone, normalize_domain, site_of
 from flightmode.config.derived_values import list_database_nodes
-from flightmode.config.entry_site import CA_SECRET, find_dns_zone, normalize_domain, site_of
 from flightmode.errors import FileMissing, FileUnsafe, RecordUnreadable
 from flightmode.health.hooks import PartReadiness
 from flightmode.health.preflight_facts import FlightExpectations
 from flightmode.model.entry import EntrySite
 from flightmode.model.entry_overview import PATH, EntryOverview
 from flightmode.model.floating_address import OWN_HOOK, SECRET
-from flightmode.parts.entry.acme.child_authority import ChildAuthority
+from flightmode.parts.entry.acme.subprocess_client import ChildAuthority
 from flightmode.parts.entry.dns.build_provider import build_dns_provider, build_name_server_reader, probe_dns_provider
-from flightmode.parts.entry.floating.hook import HookProgram
+from flightmode.parts.entry.floating.run_address_hook import HookProgram
 from flightmode.parts.entry.rules.certificate_renewal import build_subject, needs_dns_challenge
-from flightmode.parts.entry.rules.overview import IDLE_READ_S
+from flightmode.parts.entry.rules.overview_queries import IDLE_READ_S
 from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, build_entry_readiness
 from flightmode.parts.entry.steward.certificate_duty import CertificateDuty, Obstacle
 from flightmode.parts.entry.steward.dns_challenge import DnsChallenge
 from flightmode.parts.entry.steward.dns_duty import DnsWriter
-from flightmode.parts.entry.steward.dns_trial_duty import DnsTrial
+from flightmode.parts.entry.steward.dns_write_test_duty import DnsTrial
 from flightmode.parts.entry.steward.floating_duty import FloatingAddressDuty
-from flightmode.parts.entry.steward.http_challenge import HttpChallengeCheck
+from flightmode.parts.entry.steward.http_challenge_precheck import HttpChallengeCheck
 from flightmode.parts.entry.steward.https_probe import HttpsProbe
 from flightmode.parts.entry.steward.probe_duty import EntryProbeDuty
 from flightmode.parts.entry.steward.state_cache import EntryStateCache
@@ -39,7 +39,7 @@ from flightmode.pki.signing_keys import refuses_unsigned
 from flightmode.steward.duty import Duty
 from flightmode.steward.hooks import AskNodes, StewardHooks, StewardSetup
 from flightmode.steward.loop import StewardClocks
-from flightmode.steward.service_proofs import RequiredService
+from flightmode.steward.probe_service_reachability import RequiredService
 from flightmode.store import codec
 from flightmode.store.port import Store
 

@@ -10,11 +10,11 @@ from flightmode.errors import EntryRequestChanged, EntryUnfinished, RequestWrong
 from flightmode.model.entry import MachineDrain
 from flightmode.model.entry_overview import DRAIN_PATH, MAINTENANCE_PATH, UNDRAIN_PATH, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.local.progress import Report, ignore_progress
+from flightmode.operations.local.progress_events import Report, ignore_progress
 from flightmode.parts.entry.operations.node_requests import fetch_overview, post_request, wait_for_rule
 from flightmode.parts.entry.rules import drain_progress
 from flightmode.parts.entry.rules.drain_progress import PendingCondition
-from flightmode.parts.entry.rules.overview import client_cache_time_s
+from flightmode.parts.entry.rules.overview_queries import client_cache_time_s
 
 USUAL_S: Final = 180
 """The default time limit.  A drain that waits for the TTL gets that on top."""
@@ -45,11 +45,11 @@ async def drain_machine(
     """
     before = await fetch_overview(cluster)
     _refuse_unknown_machine(before, machine, "drain")
-    wish = MachineDrain(machine, app_only=app_only)
+    request = MachineDrain(machine, app_only=app_only)
     accepted = await post_request(cluster, DRAIN_PATH, {"machine": machine, "app_only": app_only})
     if within_s is None:
         within_s = USUAL_S + (0 if app_only else client_cache_time_s(before))
-    waited = await wait_for_rule(cluster, before, _DrainWaitRule(wish, accepted["revision"]), within_s, report)
+    waited = await wait_for_rule(cluster, before, _DrainWaitRule(request, accepted["revision"]), within_s, report)
     if waited.left:
         same = f"{shell_quote(machine)}{' --app-only' if app_only else ''}"
         raise EntryUnfinished(
@@ -57,7 +57,7 @@ async def drain_machine(
             f"The drain stays. Wait again, or end it with `flightmode undrain {shell_quote(machine)}`.",
             hint=f"flightmode drain {same} --within {max(600, round(2 * within_s))}",
         )
-    return EntryChangeResult(waited.took_s, tuple(drain_progress.list_drain_caveats(waited.seen, wish)))
+    return EntryChangeResult(waited.took_s, tuple(drain_progress.list_drain_caveats(waited.seen, request)))
 
 
 async def undrain_machine(
@@ -124,8 +124,8 @@ async def set_maintenance(
 class _DrainWaitRule:
     """The rule of one drain, with the memory of when its addresses were first seen out of DNS."""
 
-    def __init__(self, wish: MachineDrain, revision: int) -> None:
-        self._wish, self._revision = wish, revision
+    def __init__(self, request: MachineDrain, revision: int) -> None:
+        self._wish, self._revision = request, revision
         self._out_since_s: float | None = None
 
     def __call__(self, seen: EntryOverview) -> Sequence[PendingCondition]:

@@ -9,9 +9,9 @@ from typing import Any, Final
 from flightmode.errors import FlightmodeError, NoEntry, RequestUnknown, RequestWrong, StoreError, StoreUnknown
 from flightmode.model.entry_overview import PATH, AddressChange, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.local.progress import Report
+from flightmode.operations.local.progress_events import Report
 from flightmode.parts.entry.rules.drain_progress import PendingCondition, list_readiness_waits
-from flightmode.parts.entry.rules.overview import list_address_changes, merge_overviews
+from flightmode.parts.entry.rules.overview_queries import list_address_changes, merge_overviews
 from flightmode.store import codec
 
 POLL_S: Final = 0.25

@@ -7,7 +7,7 @@ from typing import Final
 from flightmode.errors import FlightmodeError
 from flightmode.model.entry_overview import TRIAL_PATH, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.local.progress import Report
+from flightmode.operations.local.progress_events import Report
 from flightmode.parts.entry.operations.node_requests import fetch_overview, post_request, wait_for_rule
 from flightmode.parts.entry.rules.dns_failover_trial import list_results
 from flightmode.parts.entry.rules.drain_progress import PendingCondition, has_revision

@@ -5,20 +5,20 @@ import shutil
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from flightmode.config.entry_site import site_of
+from flightmode.config.derive_entry_site import site_of
 from flightmode.errors import EntryUnfinished, NoEntry, RecordUnreadable, shell_quote
 from flightmode.model.entry import EntrySite, concrete_host_name
-from flightmode.model.entry_settings import DIRECTORY, HAPROXY, SETTINGS, EntrySettings
-from flightmode.operations.clients.requests import operator_client
+from flightmode.model.entry_controller_settings import DIRECTORY, HAPROXY, SETTINGS, EntrySettings
 from flightmode.operations.clients.ssh import connect_to_hosts
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.rollout.hooks import Rollout
 from flightmode.parts.entry.operations.node_requests import fetch_overview, wait_for_rule
 from flightmode.parts.entry.provision.operator_files import entry_tls_dir
 from flightmode.parts.entry.provision.plan import plan_entry_removal
-from flightmode.parts.entry.rules.entry_removal import list_removal_waits
-from flightmode.parts.entry.rules.overview import client_cache_time_s
+from flightmode.parts.entry.rules.overview_queries import client_cache_time_s
+from flightmode.parts.entry.rules.removal_preconditions import list_removal_waits
 from flightmode.provision.apply import run_plans
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.release.wheels import NOTHING_NEW
@@ -38,7 +38,7 @@ def raise_if_entry_kept(rollout: Rollout) -> None:
         raise EntryUnfinished(
             f"customers may still connect to the web entry on {' and '.join(rollout.kept)}, so it "
             "was not removed: see above. Everything else is done",
-            hint=f"flightmode provision --config {shell_quote(rollout.here.path)}",
+            hint=f"flightmode provision --config {shell_quote(rollout.cluster_dir.path)}",
         )
 
 
@@ -48,28 +48,28 @@ async def remove_entries(rollout: Rollout) -> int:
     Call it when the nodes have the new file, because they take the addresses out of DNS.  An entry
     to which customers may still come stays, with a warning.  Raises like `run_plans`.
     """
-    here, wait_s, report = rollout.here, rollout.wait_s, rollout.report
+    cluster_dir, wait_s, report = rollout.cluster_dir, rollout.wait_s, rollout.report
     hosts = [host for host, plan in rollout.planned if plan.loses_entry]
-    steps, site = 0, site_of(here.config)
+    steps, site = 0, site_of(cluster_dir.config)
     for host in hosts:
-        async with connect_to_hosts(here, [host]) as remotes:
+        async with connect_to_hosts(cluster_dir, [host]) as remotes:
             link = remotes[host.name]
-            left = [] if site is None else await _wait_until_unused(here, site, host, link, wait_s, report)
+            left = [] if site is None else await _wait_until_unused(cluster_dir, site, host, link, wait_s, report)
             if left:
-                report(Caution(_format_kept_entry(here, host, left)))
+                report(Caution(_format_kept_entry(cluster_dir, host, left)))
                 rollout.kept.append(host.name)
                 continue
             plan = plan_entry_removal(host)
             await run_plans([plan], remotes, NOTHING_NEW, report)
         steps += len(plan.steps)
-        shutil.rmtree(entry_tls_dir(here.path.absolute().parent, host.name).parent, ignore_errors=True)
+        shutil.rmtree(entry_tls_dir(cluster_dir.path.absolute().parent, host.name).parent, ignore_errors=True)
     if hosts and site is None:
         report(Caution("The web entry is removed. Its DNS records stay as they are."))
     return steps
 
 
 async def _wait_until_unused(
-    here: ClusterDir, site: EntrySite, host: DesiredHost, link: RemoteHost, wait_s: float, report: Report
+    cluster_dir: ClusterDir, site: EntrySite, host: DesiredHost, link: RemoteHost, wait_s: float, report: Report
 ) -> list[str]:
     """Wait until customers no longer come to this entry.  Return why they still may."""
     said = (await link.run(_LOOK)).out
@@ -80,7 +80,7 @@ async def _wait_until_unused(
     except RecordUnreadable:
         return [f"its former addresses are unknown: {DIRECTORY}/{SETTINGS} can't be read"]
     addresses = [address for address, name in before.machine_by_address.items() if name == host.name]
-    async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+    async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
         try:
             seen = await fetch_overview(cluster)
         except NoEntry as failure:
@@ -119,15 +119,15 @@ async def find_domains_pointing_here(
     return found
 
 
-def _format_kept_entry(here: ClusterDir, host: DesiredHost, reasons: Sequence[str]) -> str:
+def _format_kept_entry(cluster_dir: ClusterDir, host: DesiredHost, reasons: Sequence[str]) -> str:
     listed = "".join(f"\n  {each}" for each in reasons)
     return (
         f"{host.name} keeps its web entry, because customers may still connect to it:{listed}\n"
-        f"Later, run again: flightmode provision --config {shell_quote(here.path)}\n"
-        f"{format_force_hint(here, host)}"
+        f"Later, run again: flightmode provision --config {shell_quote(cluster_dir.path)}\n"
+        f"{format_force_hint(cluster_dir, host)}"
     )
 
 
-def format_force_hint(here: ClusterDir, host: DesiredHost) -> str:
+def format_force_hint(cluster_dir: ClusterDir, host: DesiredHost) -> str:
     """Say how the user can have an entry removed although customers may come."""
-    return f"To remove it anyway, first run: ssh {here.ssh_arguments(host.host)} systemctl stop {HAPROXY}"
+    return f"To remove it anyway, first run: ssh {cluster_dir.ssh_arguments(host.host)} systemctl stop {HAPROXY}"

@@ -12,19 +12,19 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.config.entry_site import entry_machines
+from flightmode.config.derive_entry_site import entry_machines
 from flightmode.errors import DrainRefused, EntryUnfinished, RequestRefused, RequestWrong, shell_quote
 from flightmode.model.entry import MachineDrain
 from flightmode.model.entry_overview import DRAIN_PATH, UNDRAIN_PATH, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.pending_changes import drain_record_path, write_record
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.operations.local.unfinished_node_replacements import drain_record_path, write_record
 from flightmode.parts.entry.operations.drain import drain_machine
 from flightmode.parts.entry.operations.node_requests import fetch_overview, post_request, wait_for_rule
 from flightmode.parts.entry.rules import drain_progress, drain_requests
-from flightmode.parts.entry.rules.overview import classify_entries
+from flightmode.parts.entry.rules.overview_queries import classify_entries
 
 _STORED_WITHIN_S: Final = 60.0
 _MAY_NEVER_END: Final = ("requests", "customers")
@@ -41,28 +41,28 @@ class PriorDrainState:
     was_app_only: bool
     """Whether the user had drained only its application."""
 
-    def is_own_drain(self, wish: MachineDrain | None) -> bool:
+    def is_own_drain(self, request: MachineDrain | None) -> bool:
         """Whether this drain is the operation's.  The user may have made a new one since."""
-        is_of_then = wish is not None and abs(wish.wall_s - self.wall_s) < _STORED_WITHIN_S
-        return wish is not None and is_of_then and not wish.app_only
+        is_of_then = request is not None and abs(request.wall_s - self.wall_s) < _STORED_WITHIN_S
+        return request is not None and is_of_then and not request.app_only
 
 
 @asynccontextmanager
-async def drain_for_operation(here: ClusterDir, machine: str, again: str, report: Report) -> AsyncIterator[None]:
+async def drain_for_operation(cluster_dir: ClusterDir, machine: str, again: str, report: Report) -> AsyncIterator[None]:
     """Drain the machine, if it has an entry.  It stays drained until `end_operation_drain`.
 
     `again` is the command that continues after a failure.  Raises RequestRefused if customers need
     this machine, and EntryUnfinished.
     """
-    record = drain_record_path(here.path, machine)
+    record = drain_record_path(cluster_dir.path, machine)
     try:
-        if machine in entry_machines(here.config):
-            async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+        if machine in entry_machines(cluster_dir.config):
+            async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
                 await drain_and_wait(cluster, record, machine, again, report)
         yield
     except BaseException:
         if record.exists():
-            undrain = f"flightmode undrain {machine} --config {shell_quote(here.path)}"
+            undrain = f"flightmode undrain {machine} --config {shell_quote(cluster_dir.path)}"
             text = f"{machine} may still be drained.\nTo continue: {again}\nTo give up: {undrain}"
             report(Caution(text))
         raise
@@ -71,19 +71,19 @@ async def drain_for_operation(here: ClusterDir, machine: str, again: str, report
 async def drain_and_wait(cluster: ClusterClient, record: Path, machine: str, again: str, report: Report) -> None:
     """Drain the machine and wait until it is quiet, unless no customer would gain from that."""
     seen = await fetch_overview(cluster)
-    wish, earlier = drain_progress.find_drain(seen, machine), _read_prior_state(record)
+    request, earlier = drain_progress.find_drain(seen, machine), _read_prior_state(record)
     is_up = drain_requests.is_app_up(machine, classify_entries(seen).living)
     if machine not in seen.site.machine_by_address.values():
         # flightmode.toml names its entry, but `provision` has not installed it yet.
         return
     if not _can_others_serve(seen, machine):
-        if wish is None and seen.wishes.maintenance is None and is_up is not False:
+        if request is None and seen.wishes.maintenance is None and is_up is not False:
             raise _last_machine_error(machine, again)
         report(f"{machine}: no application serves customers now, so a drain would not help them")
         return
-    if wish is None or wish.app_only:
+    if request is None or request.app_only:
         was_up = is_up is not False or (earlier is not None and earlier.was_up)
-        write_record(record, json.dumps(asdict(PriorDrainState(seen.wall_s, was_up, wish is not None))))
+        write_record(record, json.dumps(asdict(PriorDrainState(seen.wall_s, was_up, request is not None))))
     report(f"{machine}: draining, so that customers use the other machines")
     try:
         notes = (await drain_machine(cluster, machine, report=report)).notes
@@ -111,11 +111,11 @@ def _can_others_serve(seen: EntryOverview, machine: str) -> bool:
     return True
 
 
-async def end_operation_drain(here: ClusterDir, machine: str, again: str, wait_s: float, report: Report) -> None:
+async def end_operation_drain(cluster_dir: ClusterDir, machine: str, again: str, wait_s: float, report: Report) -> None:
     """End the operation's drain of this machine, if there is one.  Raises EntryUnfinished."""
-    record = drain_record_path(here.path, machine)
-    if record.exists() and here.config.entry.domains:
-        async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+    record = drain_record_path(cluster_dir.path, machine)
+    if record.exists() and cluster_dir.config.entry.domains:
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
             await restore_prior_state(cluster, record, machine, again, wait_s, report)
     record.unlink(missing_ok=True)
 
@@ -125,15 +125,15 @@ async def restore_prior_state(
 ) -> None:
     """Restore the user's wish, and wait until the machine serves as it did before."""
     seen, before = await fetch_overview(cluster), _read_prior_state(record)
-    wish, revision = drain_progress.find_drain(seen, machine), seen.wishes_revision
-    if before is None or (wish is not None and not before.is_own_drain(wish)):
+    request, revision = drain_progress.find_drain(seen, machine), seen.wishes_revision
+    if before is None or (request is not None and not before.is_own_drain(request)):
         return
     has_entry = machine in seen.site.machine_by_address.values()
-    if wish is not None and before.was_app_only and has_entry:
+    if request is not None and before.was_app_only and has_entry:
         await post_request(cluster, DRAIN_PATH, {"machine": machine, "app_only": True})
         report(f"{machine}: its application stays drained, as you had it")
         return
-    if wish is not None or not has_entry:
+    if request is not None or not has_entry:
         revision = await _request_undrain(cluster, machine, revision)
     if not has_entry:
         return

@@ -3,13 +3,13 @@
 from dataclasses import replace
 
 from flightmode.config import Config
+from flightmode.config.derive_entry_site import entry_machines, site_of
 from flightmode.config.derived_values import api_url
-from flightmode.config.entry_site import entry_machines, site_of
-from flightmode.model import entry_settings
-from flightmode.model.entry_settings import CONTROLLER, HAPROXY, RULES
+from flightmode.model import entry_controller_settings
+from flightmode.model.entry_controller_settings import CONTROLLER, HAPROXY, RULES
 from flightmode.model.member import NodeKind
+from flightmode.parts.entry.provision import health_path_precheck
 from flightmode.parts.entry.provision import units as entry_units
-from flightmode.parts.entry.provision import validation
 from flightmode.parts.entry.provision.floating_address import hook_packages
 from flightmode.provision.desired_state import (
     PROXY,
@@ -30,12 +30,12 @@ def add_web_entry(config: Config, host: DesiredHost, bundle: HostBundle) -> Desi
     site = site_of(config)
     if site is None or host.name not in entry_machines(config):
         return host
-    user, home = entry_settings.USER, entry_settings.DIRECTORY
+    user, home = entry_controller_settings.USER, entry_controller_settings.DIRECTORY
     nodes = tuple(api_url(config, each) for each in config.nodes)
     witnesses = (name for name, each in config.nodes.items() if each.kind is NodeKind.WITNESS)
-    plain = entry_settings.EntrySettings(host.name, site, nodes, staging=bundle.staging)
+    plain = entry_controller_settings.EntrySettings(host.name, site, nodes, staging=bundle.staging)
     settings = codec.dump(replace(plain, witnesses=tuple(api_url(config, x) for x in witnesses)))
-    path = f"{home}/{entry_settings.SETTINGS}"
+    path = f"{home}/{entry_controller_settings.SETTINGS}"
     units = {
         HAPROXY: entry_units.render_haproxy_unit(site.floating),
         CONTROLLER: entry_units.render_controller_unit(site.floating),
@@ -44,7 +44,9 @@ def add_web_entry(config: Config, host: DesiredHost, bundle: HostBundle) -> Desi
     files = [
         *unit_files(units),
         DesiredFile(RULES, rules, PUBLIC, (CONTROLLER,), judge="nft -c -f -"),
-        DesiredFile(path, settings, own, (CONTROLLER,), validation.build_validation_command(path), together="entry"),
+        DesiredFile(
+            path, settings, own, (CONTROLLER,), health_path_precheck.build_validation_command(path), together="entry"
+        ),
         *(
             DesiredFile(f"{home}/{name}", content, choose_ownership(name, own), (CONTROLLER,), together="entry")
             for name, content in bundle.entry.items()

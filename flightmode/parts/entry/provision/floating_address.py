@@ -5,9 +5,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.entry_site import floating_address_of
+from flightmode.config.derive_entry_site import floating_address_of
 from flightmode.errors import EntryFileWrong, shell_quote
-from flightmode.model.entry_settings import USER
+from flightmode.model.entry_controller_settings import USER
 from flightmode.model.floating_address import CLOUDS, OWN_HOOK, SECRET, FloatingSettings
 from flightmode.model.text_file import decode_text_file
 from flightmode.pki import read_private_text

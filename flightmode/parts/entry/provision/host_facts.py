@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable
 
-from flightmode.model import nginx
-from flightmode.model.entry_settings import DIRECTORY, HAPROXY
-from flightmode.model.part_facts import EntryHostFacts, PortHolder
-from flightmode.model.processes import CURRENT
+from flightmode.model import nginx_paths
+from flightmode.model.entry_controller_settings import DIRECTORY, HAPROXY
+from flightmode.model.host_process_releases import CURRENT
+from flightmode.model.optional_part_host_facts import EntryHostFacts, PortHolder
 from flightmode.parts.entry.provision.units import DEBIAN_HAPROXY, TABLE
 from flightmode.provision.desired_state import UNITS, DesiredHost
 
@@ -27,8 +27,8 @@ if [ "$enabled" = masked ]; then echo "entry debian masked"
 elif [ "$enabled" = enabled ] || systemctl is-active --quiet {DEBIAN_HAPROXY}; then
     echo "entry debian used"
 fi
-! systemctl is-active --quiet {nginx.DEBIAN_UNIT} || echo "entry nginx"
-[ ! -e {nginx.PROGRAM} ] || dpkg -S {nginx.PROGRAM} >/dev/null 2>&1 || echo "entry nginx"
+! systemctl is-active --quiet {nginx_paths.DEBIAN_UNIT} || echo "entry nginx"
+[ ! -e {nginx_paths.PROGRAM} ] || dpkg -S {nginx_paths.PROGRAM} >/dev/null 2>&1 || echo "entry nginx"
 {_list_clients_script(wanted.closed_port)}{port_holders_script("entry", wanted.entry_ports)}"""
 
 

@@ -4,8 +4,8 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model import app_paths, entry_settings, nginx
-from flightmode.model.entry_settings import HAPROXY
+from flightmode.model import app_paths, entry_controller_settings, nginx_paths
+from flightmode.model.entry_controller_settings import HAPROXY
 from flightmode.parts.entry.provision.units import RUN_DIR
 from flightmode.parts.entry.rules.nginx_config import render_nginx_config
 from flightmode.provision.desired_state import ETC, PUBLIC, DesiredFile, DesiredHost, HostBundle, unit_files
@@ -18,17 +18,17 @@ def add_nginx(_config: Config, host: DesiredHost, _bundle: HostBundle) -> Desire
     """Add the package, the configuration and the unit.  It starts before HAProxy."""
     if not host.has_entry:
         return host
-    text = render_nginx_config(RUN_DIR, nginx.BODIES_DIR, app_paths.ROOT, app_paths.STAGING.root)
+    text = render_nginx_config(RUN_DIR, nginx_paths.BODIES_DIR, app_paths.ROOT, app_paths.STAGING.root)
     at = host.units.index(HAPROXY)
     return replace(
         host,
-        packages=(*host.packages, nginx.PACKAGE),
+        packages=(*host.packages, nginx_paths.PACKAGE),
         files=(
             *host.files,
-            DesiredFile(CONFIG, text.encode(), PUBLIC, (nginx.UNIT,)),
-            *unit_files({nginx.UNIT: render_nginx_unit()}),
+            DesiredFile(CONFIG, text.encode(), PUBLIC, (nginx_paths.UNIT,)),
+            *unit_files({nginx_paths.UNIT: render_nginx_unit()}),
         ),
-        units=(*host.units[:at], nginx.UNIT, *host.units[at:]),
+        units=(*host.units[:at], nginx_paths.UNIT, *host.units[at:]),
     )
 
 
@@ -38,7 +38,7 @@ def render_nginx_unit() -> str:
     It counts as started only when it listens.  It finishes its requests when it stops, and HAProxy
     holds new ones meanwhile.
     """
-    user, last_socket = entry_settings.USER, f"{RUN_DIR}/{nginx.FILES_SOCKET}"
+    user, last_socket = entry_controller_settings.USER, f"{RUN_DIR}/{nginx_paths.FILES_SOCKET}"
     return f"""[Unit]
 Description=Flightmode: nginx, for static files and request bodies of unknown length
 Before={HAPROXY}
@@ -47,7 +47,7 @@ StartLimitIntervalSec=0
 [Service]
 Type=simple
 ExecStartPre=/usr/bin/find {RUN_DIR} -name nginx-*.sock -delete
-ExecStart={nginx.PROGRAM} -c {CONFIG}
+ExecStart={nginx_paths.PROGRAM} -c {CONFIG}
 ExecStartPost=/bin/sh -c 'until [ -S {last_socket} ]; do sleep 0.05; done'
 TimeoutStartSec=30
 KillMode=mixed
@@ -56,15 +56,15 @@ TimeoutStopSec=8
 Restart=always
 RestartSec=1
 User={user}
-StateDirectory={nginx.BODIES_DIR.removeprefix("/var/lib/")}
+StateDirectory={nginx_paths.BODIES_DIR.removeprefix("/var/lib/")}
 StateDirectoryMode=0700
 RuntimeDirectory={user}
 RuntimeDirectoryMode=0700
 RuntimeDirectoryPreserve=yes
 # The entry's keys are in these two places.
-InaccessiblePaths={entry_settings.DIRECTORY}
+InaccessiblePaths={entry_controller_settings.DIRECTORY}
 TemporaryFileSystem=/var/lib:ro
-BindPaths={nginx.BODIES_DIR}
+BindPaths={nginx_paths.BODIES_DIR}
 LimitNOFILE=32768
 MemoryMax=20%
 CapabilityBoundingSet=

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.entry_site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET, entry_machines, site_of
+from flightmode.config.derive_entry_site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET, entry_machines, site_of
 from flightmode.errors import (
     BundleMissing,
     DnsSettingsInvalid,
@@ -16,7 +16,7 @@ from flightmode.errors import (
     SiteCertificateInvalid,
     shell_quote,
 )
-from flightmode.model.entry_settings import CERTIFICATE, PAGE, PAGE_BYTES
+from flightmode.model.entry_controller_settings import CERTIFICATE, PAGE, PAGE_BYTES
 from flightmode.model.member import NodeKind
 from flightmode.model.text_file import decode_text_file
 from flightmode.parts.entry.dns.credentials import TESTED, check_credentials, check_provider
@@ -25,8 +25,8 @@ from flightmode.pki import CertificateAuthority, app_certificates, read_private_
 from flightmode.pki.certificate_checks import extract_certificates
 from flightmode.pki.entry_certificates import issue_entry_certificate
 from flightmode.pki.private_files import check_private, make_private_directory, write_private
-from flightmode.pki.site_certificate import validate_and_order_pem
-from flightmode.pki.site_trust import certificate_to_pin, find_distrust_reason, merge_pins
+from flightmode.pki.site_certificate_pinning import certificate_to_pin, find_distrust_reason, merge_pins
+from flightmode.pki.validate_site_certificate import validate_and_order_pem
 from flightmode.provision.desired_state import HostBundle
 
 _ROOTS: Final = f"secrets/{CA_SECRET}"

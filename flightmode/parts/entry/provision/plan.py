@@ -3,9 +3,9 @@
 from collections.abc import Collection
 
 from flightmode.config import Config
-from flightmode.model import nginx
+from flightmode.model import nginx_paths
 from flightmode.model.drill_fault import ENTRY_RUNNER
-from flightmode.model.entry_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, USER
+from flightmode.model.entry_controller_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, USER
 from flightmode.parts.entry.provision import nginx_unit
 from flightmode.parts.entry.provision.units import CONTROL, DEBIAN_HAPROXY, RUN_DIR, STATE_DIR, TABLE
 from flightmode.provision import ufw_and_firewalld
@@ -28,7 +28,7 @@ floating=$(sed -n 's/.*ip address replace \\(.*\\) dev lo$/\\1/p' "$unit" 2>/dev
 ! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}
 {ufw_and_firewalld.remove_ufw_rules_command(ufw_and_firewalld.OF_ENTRY)}
 rm -rf {RULES} {STATE_DIR} {RUN_DIR}
-rm -rf {nginx_unit.CONFIG} {nginx.BODIES_DIR}
+rm -rf {nginx_unit.CONFIG} {nginx_paths.BODIES_DIR}
 ! getent passwd {USER} >/dev/null || userdel {USER}
 """
 
@@ -38,7 +38,7 @@ def list_units_to_mask(_config: Config, wanted: DesiredHost, facts: HostFacts) -
     if not wanted.has_entry:
         return []
     haproxy = [] if "haproxy" in facts.packages or facts.entry.debian_unit else [DEBIAN_HAPROXY]
-    return haproxy if nginx.PACKAGE in facts.packages else [*haproxy, nginx.DEBIAN_UNIT]
+    return haproxy if nginx_paths.PACKAGE in facts.packages else [*haproxy, nginx_paths.DEBIAN_UNIT]
 
 
 def plan_entry_removal(wanted: DesiredHost) -> HostPlan:
@@ -46,7 +46,7 @@ def plan_entry_removal(wanted: DesiredHost) -> HostPlan:
 
     HAProxy finishes the requests under way.  The package stays installed.
     """
-    units = (f"{ENTRY_RUNNER}.socket", CONTROLLER, HAPROXY, nginx.UNIT)
+    units = (f"{ENTRY_RUNNER}.socket", CONTROLLER, HAPROXY, nginx_paths.UNIT)
     of_a_node = () if wanted.has_proxy else (PROXY_SOCKET, PROXY)
     files = " ".join(f"{UNITS}/{name}" for name in (*units, *of_a_node))
     # The directory goes last: it tells a repeated run that something is left.

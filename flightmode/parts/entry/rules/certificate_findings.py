@@ -4,13 +4,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from flightmode.health import entry_codes as lacks
+from flightmode.health import entry_finding_codes as lacks
 from flightmode.health.client_findings import sanitize_remote_text
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
-from flightmode.model.duration import humanize_duration
 from flightmode.model.entry import is_covered_by_certificate
-from flightmode.parts.entry.rules.overview import has_fresh_records
+from flightmode.model.format_duration import humanize_duration
+from flightmode.parts.entry.rules.overview_queries import has_fresh_records
 from flightmode.parts.entry.rules.site_facts import FOLLOWS_S, SiteFacts, site_facts_of
 
 _DAY_S: Final = 86400.0

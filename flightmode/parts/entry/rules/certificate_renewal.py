@@ -37,7 +37,7 @@ _ORDER_LASTS_S: Final = 2 * DAY_S
 
 @dataclass(frozen=True, slots=True)
 class IssuedCertificate:
-    """A new certificate that has passed `pki/site_certificate.py`."""
+    """A new certificate that has passed `pki/validate_site_certificate.py`."""
 
     fingerprint: str
     begins_wall_s: float

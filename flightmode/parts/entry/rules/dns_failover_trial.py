@@ -17,7 +17,7 @@ from flightmode.model.entry import (
     dns_record_type,
     is_wildcard,
 )
-from flightmode.parts.entry.rules.dns_steps import DnsSituation, DnsStep
+from flightmode.parts.entry.rules.next_dns_change import DnsSituation, DnsStep
 
 _FRESH_S: Final = 600.0
 """Nobody waits for an older request."""

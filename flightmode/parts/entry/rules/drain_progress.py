@@ -7,13 +7,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from math import inf
 
-from flightmode.model.duration import humanize_duration
 from flightmode.model.entry import AppState, EntryReport, MachineDrain, is_covered_by_certificate
 from flightmode.model.entry_overview import EntryOverview
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.plural import format_count
 from flightmode.parts.entry.rules.address_health import health_by_address
 from flightmode.parts.entry.rules.floating_drain_progress import explain_remaining_traffic, explain_unserved_address
-from flightmode.parts.entry.rules.overview import (
+from flightmode.parts.entry.rules.overview_queries import (
     EntriesByLiveness,
     cache_time_left_s,
     classify_entries,
@@ -55,14 +55,14 @@ def is_out_of_dns(seen: EntryOverview, machine: str) -> bool:
 
 
 def list_drain_waits(
-    seen: EntryOverview, wish: MachineDrain, revision: int, seen_out_s: float = 0.0
+    seen: EntryOverview, request: MachineDrain, revision: int, seen_out_s: float = 0.0
 ) -> list[PendingCondition]:
     """List what a drain waits for.
 
     `seen_out_s` is how long the caller has seen `is_out_of_dns`.  It counts if the ledger does not
     say when an address was removed.
     """
-    entries, machine = classify_entries(seen), wish.machine
+    entries, machine = classify_entries(seen), request.machine
     waits = list(_waits_for_revision(seen, entries, revision))
     for name, report in entries.living.items():
         app = find_app_state(report, machine)
@@ -73,7 +73,7 @@ def list_drain_waits(
         elif app.under_way:
             what = format_count(app.under_way, "request or WebSocket", "requests or WebSockets")
             waits.append(PendingCondition("requests", name, f"{machine} still handles {what} from {name}"))
-    if wish.app_only or not _is_routing_managed(seen):
+    if request.app_only or not _is_routing_managed(seen):
         return waits
     if seen.site.floating is not None:
         text, who = explain_remaining_traffic(seen, machine), "open connections"
@@ -88,13 +88,13 @@ def list_drain_waits(
     return waits + leaving
 
 
-def list_drain_caveats(seen: EntryOverview, wish: MachineDrain) -> list[str]:
+def list_drain_caveats(seen: EntryOverview, request: MachineDrain) -> list[str]:
     """List what a quiet drain does not promise."""
-    entries, machine = classify_entries(seen), wish.machine
+    entries, machine = classify_entries(seen), request.machine
     notes = _describe_down_entries(entries)
     own = entries.living.get(machine)
     passes_on = "Its entry passes them to the other machines while it runs."
-    if wish.app_only:
+    if request.app_only:
         notes.append(f"Customers still connect to {machine}. {passes_on}")
     elif not _is_routing_managed(seen):
         notes.append(f"Flightmode does not manage your DNS, so customers may still connect to {machine}. " + passes_on)

@@ -6,39 +6,39 @@ from dataclasses import replace
 from flightmode.errors import DrainRefused, RequestWrong
 from flightmode.model.entry import EntryReport, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
 from flightmode.model.entry_overview import EntryOverview
-from flightmode.parts.entry.rules.overview import classify_entries
+from flightmode.parts.entry.rules.overview_queries import classify_entries
 
 
-def add_drain(wishes: EntryRequests, wanted: MachineDrain, seen: EntryOverview) -> EntryRequests:
+def add_drain(requests: EntryRequests, wanted: MachineDrain, seen: EntryOverview) -> EntryRequests:
     """Add a drain.  Raises DrainRefused if no other application would serve the customers."""
     _require_known_machine(wanted.machine, seen.site)
-    before = next((each for each in wishes.drains if each.machine == wanted.machine), None)
+    before = next((each for each in requests.drains if each.machine == wanted.machine), None)
     if before is None:
-        _require_other_app(wishes, wanted.machine, seen)
+        _require_other_app(requests, wanted.machine, seen)
     elif before.app_only == wanted.app_only:
         if before.is_behind or not wanted.is_behind:
-            return wishes
+            return requests
         wanted = replace(before, is_behind=True)
-    return replace(wishes, drains=(*_drains_except(wishes, wanted.machine), wanted))
+    return replace(requests, drains=(*_drains_except(requests, wanted.machine), wanted))
 
 
-def remove_drain(wishes: EntryRequests, machine: str, site: EntrySite) -> EntryRequests:
+def remove_drain(requests: EntryRequests, machine: str, site: EntrySite) -> EntryRequests:
     """End a drain, also that of a machine that has left flightmode.toml."""
-    others = _drains_except(wishes, machine)
-    if others == wishes.drains:
+    others = _drains_except(requests, machine)
+    if others == requests.drains:
         _require_known_machine(machine, site)
-    return replace(wishes, drains=others)
+    return replace(requests, drains=others)
 
 
-def set_maintenance(wishes: EntryRequests, wanted: MaintenanceMode | None) -> EntryRequests:
+def set_maintenance(requests: EntryRequests, wanted: MaintenanceMode | None) -> EntryRequests:
     """Begin or end the maintenance.  One that is already on keeps its beginning."""
-    return replace(wishes, maintenance=wanted and (wishes.maintenance or wanted))
+    return replace(requests, maintenance=wanted and (requests.maintenance or wanted))
 
 
-def drop_stale_drains(wishes: EntryRequests, site: EntrySite) -> EntryRequests:
+def drop_stale_drains(requests: EntryRequests, site: EntrySite) -> EntryRequests:
     """Leave out the drains of machines that have left flightmode.toml."""
     names = {each.name for each in site.machines}
-    return replace(wishes, drains=tuple(each for each in wishes.drains if each.machine in names))
+    return replace(requests, drains=tuple(each for each in requests.drains if each.machine in names))
 
 
 def is_app_up(machine: str, reports: Mapping[str, EntryReport]) -> bool | None:
@@ -51,8 +51,8 @@ def is_app_up(machine: str, reports: Mapping[str, EntryReport]) -> bool | None:
     return any(views) if views else None
 
 
-def _require_other_app(wishes: EntryRequests, machine: str, seen: EntryOverview) -> None:
-    reports, drained = classify_entries(seen).living, {each.machine for each in wishes.drains}
+def _require_other_app(requests: EntryRequests, machine: str, seen: EntryOverview) -> None:
+    reports, drained = classify_entries(seen).living, {each.machine for each in requests.drains}
     others = [each.name for each in seen.site.machines if each.name != machine]
     # Customers keep coming to the drained machine's entry, which then has to forward them.
     own = {app.machine: app.is_up for app in reports[machine].apps} if machine in reports else {}
@@ -83,5 +83,5 @@ def _require_known_machine(machine: str, site: EntrySite) -> None:
         raise RequestWrong(text, hint="flightmode entry")
 
 
-def _drains_except(wishes: EntryRequests, machine: str) -> tuple[MachineDrain, ...]:
-    return tuple(each for each in wishes.drains if each.machine != machine)
+def _drains_except(requests: EntryRequests, machine: str) -> tuple[MachineDrain, ...]:
+    return tuple(each for each in requests.drains if each.machine != machine)

@@ -5,15 +5,20 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.errors import shell_quote
-from flightmode.health import entry_codes as lacks
+from flightmode.health import entry_finding_codes as lacks
 from flightmode.health.client_findings import FAILS_S, sanitize_remote_text
 from flightmode.health.customer_impact import has_no_primary, is_rolling_out
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
-from flightmode.model.duration import humanize_duration
 from flightmode.model.entry import PLANNED_S, EntryReport, dns_record_type
+from flightmode.model.format_duration import humanize_duration
 from flightmode.parts.entry.rules.dns_findings import LONGEST_TTL_S
-from flightmode.parts.entry.rules.overview import REPORT_FRESH_S, cache_time_left_s, has_fresh_records, longest_ttl_s
+from flightmode.parts.entry.rules.overview_queries import (
+    REPORT_FRESH_S,
+    cache_time_left_s,
+    has_fresh_records,
+    longest_ttl_s,
+)
 from flightmode.parts.entry.rules.site_facts import FOLLOWS_S, EntryMachineFacts, SiteFacts, site_facts_of
 
 _SHARE: Final = 0.25
@@ -205,9 +210,9 @@ def check_drains_and_maintenance(facts: HealthFacts) -> Iterator[Finding]:
     entry = site_facts_of(facts.evidence)
     if entry is None:
         return
-    for_s, wish = entry.maintenance_s, entry.seen.wishes.maintenance
+    for_s, request = entry.maintenance_s, entry.seen.wishes.maintenance
     if for_s is not None:
-        text = f"maintenance has been on for {humanize_duration(for_s)}{_author_suffix(wish.by if wish else '')}"
+        text = f"maintenance has been on for {humanize_duration(for_s)}{_author_suffix(request.by if request else '')}"
         found = lacks.InMaintenance.build_finding(f"{text}: customers get the maintenance page")
         yield found if for_s < PLANNED_S else replace(found, level=Level.ALARM, hurts=True)
     for name, drain in ((each.name, each.drain) for each in entry.machines):

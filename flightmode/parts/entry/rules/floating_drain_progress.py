@@ -4,8 +4,8 @@ Each function returns a sentence, or "" if nothing is left.
 """
 
 from flightmode.model.entry_overview import EntryOverview
-from flightmode.parts.entry.rules.floating_address import explain_dead_address
-from flightmode.parts.entry.rules.overview import classify_entries, has_fresh_records
+from flightmode.parts.entry.rules.floating_holder_choice import explain_dead_address
+from flightmode.parts.entry.rules.overview_queries import classify_entries, has_fresh_records
 
 
 def floating_address_holder(seen: EntryOverview) -> str:

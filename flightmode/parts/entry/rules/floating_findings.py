@@ -4,14 +4,14 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from flightmode.health import entry_codes as lacks
+from flightmode.health import entry_finding_codes as lacks
 from flightmode.health.client_findings import sanitize_remote_text
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.model.duration import humanize_duration
-from flightmode.parts.entry.rules.floating_address import IDLE_EVERY_S, explain_dead_address, health_by_machine
+from flightmode.model.format_duration import humanize_duration
 from flightmode.parts.entry.rules.floating_drain_progress import floating_address_holder
-from flightmode.parts.entry.rules.overview import has_fresh_records
+from flightmode.parts.entry.rules.floating_holder_choice import IDLE_EVERY_S, explain_dead_address, health_by_machine
+from flightmode.parts.entry.rules.overview_queries import has_fresh_records
 from flightmode.parts.entry.rules.site_facts import DEAD_S, FOLLOWS_S, SiteFacts, site_facts_of
 
 _UNKEPT_S: Final = 2 * IDLE_EVERY_S

@@ -23,14 +23,15 @@ from typing import Final
 
 from flightmode.errors import HaproxyRefuses
 from flightmode.model.entry import EntryMachine, EntryRequests, entry_common_name
-from flightmode.model.entry_settings import EntrySettings
+from flightmode.model.entry_controller_settings import EntrySettings
 from flightmode.model.haproxy import ROUTER_SOCKET, HaproxyPlan
 from flightmode.parts.entry.rules.haproxy_client_limits import (
     REQUESTS_SECTION,
     render_connection_cap,
     render_request_cap,
 )
-from flightmode.parts.entry.rules.haproxy_nginx import (
+from flightmode.parts.entry.rules.haproxy_quoting import quote_socket, quote_word
+from flightmode.parts.entry.rules.haproxy_routes_to_nginx import (
     BODIES,
     RETURN_HEADER,
     UNSIZED_ACLS,
@@ -38,7 +39,6 @@ from flightmode.parts.entry.rules.haproxy_nginx import (
     render_nginx_sections,
     render_staging_routes,
 )
-from flightmode.parts.entry.rules.haproxy_quoting import quote_socket, quote_word
 from flightmode.parts.entry.rules.haproxy_staging import (
     STAGING_BACKEND,
     STAGING_HERE,
@@ -107,9 +107,9 @@ def server_name(machine: str) -> str:
     return f"{APPS}/on.{machine}"
 
 
-def server_weights(settings: EntrySettings, wishes: EntryRequests) -> dict[str, int]:
+def server_weights(settings: EntrySettings, requests: EntryRequests) -> dict[str, int]:
     """Return each server's weight.  With 0 it gets no new requests, and is still checked."""
-    drained = {each.machine for each in wishes.drains}
+    drained = {each.machine for each in requests.drains}
     machines = {server_name(each.name): each.name for each in settings.site.machines}
     machines[LAST_RESORT] = settings.machine
     return {server: int(machine not in drained) for server, machine in machines.items()}

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from flightmode.model.staging_site import StagingSite
-from flightmode.parts.entry.rules.haproxy_nginx import VIA_NGINX
+from flightmode.parts.entry.rules.haproxy_routes_to_nginx import VIA_NGINX
 
 STAGING_BACKEND: Final = "staging"
 STAGING_MARK: Final = "staging"

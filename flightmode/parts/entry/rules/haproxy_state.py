@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from flightmode.model.entry import AppState, EntryRequests
-from flightmode.model.entry_settings import EntrySettings
+from flightmode.model.entry_controller_settings import EntrySettings
 from flightmode.model.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
 from flightmode.model.traffic_totals import TrafficTotals
 from flightmode.parts.entry.rules.haproxy_config import (
@@ -17,7 +17,7 @@ from flightmode.parts.entry.rules.haproxy_config import (
     server_name,
     server_weights,
 )
-from flightmode.parts.entry.rules.haproxy_nginx import BODIES
+from flightmode.parts.entry.rules.haproxy_routes_to_nginx import BODIES
 from flightmode.parts.entry.rules.haproxy_staging import STAGING_BACKEND, STAGING_HERE
 
 WINDOW_S: Final = 60.0
@@ -44,18 +44,18 @@ def is_in_maintenance(worker: HaproxyWorker) -> bool:
     return not worker.rows.get(MAINTENANCE_SWITCH, HaproxyStatsRow("MAINT")).status.startswith("MAINT")
 
 
-def plan_runtime_commands(settings: EntrySettings, wishes: EntryRequests, worker: HaproxyWorker) -> list[str]:
+def plan_runtime_commands(settings: EntrySettings, requests: EntryRequests, worker: HaproxyWorker) -> list[str]:
     """Return the commands that make the worker follow the wishes.  Empty if it does.
 
     Servers come back before others leave, so that no request finds none.
     """
-    wanted = sorted(server_weights(settings, wishes).items(), key=lambda each: -each[1])
+    wanted = sorted(server_weights(settings, requests).items(), key=lambda each: -each[1])
     found = [
         f"set weight {server} {weight}"
         for server, weight in wanted
         if server in worker.rows and worker.rows[server].weight != weight
     ]
-    is_on = wishes.maintenance is not None
+    is_on = requests.maintenance is not None
     if is_in_maintenance(worker) == is_on:
         return found
     switch = f"set server {MAINTENANCE_SWITCH} state {'ready' if is_on else 'maint'}"

@@ -9,7 +9,14 @@ No setting of the user is in it, so it needs no reload.
 
 from typing import Final
 
-from flightmode.model.nginx import BODIES_SOCKET, FILES_SOCKET, RETURN_SOCKET, SERVED, STAGING_FILES_SOCKET, STATIC
+from flightmode.model.nginx_paths import (
+    BODIES_SOCKET,
+    FILES_SOCKET,
+    RETURN_SOCKET,
+    SERVED,
+    STAGING_FILES_SOCKET,
+    STATIC,
+)
 
 _HASHED: Final = r"[.-](?=[0-9]*[a-f])[0-9a-f]{12,}(\.[A-Za-z0-9]+)+$"
 """A name with a hash of the content, as Django makes them.  A date or a word does not match."""

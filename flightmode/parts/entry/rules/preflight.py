@@ -8,13 +8,18 @@ from typing import Final
 from flightmode.errors import shell_quote
 from flightmode.health.hooks import PartReadiness
 from flightmode.health.preflight import FlightCheck
-from flightmode.model.duration import humanize_duration
 from flightmode.model.entry import DnsProviderTrial, FailoverTrial
 from flightmode.model.entry_overview import EntryOverview
+from flightmode.model.format_duration import humanize_duration
 from flightmode.parts.entry.rules.dns_failover_trial import list_results
 from flightmode.parts.entry.rules.dns_findings import LONGEST_TTL_S
 from flightmode.parts.entry.rules.drain_progress import list_readiness_waits
-from flightmode.parts.entry.rules.overview import classify_entries, has_fresh_records, longest_ttl_s, old_ttl_left_s
+from flightmode.parts.entry.rules.overview_queries import (
+    classify_entries,
+    has_fresh_records,
+    longest_ttl_s,
+    old_ttl_left_s,
+)
 
 UPLOADS: Final = (
     "Not checked: where do your uploads go? A file on one machine is missing on the others, and "

@@ -10,7 +10,7 @@ from flightmode.model.entry import PLANNED_S, EntryReport, MachineDrain, dns_rec
 from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.parts.entry.rules.address_health import VOTES, AddressHealth, health_by_address
 from flightmode.parts.entry.rules.drain_requests import is_app_up
-from flightmode.parts.entry.rules.overview import classify_entries, has_fresh_records
+from flightmode.parts.entry.rules.overview_queries import classify_entries, has_fresh_records
 
 DEAD_S: Final = 10.0
 """How long two nodes must see an address fail.  A restart of HAProxy takes less."""

@@ -14,16 +14,16 @@ import structlog
 from flightmode.errors import DnsChanged, DnsError, DutyLost
 from flightmode.model.entry import DnsDutyState, DnsRecordSet, EntrySite, dns_record_type
 from flightmode.parts.entry.dns.port import DEADLINE_S, DnsProvider
-from flightmode.parts.entry.rules import dns_changes, dns_failover_trial
+from flightmode.parts.entry.rules import dns_change_ledger, dns_failover_trial
 from flightmode.parts.entry.rules.address_health import health_by_address
-from flightmode.parts.entry.rules.dns_steps import (
+from flightmode.parts.entry.rules.next_dns_change import (
     DnsSituation,
     DnsStep,
     choose_next_step,
     is_pointed_elsewhere,
     plan_ttl_reduction,
 )
-from flightmode.parts.entry.rules.overview import IDLE_READ_S
+from flightmode.parts.entry.rules.overview_queries import IDLE_READ_S
 from flightmode.parts.entry.steward.state_cache import EntryStateCache
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import StewardClocks
@@ -64,7 +64,7 @@ class _RecordSetState:
 
 
 class DnsWriter:
-    """Carries out the steps of `parts/entry/rules/dns_steps.py`."""
+    """Carries out the steps of `parts/entry/rules/next_dns_change.py`."""
 
     def __init__(
         self, me: str, site: EntrySite, provider: DnsProvider, shared: EntryStateCache, clocks: StewardClocks
@@ -85,7 +85,7 @@ class DnsWriter:
             seen = await (self._shared.read(0.0) if count else self._shared.read())
             stored, health = seen.state.dns, health_by_address(self._site, seen.probes)
             self._track_ledger_changes(stored)
-            ledger = dns_changes.expire_ejections(stored.value, health, self._clocks.wall_s())
+            ledger = dns_change_ledger.expire_ejections(stored.value, health, self._clocks.wall_s())
             now = DnsSituation(self._site, health, ledger, seen.state.wishes.value)
             due = dns_failover_trial.find_due_domain(now, seen.state.trials, self._clocks.wall_s())
             ledger = dns_failover_trial.end_blocked_trial(now, due)
@@ -130,7 +130,7 @@ class DnsWriter:
         self, now: DnsSituation, ready: list[_RecordSetState], tried: str
     ) -> Iterator[tuple[_RecordSetState, DnsRecordSet, DnsStep]]:
         """Yield the changes that are due.  That of a trial comes last."""
-        found = ((each, dns_changes.last_read_records(now.ledger, each.name, each.kind)) for each in ready)
+        found = ((each, dns_change_ledger.last_read_records(now.ledger, each.name, each.kind)) for each in ready)
         known = [(each, records) for each, records in found if records is not None]
         for each, records in known:
             if step := self._choose_change(now, each, records):
@@ -145,7 +145,7 @@ class DnsWriter:
 
     def _is_read_due(self, each: _RecordSetState, ledger: DnsDutyState) -> bool:
         is_doubted = each.read_s < each.doubted_until_s or bool(ledger.removals)
-        records = dns_changes.last_read_records(ledger, each.name, each.kind)
+        records = dns_change_ledger.last_read_records(ledger, each.name, each.kind)
         # The user is about to change these, and customers then wait for the certificate.
         is_awaited = bool(records and records.values and is_pointed_elsewhere(self._site, ledger, records))
         every_s = _AFTER_DOUBT_EVERY_S if is_doubted or is_awaited else IDLE_READ_S
@@ -168,10 +168,10 @@ class DnsWriter:
             return None
         each.read_wall_s = self._clocks.wall_s()
         ledger = self._add_writer_status(ledger, each.read_wall_s)
-        ledger = dns_changes.store_provider_records(ledger, self._site, found, each.added)
+        ledger = dns_change_ledger.store_provider_records(ledger, self._site, found, each.added)
         each.added = {key: why for key, why in each.added.items() if key not in found.values}
         await self._save_ledger(
-            stored, dns_changes.drop_settled_removals(ledger, found, self._expired_removal_ids(began_s), done)
+            stored, dns_change_ledger.drop_settled_removals(ledger, found, self._expired_removal_ids(began_s), done)
         )
         each.read_s = self._clocks.now_s()
         return found
@@ -189,7 +189,7 @@ class DnsWriter:
         asked_s: float,
     ) -> None:
         id = f"{self._me}-{stored.revision}"
-        announced = dns_changes.record_pending_step(ledger, each.name, step, id, self._clocks.wall_s())
+        announced = dns_change_ledger.record_pending_step(ledger, each.name, step, id, self._clocks.wall_s())
         stored = await self._save_ledger(stored, announced)
         if self._clocks.now_s() - asked_s > _SEND_WITHIN_S:
             return

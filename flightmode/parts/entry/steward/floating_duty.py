@@ -14,8 +14,8 @@ import structlog
 from flightmode.errors import DutyLost, HookFailed
 from flightmode.model.entry import EntrySite
 from flightmode.model.floating_address import FloatingRecord
-from flightmode.parts.entry.floating.hook import AddressHook
-from flightmode.parts.entry.rules import floating_address
+from flightmode.parts.entry.floating.run_address_hook import AddressHook
+from flightmode.parts.entry.rules import floating_holder_choice
 from flightmode.parts.entry.steward.state_cache import EntryStateCache
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import StewardClocks
@@ -32,7 +32,7 @@ _REST_S: Final = 3 * _LASTS_S
 
 
 class FloatingAddressDuty:
-    """Carries out the decisions of `parts/entry/rules/floating_address.py`."""
+    """Carries out the decisions of `parts/entry/rules/floating_holder_choice.py`."""
 
     def __init__(
         self, me: str, site: EntrySite, hook: AddressHook, shared: EntryStateCache, clocks: StewardClocks
@@ -58,8 +58,8 @@ class FloatingAddressDuty:
         record = stored.value
         if record.address != address:
             record = FloatingRecord(address)
-        health = floating_address.health_by_machine(self._site, seen.probes)
-        move = floating_address.choose_next_holder(health, seen.state.wishes.value, record.wanted, after_s)
+        health = floating_holder_choice.health_by_machine(self._site, seen.probes)
+        move = floating_holder_choice.choose_next_holder(health, seen.state.wishes.value, record.wanted, after_s)
         if move is not None:
             wanted, why = move
             wall_s = self._clocks.wall_s()
@@ -70,9 +70,11 @@ class FloatingAddressDuty:
             self._called_s, self._changed_s = -math.inf, self._clocks.now_s()
         if record.wanted not in health:
             return
-        is_unanswered = bool(floating_address.explain_dead_address(self._site, seen.probes, record.wanted, after_s))
+        is_unanswered = bool(
+            floating_holder_choice.explain_dead_address(self._site, seen.probes, record.wanted, after_s)
+        )
         steady_s = self._called_s - self._changed_s
-        pause_s = floating_address.hook_interval_s(record, steady_s, is_unanswered=is_unanswered)
+        pause_s = floating_holder_choice.hook_interval_s(record, steady_s, is_unanswered=is_unanswered)
         if self._clocks.now_s() - self._called_s >= pause_s:
             stored = await self._save_record(stored, replace(record, node=self._me))
             if self._clocks.now_s() - seen.asked_s <= _CALL_WITHIN_S:
@@ -88,7 +90,7 @@ class FloatingAddressDuty:
             since_wall_s = record.problem_wall_s or self._clocks.wall_s()
             after = replace(record, problem=failure.message, problem_wall_s=since_wall_s)
         else:
-            after = floating_address.confirm_holder(record, self._clocks.wall_s())
+            after = floating_holder_choice.confirm_holder(record, self._clocks.wall_s())
         self._called_s = self._clocks.now_s()
         if bool(after.problem) != bool(record.problem):
             self._changed_s = self._called_s

@@ -136,7 +136,7 @@ class HttpsProbe:
 
 def _build_strict_context(roots: str | None) -> ssl.SSLContext:
     strict = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # `roots` may hold the site's certificate itself: see `pki/site_trust.py`.
+    # `roots` may hold the site's certificate itself: see `pki/site_certificate_pinning.py`.
     strict.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     # The directory is read on demand, so a new root counts at once, and costs no memory before.
     strict.load_verify_locations(capath="/etc/ssl/certs", cadata=roots)

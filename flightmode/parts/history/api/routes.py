@@ -16,7 +16,7 @@ from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS
 from flightmode.errors import RecordUnavailable, RequestWrong
 from flightmode.model import history_record
 from flightmode.model.history_record import HistoryPage, HistorySeries, RecorderStatus, SamplesPage, UptimePage
-from flightmode.parts.history.api.change_tracker import ChangeTracker
+from flightmode.parts.history.api.state_change_buffer import ChangeTracker
 from flightmode.parts.history.recorder.reader import MOST_POINTS, RecordReader
 from flightmode.store import codec
 

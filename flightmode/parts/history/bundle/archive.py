@@ -18,7 +18,7 @@ import tomlkit
 
 from flightmode import __version__
 from flightmode.errors import BundleUnsafe, DirectoryUnwritable, FilesAlreadyExist, FlightmodeError, shell_quote
-from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir, read_config_text
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.operations.status import fetch_full_status
@@ -55,7 +55,7 @@ class BundleSummary:
 
 
 async def create_bundle(
-    here: ClusterDir,
+    cluster_dir: ClusterDir,
     tls: tuple[Path, str],
     target: Path,
     period: tuple[float, float],
@@ -68,20 +68,20 @@ async def create_bundle(
     Then it has written nothing.
     """
     _check_target_writable(target)
-    found = CollectedLogs(dict(texts), dict(missing), read_local_secrets(here))
-    machines = (collect_from_machine(here, name, *period) for name in here.machines)
-    for each in await asyncio.gather(_collect_status(here, tls), *machines):
+    found = CollectedLogs(dict(texts), dict(missing), read_local_secrets(cluster_dir))
+    machines = (collect_from_machine(cluster_dir, name, *period) for name in cluster_dir.machines)
+    for each in await asyncio.gather(_collect_status(cluster_dir, tls), *machines):
         found.files |= each.files
         found.missing |= each.missing
         found.secrets |= each.secrets
-    found.files["flightmode.toml"] = _sanitize_toml(read_config_text(here.path))
+    found.files["flightmode.toml"] = _sanitize_toml(read_config_text(cluster_dir.path))
     return redact_and_write(found, target, *period)
 
 
-async def _collect_status(here: ClusterDir, tls: tuple[Path, str]) -> CollectedLogs:
+async def _collect_status(cluster_dir: ClusterDir, tls: tuple[Path, str]) -> CollectedLogs:
     try:
-        async with operator_client(here, tls) as cluster:
-            status = await fetch_full_status(QuickConfig(here.path), cluster)
+        async with operator_client(cluster_dir, tls) as cluster:
+            status = await fetch_full_status(QuickConfig(cluster_dir.path), cluster)
     except FlightmodeError as failure:
         return CollectedLogs(missing={"status.json": failure.message})
     return CollectedLogs({"status.json": json.dumps(status, indent=2)})

@@ -45,17 +45,17 @@ class CollectedLogs:
     secrets: set[str] = field(default_factory=set)
 
 
-async def collect_from_machine(here: ClusterDir, name: str, from_s: float, to_s: float) -> CollectedLogs:
+async def collect_from_machine(cluster_dir: ClusterDir, name: str, from_s: float, to_s: float) -> CollectedLogs:
     """Return what the machine has about the period.  A failure is an entry in `missing`."""
     found = CollectedLogs()
     try:
-        if _is_local_demo_host(here, name) or here.find_own_node() == name:
-            await read_secrets_and_logs(_run_script_locally, here, name, (from_s, to_s), found)
+        if _is_local_demo_host(cluster_dir, name) or cluster_dir.find_own_node() == name:
+            await read_secrets_and_logs(_run_script_locally, cluster_dir, name, (from_s, to_s), found)
         else:
-            host = await SshHost.connect(name, here.host_of(name), ssh_login_of(here))
+            host = await SshHost.connect(name, cluster_dir.host_of(name), ssh_login_of(cluster_dir))
             try:
                 shell = partial(host.run, within_s=_WITHIN_S)
-                await read_secrets_and_logs(shell, here, name, (from_s, to_s), found)
+                await read_secrets_and_logs(shell, cluster_dir, name, (from_s, to_s), found)
             finally:
                 await host.close()
     except FlightmodeError as failure:
@@ -63,10 +63,10 @@ async def collect_from_machine(here: ClusterDir, name: str, from_s: float, to_s:
     return found
 
 
-def _is_local_demo_host(here: ClusterDir, name: str) -> bool:
+def _is_local_demo_host(cluster_dir: ClusterDir, name: str) -> bool:
     """Whether it is a host of a demo, which has a directory of its own beside the toml."""
-    home = here.path.absolute().parent / name
-    return here.node_locations(name).state_dir.parent.resolve() == home.resolve() and home.is_dir()
+    home = cluster_dir.path.absolute().parent / name
+    return cluster_dir.node_locations(name).state_dir.parent.resolve() == home.resolve() and home.is_dir()
 
 
 async def _run_script_locally(script: str) -> RemoteCommandResult:
@@ -78,20 +78,20 @@ async def _run_script_locally(script: str) -> RemoteCommandResult:
 
 
 async def read_secrets_and_logs(
-    shell: Shell, here: ClusterDir, name: str, period: tuple[float, float], found: CollectedLogs
+    shell: Shell, cluster_dir: ClusterDir, name: str, period: tuple[float, float], found: CollectedLogs
 ) -> None:
     """Add the machine's secrets to `found`, and only then its logs.  Raises what `shell` raises.
 
     The machine may have secrets that the operator's directory has lost, or never had.
     """
-    listed = await shell(_print_secrets_script(here, name))
+    listed = await shell(_print_secrets_script(cluster_dir, name))
     if listed.status != 0:
         found.missing[name] = f"its secrets can't be read, so its logs are left out: {listed.err}"
         return
     for line in listed.out.splitlines():
         file, _, content = line.rpartition(" ")
         found.secrets |= extract_secrets(file, b64decode(content))
-    for file, script in _list_log_scripts(here, name, *period):
+    for file, script in _list_log_scripts(cluster_dir, name, *period):
         # Only the end is sent.  The status of a pipe is that of its last program.
         ran = await shell(f"{{ {script} || echo failed >&2; }} | tail -c {MOST_BYTES}")
         text, path = ran.out, f"{name}/{file}"
@@ -107,19 +107,21 @@ async def read_secrets_and_logs(
             found.missing.setdefault(path, "it has nothing of this period")
 
 
-def _print_secrets_script(here: ClusterDir, name: str) -> str:
+def _print_secrets_script(cluster_dir: ClusterDir, name: str) -> str:
     """The script that prints the name and the content of each file of secrets."""
-    room = shlex.quote(str(here.node_locations(name).secrets_dir))
-    others = [] if _is_local_demo_host(here, name) else [app_paths.ENVIRONMENT, app_paths.STAGING.environment_file]
+    room = shlex.quote(str(cluster_dir.node_locations(name).secrets_dir))
+    others = (
+        [] if _is_local_demo_host(cluster_dir, name) else [app_paths.ENVIRONMENT, app_paths.STAGING.environment_file]
+    )
     return (
         f"set -e; ls {room} >/dev/null; for f in {room}/* {shlex.join(others)}; do "
         'if [ -f "$f" ]; then printf "%s " "${f##*/}"; base64 -w0 <"$f"; echo; fi; done'
     )
 
 
-def _list_log_scripts(here: ClusterDir, name: str, from_s: float, to_s: float) -> Iterator[tuple[str, str]]:
+def _list_log_scripts(cluster_dir: ClusterDir, name: str, from_s: float, to_s: float) -> Iterator[tuple[str, str]]:
     """Yield the name of each file, and the script that prints it."""
-    state_dir, node = here.node_locations(name).state_dir, here.config.nodes.get(name)
+    state_dir, node = cluster_dir.node_locations(name).state_dir, cluster_dir.config.nodes.get(name)
     state, first, last = shlex.quote(str(state_dir)), int(from_s), int(to_s) + 1
     yield "versions.txt", _VERSIONS
     if node is not None:
@@ -131,7 +133,7 @@ def _list_log_scripts(here: ClusterDir, name: str, from_s: float, to_s: float) -
     if node is not None and node.kind is NodeKind.DATABASE:
         rotated = _wrap_to_run_as_owner(state, _rotated_logs_script(f"{state}/{POSTGRES_LOG}", first, last))
         yield POSTGRES_LOG, f"{rotated} | {_time_range_filter(first, last)}"
-    if _is_local_demo_host(here, name):
+    if _is_local_demo_host(cluster_dir, name):
         for path in sorted(state_dir.parent.glob("*.log")):
             yield path.name, f"cat {shlex.quote(str(path))}"
         return

@@ -16,7 +16,7 @@ from dotenv.parser import parse_stream
 from flightmode.errors import BundleUnsafe, shell_quote
 from flightmode.model.text_file import decode_text_file
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.provision.referenced_files import read_named_files
+from flightmode.provision.read_config_referenced_files import read_named_files
 from flightmode.provision.secret_catalog import ALL_SECRETS, NOT_SECRET
 
 SHORTEST: Final = 6
@@ -29,9 +29,9 @@ _QUOTED: Final = re.compile(r'(?m)^\s*"(?:[^"]|"")*"\s+"((?:[^"]|"")*)"')
 _PEM: Final = re.compile(r"-----(?:BEGIN|END) [A-Z ]+-----")
 
 
-def read_local_secrets(here: ClusterDir) -> set[str]:
+def read_local_secrets(cluster_dir: ClusterDir) -> set[str]:
     """Return the values in the operator's directory.  Raises BundleUnsafe if one can't be read."""
-    config, home = here.config, here.path.absolute().parent
+    config, home = cluster_dir.config, cluster_dir.path.absolute().parent
     named = (config.app.secrets_file, config.app.staging.secrets_file)
     found = set[str]()
     try:
@@ -40,12 +40,12 @@ def read_local_secrets(here: ClusterDir) -> set[str]:
         patterns = (x for each in ALL_SECRETS for x in each.paths if not x.endswith(".p12"))
         files += [path for pattern in patterns for path in home.glob(pattern)]
         rooms = [home / "secrets", *home.glob("nodes/*/secrets")]
-        rooms += [here.node_locations(name).secrets_dir for name in config.nodes]
+        rooms += [cluster_dir.node_locations(name).secrets_dir for name in config.nodes]
         files += [path for room in rooms if room.is_dir() for path in room.iterdir()]
         for path in filter(Path.is_file, files):
             found |= extract_secrets(path.name, path.read_bytes())
-        for machine in here.machines:
-            for each in read_named_files(config, here.path.absolute(), machine):
+        for machine in cluster_dir.machines:
+            for each in read_named_files(config, cluster_dir.path.absolute(), machine):
                 # One with a problem, such as its mode, may be in use all the same.
                 if each.keys[-1] not in _PUBLIC and Path(each.source).is_file():
                     found |= extract_secrets("", Path(each.source).read_bytes())

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
+from flightmode.alert.ack_and_flight_records import COPY
 from flightmode.alert.alert_book import AlertBook
 from flightmode.alert.signal import AlertSignal
-from flightmode.alert.user_requests import COPY
 from flightmode.config import locations_of
 from flightmode.config.derived_values import api_url
+from flightmode.model.history_feed_messages import OWN_KEY
 from flightmode.model.history_record import FILE, HistoryEvent, HistoryEventKind
-from flightmode.model.record_news import OWN_KEY
-from flightmode.model.status_page import STATUS_PAGE_DUTY, StatusPagePush
+from flightmode.model.status_page_push_report import STATUS_PAGE_DUTY, StatusPagePush
 from flightmode.parts.history.recorder.writer import RecordWriter
 from flightmode.parts.history.rules.status_page_alerts import status_page_signals
 from flightmode.parts.history.steward.collector import CollectorSources, DatabaseSources, RecordCollector
@@ -24,11 +24,11 @@ from flightmode.parts.history.steward.node_client import HttpsRecordClient
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.health.commit_count import count_commits_and_clients
 from flightmode.postgres.health.log_errors import LogErrorReader
-from flightmode.process.guarded_path import GuardedPath
+from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.steward.duty import Duty, DutyReports
 from flightmode.steward.hooks import AlertSource, StewardHooks, StewardSetup
 from flightmode.steward.loop import StewardClocks
-from flightmode.steward.service_proofs import RequiredService
+from flightmode.steward.probe_service_reachability import RequiredService
 from flightmode.store import codec
 
 if TYPE_CHECKING:
@@ -90,14 +90,14 @@ def _read_alert_book(path: Path) -> AlertBook | None:
 def _build_duties(setup: StewardSetup) -> Iterator[Duty]:
     if setup.config.status_page.bucket:
         # Imported here and below, because most clusters have no status page.
-        from flightmode.parts.history.steward.build_status_page import build_status_page_duty
+        from flightmode.parts.history.steward.status_page_duty_factory import build_status_page_duty
 
         yield build_status_page_duty(setup.config, setup.node)
 
 
 def _list_required_services(config: "Config", node: str) -> Iterator[RequiredService]:
     if config.status_page.bucket:
-        from flightmode.parts.history.steward.build_status_page import probe_bucket_access
+        from flightmode.parts.history.steward.status_page_duty_factory import probe_bucket_access
 
         yield RequiredService("push the status page", _PAGE_PROOF_S, lambda _: probe_bucket_access(config, node))
 

@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 
 from flightmode.errors import FlightmodeError, NoRecord, ReportUnwritable, WrongAnswer, shell_quote
 from flightmode.model import history_record
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.history_record import HistoryPage, UptimePage
 from flightmode.operations.clients.api import ClusterClient, error_from_response
 from flightmode.parts.history.rules.incidents import Incident

@@ -5,6 +5,7 @@ from dataclasses import fields
 from typing import Any, Final
 
 from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.history_feed_messages import OWN_KEY
 from flightmode.model.history_record import (
     LATENCY_BOUNDS_S,
     ClusterSample,
@@ -14,7 +15,6 @@ from flightmode.model.history_record import (
     TrafficCount,
     VerdictDay,
 )
-from flightmode.model.record_news import OWN_KEY
 
 VERSION: Final = 1
 """The file's `user_version`.  A new table, or a column with a default, does not raise it."""

@@ -7,9 +7,9 @@ from typing import Literal
 
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.history_record import HistoryPage, UptimePage
+from flightmode.parts.history.rules.detect_trouble_periods import FRESH_S, record_start_s
 from flightmode.parts.history.rules.merge_records import merge_records
-from flightmode.parts.history.rules.service_periods import seconds_by_verdict
-from flightmode.parts.history.rules.troubles import FRESH_S, record_start_s
+from flightmode.parts.history.rules.up_down_periods import seconds_by_verdict
 
 
 @dataclass(frozen=True, slots=True)

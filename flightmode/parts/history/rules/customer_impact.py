@@ -6,11 +6,11 @@ from dataclasses import dataclass, replace
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.history_record import HistoryEventKind, TrafficCount, sum_counts
 from flightmode.model.plural import format_count
+from flightmode.parts.history.rules.detect_trouble_periods import Trouble, TroubleKind
 from flightmode.parts.history.rules.durations import format_duration
 from flightmode.parts.history.rules.incidents import Incident
 from flightmode.parts.history.rules.merge_records import MergedRecord
-from flightmode.parts.history.rules.service_periods import NOTABLE_S, seconds_by_verdict
-from flightmode.parts.history.rules.troubles import Trouble, TroubleKind
+from flightmode.parts.history.rules.up_down_periods import NOTABLE_S, seconds_by_verdict
 
 _REPORTED_S = 10.0
 """A proxy reports an error up to this long after it happened."""

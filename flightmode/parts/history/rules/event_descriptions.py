@@ -7,8 +7,8 @@ from typing import Final
 from flightmode.model.cluster_state import is_planned_change
 from flightmode.model.history_record import HistoryEvent, HistoryEventKind
 from flightmode.model.plural import format_count
+from flightmode.parts.history.rules.detect_trouble_periods import SILENT, is_leader_change
 from flightmode.parts.history.rules.durations import format_duration
-from flightmode.parts.history.rules.troubles import SILENT, is_leader_change
 
 
 class TimelineTone(StrEnum):

@@ -7,11 +7,11 @@ from typing import Final
 
 from flightmode.model.history_record import HistoryEvent, HistoryEventKind
 from flightmode.model.policy import Policy
+from flightmode.parts.history.rules.detect_trouble_periods import Trouble, TroubleKind
 from flightmode.parts.history.rules.incidents import Incident
 from flightmode.parts.history.rules.merge_records import MergedRecord
-from flightmode.parts.history.rules.service_periods import old_primary_silence_s
-from flightmode.parts.history.rules.severity import join_repeats, was_replaced_while_away
-from flightmode.parts.history.rules.troubles import Trouble, TroubleKind
+from flightmode.parts.history.rules.rank_incident_failures import join_repeats, was_replaced_while_away
+from flightmode.parts.history.rules.up_down_periods import old_primary_silence_s
 
 _STEP_S: Final = 1.0
 """What an election, a promotion or a proxy's change of server may take."""

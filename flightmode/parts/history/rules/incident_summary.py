@@ -8,15 +8,15 @@ from typing import Final
 from flightmode.model.history_record import HistoryEvent, HistoryEventKind
 from flightmode.model.policy import Policy
 from flightmode.parts.history.rules.customer_impact import CustomerImpact, measure_impact
+from flightmode.parts.history.rules.detect_trouble_periods import TroubleKind, is_lead_taken_back
 from flightmode.parts.history.rules.durations import format_duration
 from flightmode.parts.history.rules.incident_phases import IncidentPhase, measure_phases
 from flightmode.parts.history.rules.incident_triggers import describe_triggers
 from flightmode.parts.history.rules.incidents import Incident
 from flightmode.parts.history.rules.merge_records import MergedRecord
-from flightmode.parts.history.rules.prevention import PreventiveCheck, list_preventive_checks
-from flightmode.parts.history.rules.severity import may_lose_commits
+from flightmode.parts.history.rules.postmortem_prevention_advice import PreventiveCheck, list_preventive_checks
+from flightmode.parts.history.rules.rank_incident_failures import may_lose_commits
 from flightmode.parts.history.rules.timeline import TimelineLine, build_timeline, describe_record_gaps
-from flightmode.parts.history.rules.troubles import TroubleKind, is_lead_taken_back
 
 _RESTORED: Final = "a person restored "
 _DEPLOY_S: Final = 3600.0
@@ -118,9 +118,9 @@ def _describe_requests(merged: MergedRecord, events: Sequence[HistoryEvent]) -> 
     A command asks under the operator's name too, so the record can't tell that a person did it.
     """
     deploys = [each.event for each in merged.facts if each.event.kind == HistoryEventKind.DEPLOY]
-    for deed in (each for each in events if each.kind == HistoryEventKind.DEED):
-        before = [each for each in deploys if 0 <= deed.wall_s - each.wall_s <= _DEPLOY_S]
-        if deed.code in ("drain", "undrain") and before and before[-1].level == "began":
+    for entry in (each for each in events if each.kind == HistoryEventKind.DEED):
+        before = [each for each in deploys if 0 <= entry.wall_s - each.wall_s <= _DEPLOY_S]
+        if entry.code in ("drain", "undrain") and before and before[-1].level == "began":
             yield f"A {before[-1].code} ran meanwhile."
         else:
-            yield f"Meanwhile, {deed.who} asked for: {deed.text}."
+            yield f"Meanwhile, {entry.who} asked for: {entry.text}."

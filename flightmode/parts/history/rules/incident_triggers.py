@@ -5,18 +5,18 @@ from typing import Final
 
 from flightmode.model.cluster_state import FORCED, is_planned_change
 from flightmode.model.history_record import HistoryEvent, HistoryEventKind
+from flightmode.parts.history.rules.detect_trouble_periods import Trouble, TroubleKind, is_lead_taken_back
 from flightmode.parts.history.rules.durations import format_duration
 from flightmode.parts.history.rules.incidents import Incident
 from flightmode.parts.history.rules.merge_records import MergedRecord
-from flightmode.parts.history.rules.service_periods import old_primary_silence_s
-from flightmode.parts.history.rules.severity import (
+from flightmode.parts.history.rules.rank_incident_failures import (
     IncidentFailure,
     join_repeats,
     rank_failures,
     was_replaced_while_away,
 )
 from flightmode.parts.history.rules.timeline import BEFORE_S
-from flightmode.parts.history.rules.troubles import Trouble, TroubleKind, is_lead_taken_back
+from flightmode.parts.history.rules.up_down_periods import old_primary_silence_s
 
 _UNKNOWN: Final = "The trigger is unknown: no node recorded a cause."
 _OFFERED_S: Final = 10.0

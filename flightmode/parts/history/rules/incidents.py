@@ -9,9 +9,14 @@ from flightmode.model.cluster_state import is_planned_change
 from flightmode.model.drill import NEW_LEADER, SETTLE_S, WITH_FAULT, DrillVerdict
 from flightmode.model.history_record import HistoryEvent, HistoryEventKind
 from flightmode.model.plural import format_count
+from flightmode.parts.history.rules.detect_trouble_periods import (
+    Trouble,
+    TroubleKind,
+    find_troubles,
+    is_lead_taken_back,
+)
 from flightmode.parts.history.rules.merge_records import MergedRecord
-from flightmode.parts.history.rules.severity import BLINK_S, IncidentFailure, rank_failures
-from flightmode.parts.history.rules.troubles import Trouble, TroubleKind, find_troubles, is_lead_taken_back
+from flightmode.parts.history.rules.rank_incident_failures import BLINK_S, IncidentFailure, rank_failures
 
 QUIET_S: Final = 120.0
 """Troubles that are further apart are two incidents."""

@@ -7,7 +7,7 @@ from typing import Final
 
 from flightmode.model.history_record import HistoryEvent, HistoryEventKind, HistoryPage, TrafficCount, VerdictSpan
 from flightmode.parts.history.rules.clock_correction import NodeClock
-from flightmode.parts.history.rules.service_periods import ServicePeriod, split_into_periods
+from flightmode.parts.history.rules.up_down_periods import ServicePeriod, split_into_periods
 
 _SAME_S: Final = 30.0
 """Two nodes that notice the same change within this time have seen one fact."""

@@ -5,7 +5,7 @@ from typing import Final
 
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.errors import StatusPageNotPushed
-from flightmode.model.status_page import StatusPagePush
+from flightmode.model.status_page_push_report import StatusPagePush
 
 _AWAY_S: Final = 300.0
 """A shorter outage of the storage is not worth a message."""

@@ -9,25 +9,25 @@ from flightmode.backup.time_parsing import format_full_time
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.history_record import KEPT_DAYS, HistoryEvent, HistoryEventKind
 from flightmode.model.plural import format_count
-from flightmode.parts.history.rules.durations import format_duration
-from flightmode.parts.history.rules.event_descriptions import TimelineTone, describe_event
-from flightmode.parts.history.rules.incident_phases import find_primary_open_event
-from flightmode.parts.history.rules.incidents import Incident
-from flightmode.parts.history.rules.merge_records import MergedEvent, MergedRecord
-from flightmode.parts.history.rules.service_periods import (
-    NOTABLE_S,
-    ServicePeriod,
-    old_primary_silence_s,
-    seconds_by_verdict,
-    split_into_periods,
-)
-from flightmode.parts.history.rules.troubles import (
+from flightmode.parts.history.rules.detect_trouble_periods import (
     FRESH_S,
     OF_A_FAILOVER,
     SILENT,
     TroubleKind,
     is_leader_change,
     record_start_s,
+)
+from flightmode.parts.history.rules.durations import format_duration
+from flightmode.parts.history.rules.event_descriptions import TimelineTone, describe_event
+from flightmode.parts.history.rules.incident_phases import find_primary_open_event
+from flightmode.parts.history.rules.incidents import Incident
+from flightmode.parts.history.rules.merge_records import MergedEvent, MergedRecord
+from flightmode.parts.history.rules.up_down_periods import (
+    NOTABLE_S,
+    ServicePeriod,
+    old_primary_silence_s,
+    seconds_by_verdict,
+    split_into_periods,
 )
 
 BEFORE_S: Final = 900.0

@@ -12,15 +12,15 @@ import structlog
 
 from flightmode.alert.alert_book import AlertBook
 from flightmode.errors import PostgresError, RecordUnwritable, StoreError
+from flightmode.model.history_feed_messages import RecordNews, RecordNewsRequest
 from flightmode.model.history_record import EVERY_S, ClusterSample, HistoryEvent, HistoryEventKind
-from flightmode.model.record_news import RecordNews, RecordNewsRequest
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter
+from flightmode.parts.history.steward.availability_spans import VerdictSpans
 from flightmode.parts.history.steward.etcd_events import EtcdEventReader
+from flightmode.parts.history.steward.event_flood_limits import ErrorAggregator, EventQuota
 from flightmode.parts.history.steward.node_client import RecordNodeClient
-from flightmode.parts.history.steward.peer_poller import PeerPoller
-from flightmode.parts.history.steward.rate_limits import ErrorAggregator, EventQuota
+from flightmode.parts.history.steward.peer_clock_poller import PeerPoller
 from flightmode.parts.history.steward.traffic_counts import TrafficCounter
-from flightmode.parts.history.steward.verdict_spans import VerdictSpans
 from flightmode.postgres.health.log_errors import LogErrorReader
 from flightmode.steward.loop import StewardClocks
 

@@ -4,13 +4,13 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Final
 
+from flightmode.alert.ack_and_flight_records import DUTY
 from flightmode.alert.alert_book import AlertBook
-from flightmode.alert.user_requests import DUTY
 from flightmode.model.audit_log import AuditLogRecord
 from flightmode.model.cluster_state import LeaderChange
 from flightmode.model.drill import DRILL_DUTY, DrillsRecord, DrillVerdict
+from flightmode.model.history_feed_messages import cut_before_quotation, describe_error_code, term_start_event
 from flightmode.model.history_record import HistoryEvent, HistoryEventKind
-from flightmode.model.record_news import cut_before_quotation, describe_error_code, term_start_event
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 
@@ -79,10 +79,10 @@ def _alert_events(book: AlertBook) -> Iterator[HistoryEvent]:
 
 
 def _audit_events(log: AuditLogRecord) -> Iterator[HistoryEvent]:
-    for deed in log.deeds:
-        text, code = cut_before_quotation(deed.what), deed.what.partition(" ")[0]
-        key = f"deed:{deed.who}:{code}:{deed.wall_s:.3f}"
-        yield HistoryEvent(deed.wall_s, HistoryEventKind.DEED, text, code=code, key=key, who=deed.who)
+    for entry in log.deeds:
+        text, code = cut_before_quotation(entry.what), entry.what.partition(" ")[0]
+        key = f"deed:{entry.who}:{code}:{entry.wall_s:.3f}"
+        yield HistoryEvent(entry.wall_s, HistoryEventKind.DEED, text, code=code, key=key, who=entry.who)
 
 
 def _drill_events(drills: DrillsRecord) -> Iterator[HistoryEvent]:

@@ -13,8 +13,8 @@ from flightmode.errors import FlightmodeError, RecordUnreadable
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.history_record import UPTIME_PATH, UptimePage
 from flightmode.model.status import Status
-from flightmode.model.status_page import STATUS_PAGE_DUTY, StatusPagePush
-from flightmode.parts.history.rules.status_page import current_verdict, first_day_start_s, render_status_page
+from flightmode.model.status_page_push_report import STATUS_PAGE_DUTY, StatusPagePush
+from flightmode.parts.history.rules.status_page_html import current_verdict, first_day_start_s, render_status_page
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec

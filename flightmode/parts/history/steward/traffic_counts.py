@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from itertools import zip_longest
 from typing import Final
 
+from flightmode.model.history_feed_messages import ReportedTotals
 from flightmode.model.history_record import (
     LATENCY_BOUNDS_S,
     ClusterSample,
@@ -14,7 +15,6 @@ from flightmode.model.history_record import (
     TrafficCount,
 )
 from flightmode.model.plural import format_count
-from flightmode.model.record_news import ReportedTotals
 from flightmode.model.traffic_totals import TrafficTotals
 
 _QUIET_S: Final = 60.0

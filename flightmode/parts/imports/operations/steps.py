@@ -14,33 +14,33 @@ from typing import Any, Final, TypeVar
 import psycopg
 
 from flightmode.errors import CopyDiffers, ImportFailed, ImportRefused, SourceNotCleaned, SourceUnreachable
-from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.imports.postgres import function_search_paths, table_contents
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.parts.imports.postgres import compare_and_copy_rows, temporary_function_search_path
 from flightmode.parts.imports.postgres.checks import (
     KEPT_FREE,
     describe_nonempty_target,
     list_changed_keys,
     list_path_bound_functions,
 )
-from flightmode.parts.imports.postgres.code_analysis import list_custom_settings
+from flightmode.parts.imports.postgres.compare_and_copy_rows import Digest
 from flightmode.parts.imports.postgres.connections import (
     begin_snapshot,
     fetch_column,
     format_error,
     open_source_session,
 )
-from flightmode.parts.imports.postgres.constraints import suspend_constraints
+from flightmode.parts.imports.postgres.copy_database_settings import can_affect_results
 from flightmode.parts.imports.postgres.dump_archive import hash_schema
-from flightmode.parts.imports.postgres.facts import ImportedTable, SourceFacts, format_name_list
-from flightmode.parts.imports.postgres.settings import can_affect_results
-from flightmode.parts.imports.postgres.source import ImportSource
+from flightmode.parts.imports.postgres.fact_types import ImportedTable, SourceFacts, format_name_list
+from flightmode.parts.imports.postgres.search_path_dependents import list_custom_settings
+from flightmode.parts.imports.postgres.source_address_and_provider import ImportSource
 from flightmode.parts.imports.postgres.subscription import (
     ImportSubscription,
     drop_slot_and_publication,
     manual_cleanup_sql,
 )
-from flightmode.parts.imports.postgres.table_contents import Digest
-from flightmode.parts.imports.postgres.target import ImportRecord, ImportTarget
+from flightmode.parts.imports.postgres.suspend_constraints import suspend_constraints
+from flightmode.parts.imports.postgres.temporary_target_database import ImportRecord, ImportTarget
 from flightmode.postgres.sql.connection import Connection
 
 T = TypeVar("T")
@@ -147,24 +147,24 @@ class ImportSteps:
                 yield other
 
         views = _list_readable_views(theirs.views)
-        hashing = table_contents.hash_tables(opener, [*theirs.tables, *views], self.jobs, theirs.path)
+        hashing = compare_and_copy_rows.hash_tables(opener, [*theirs.tables, *views], self.jobs, theirs.path)
         found = await self.run_with_progress("hashing the rows on the source", hashing)
         others = await self._hash_noncritical_objects(opener, record, theirs)
-        of_views = {key: found.pop(key) for key in map(table_contents.unique_table_key, views)}
-        return ContentHashes(found, await table_contents.hash_large_objects(link), of_views, others=others)
+        of_views = {key: found.pop(key) for key in map(compare_and_copy_rows.unique_table_key, views)}
+        return ContentHashes(found, await compare_and_copy_rows.hash_large_objects(link), of_views, others=others)
 
     async def _hash_noncritical_objects(
-        self, opener: table_contents.Opener, record: ImportRecord, theirs: SourceFacts
+        self, opener: compare_and_copy_rows.Opener, record: ImportRecord, theirs: SourceFacts
     ) -> dict[str, object]:
         """Hash what may differ in a copy that is still of use."""
         tables = [
             replace(each, columns=each.search_columns, generated=()) for each in theirs.tables if each.search_columns
         ]
-        searched = await table_contents.hash_tables(opener, tables, self.jobs, theirs.path)
+        searched = await compare_and_copy_rows.hash_tables(opener, tables, self.jobs, theirs.path)
         async with self.target.connect_as_superuser(record.name) as copy:
             extensions = await fetch_column(copy, "SELECT extname FROM pg_extension")
         async with opener() as link:
-            marked = await table_contents.hash_extension_tables(link, extensions)
+            marked = await compare_and_copy_rows.hash_extension_tables(link, extensions)
         return {f"the generated tsvector of {name}": each for name, each in searched.items()} | {
             f"the extension's table {name}": each for name, each in marked.items()
         }
@@ -191,15 +191,15 @@ class ImportSteps:
 
     async def hash_copy(self, record: ImportRecord, tables: Sequence[ImportedTable]) -> ContentHashes:
         """Hash the copy."""
-        hashing = table_contents.hash_tables(partial(self.target.connect_to_copy, record), tables, self.jobs)
+        hashing = compare_and_copy_rows.hash_tables(partial(self.target.connect_to_copy, record), tables, self.jobs)
         found = await self.run_with_progress("hashing the rows of the copy", hashing)
         async with self.target.connect_to_copy(record) as link:
-            return ContentHashes(found, await table_contents.hash_large_objects(link))
+            return ContentHashes(found, await compare_and_copy_rows.hash_large_objects(link))
 
     async def refresh_views(self, record: ImportRecord, views: Sequence[ImportedTable]) -> None:
         """Compute the copy's materialized views."""
         async with self.target.connect_as_application(record) as link:
-            work = table_contents.refresh_views(link, views)
+            work = compare_and_copy_rows.refresh_views(link, views)
             await self.run_with_progress("refreshing materialized views", work)
 
     async def compare_views(
@@ -207,8 +207,8 @@ class ImportSteps:
     ) -> list[str]:
         """Name the materialized views that differ.  PostgreSQL can't load old rows into one."""
         opener = partial(self.target.connect_to_copy, record)
-        hashing = table_contents.hash_tables(opener, _list_readable_views(views), self.jobs)
-        unread = [table_contents.unique_table_key(each) for each in views if not each.columns]
+        hashing = compare_and_copy_rows.hash_tables(opener, _list_readable_views(views), self.jobs)
+        unread = [compare_and_copy_rows.unique_table_key(each) for each in views if not each.columns]
         return list_changed_keys(expected.views, await hashing) + unread
 
     def suspend_constraints(
@@ -242,7 +242,7 @@ class ImportSteps:
     async def set_function_search_paths(self, record: ImportRecord, theirs: SourceFacts) -> None:
         """Let the copy's functions find what they find on the source."""
         async with self.target.connect_as_superuser(record.name) as link:
-            await function_search_paths.set_temporary_paths(link, record.name, theirs.path, theirs.helpers)
+            await temporary_function_search_path.set_temporary_paths(link, record.name, theirs.path, theirs.helpers)
 
     async def check_target_empty(self, record: ImportRecord) -> None:
         """Raise ImportRefused if somebody has put objects into the target database."""
@@ -256,7 +256,7 @@ class ImportSteps:
         await ImportSubscription(self.target, record).set_enabled(on=False)
         kept = list_path_bound_functions(theirs, self.target.config.pg_major)
         async with self.target.connect_as_superuser(record.name) as link:
-            await function_search_paths.reset_temporary_paths(link, record.name, theirs.path, kept)
+            await temporary_function_search_path.reset_temporary_paths(link, record.name, theirs.path, kept)
         await self.target.rename_copy(replace(record, phase="done", definitions={}))
 
     async def remove_import(self, record: ImportRecord, *, without_source: bool = False) -> None:

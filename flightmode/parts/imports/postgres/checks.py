@@ -3,16 +3,16 @@
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from flightmode.parts.imports.postgres.code_analysis import (
+from flightmode.parts.imports.postgres.copy_database_settings import LOCALES, is_like_c_locale
+from flightmode.parts.imports.postgres.excluded_object_dependents import find_omission_obstacles
+from flightmode.parts.imports.postgres.fact_types import ImportRequest, SourceFacts, TargetFacts, format_name_list
+from flightmode.parts.imports.postgres.locales import describe_locale_change, find_locale_obstacles, list_needed_locales
+from flightmode.parts.imports.postgres.role_checks import find_role_obstacles, list_role_notes
+from flightmode.parts.imports.postgres.search_path_dependents import (
     find_path_bound_functions,
     find_shared_inheritors,
     find_unrefreshable_views,
 )
-from flightmode.parts.imports.postgres.excluded_objects import find_omission_obstacles
-from flightmode.parts.imports.postgres.facts import ImportRequest, SourceFacts, TargetFacts, format_name_list
-from flightmode.parts.imports.postgres.locales import describe_locale_change, find_locale_obstacles, list_needed_locales
-from flightmode.parts.imports.postgres.role_checks import find_role_obstacles, list_role_notes
-from flightmode.parts.imports.postgres.settings import LOCALES, is_like_c_locale
 from flightmode.parts.imports.postgres.source_inspection import OLDEST
 
 FIXED_PATH_SINCE: Final = 17

@@ -8,10 +8,10 @@ import psycopg
 from psycopg import sql
 
 from flightmode.errors import ImportRefused, SourceUnreachable
-from flightmode.parts.imports.postgres.source import ImportSource
+from flightmode.parts.imports.postgres.source_address_and_provider import ImportSource
 from flightmode.postgres.sql.connection import Connection
-from flightmode.postgres.sql.data_session import DataSession
 from flightmode.postgres.sql.login import connect_as_client
+from flightmode.postgres.sql.row_transfer_session import DataSession
 
 
 async def connect(conninfo: str, **more: Any) -> Connection:

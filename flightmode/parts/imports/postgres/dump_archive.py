@@ -8,11 +8,11 @@ from typing import Final
 
 from flightmode import process
 from flightmode.errors import ImportFailed
-from flightmode.parts.imports.postgres.code_analysis import LoadOrder
 from flightmode.parts.imports.postgres.dump_splitter import hash_entries
-from flightmode.parts.imports.postgres.facts import SourceFacts
-from flightmode.parts.imports.postgres.search_path import join_path, list_ddl_schemas
-from flightmode.parts.imports.postgres.source import ImportSource
+from flightmode.parts.imports.postgres.fact_types import SourceFacts
+from flightmode.parts.imports.postgres.search_path_dependents import LoadOrder
+from flightmode.parts.imports.postgres.search_path_parsing import join_path, list_ddl_schemas
+from flightmode.parts.imports.postgres.source_address_and_provider import ImportSource
 
 _SHOWN: Final = 1500
 _SKIPPED: Final = re.compile(

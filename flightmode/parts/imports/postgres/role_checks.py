@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
-from flightmode.config.databases import is_valid_owner_name
-from flightmode.parts.imports.postgres.code_analysis import find_current_role_users, list_identifiers
-from flightmode.parts.imports.postgres.facts import ImportRequest, SourceFacts, TargetFacts, format_name_list
-from flightmode.parts.imports.postgres.search_path import USER
+from flightmode.config.database_owner_rules import is_valid_owner_name
+from flightmode.parts.imports.postgres.fact_types import ImportRequest, SourceFacts, TargetFacts, format_name_list
+from flightmode.parts.imports.postgres.search_path_dependents import find_current_role_users, list_identifiers
+from flightmode.parts.imports.postgres.search_path_parsing import USER
 
 
 def find_role_obstacles(theirs: SourceFacts, ours: TargetFacts, request: ImportRequest) -> Iterator[str]:

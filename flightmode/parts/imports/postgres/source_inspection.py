@@ -7,10 +7,10 @@ from typing import Any, Final, LiteralString
 import psycopg
 
 from flightmode.errors import RequestWrong
-from flightmode.parts.imports.postgres import excluded_objects
-from flightmode.parts.imports.postgres.code_analysis import CodeDefinition, find_path_inheritors
+from flightmode.parts.imports.postgres import excluded_object_dependents
 from flightmode.parts.imports.postgres.connections import connect, fetch_column, fetch_rows, fetch_value, format_error
-from flightmode.parts.imports.postgres.facts import (
+from flightmode.parts.imports.postgres.copy_database_settings import read_settings
+from flightmode.parts.imports.postgres.fact_types import (
     ImportedTable,
     ImportRequest,
     SourceExtension,
@@ -19,9 +19,9 @@ from flightmode.parts.imports.postgres.facts import (
     SourceRowPolicy,
 )
 from flightmode.parts.imports.postgres.locales import sample_locale_behavior
-from flightmode.parts.imports.postgres.search_path import resolve_path, translate_path_for_owners
-from flightmode.parts.imports.postgres.settings import read_settings
-from flightmode.parts.imports.postgres.source import ImportSource, detect_provider
+from flightmode.parts.imports.postgres.search_path_dependents import CodeDefinition, find_path_inheritors
+from flightmode.parts.imports.postgres.search_path_parsing import resolve_path, translate_path_for_owners
+from flightmode.parts.imports.postgres.source_address_and_provider import ImportSource, detect_provider
 from flightmode.postgres.sql.connection import Connection
 
 OLDEST: Final = 12
@@ -304,9 +304,9 @@ async def _inspect_exclusions(link: Connection, found: SourceFacts) -> SourceFac
     excluded, unwanted = [*found.excluded_schemas], [x.name for x in found.excluded_extensions]
     if not (excluded or unwanted or found.foreign_tables):
         return found
-    dependents = await _query_user_objects(link, excluded, excluded_objects.DEPENDENTS, unwanted, excluded)
-    names = await _query_user_objects(link, excluded, excluded_objects.NAMES, unwanted, excluded)
-    mentions = excluded_objects.find_referring_functions(found.definitions, names, found.path)
+    dependents = await _query_user_objects(link, excluded, excluded_object_dependents.DEPENDENTS, unwanted, excluded)
+    names = await _query_user_objects(link, excluded, excluded_object_dependents.NAMES, unwanted, excluded)
+    mentions = excluded_object_dependents.find_referring_functions(found.definitions, names, found.path)
     return replace(found, dependents=[each for (each,) in dependents], mentions=mentions)
 
 

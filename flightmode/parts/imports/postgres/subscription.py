@@ -20,9 +20,9 @@ from flightmode.parts.imports.postgres.connections import (
     fetch_value,
     open_source_session,
 )
-from flightmode.parts.imports.postgres.facts import ImportedTable
-from flightmode.parts.imports.postgres.source import ImportSource
-from flightmode.parts.imports.postgres.target import ImportRecord, ImportTarget
+from flightmode.parts.imports.postgres.fact_types import ImportedTable
+from flightmode.parts.imports.postgres.source_address_and_provider import ImportSource
+from flightmode.parts.imports.postgres.temporary_target_database import ImportRecord, ImportTarget
 from flightmode.postgres.sql.connection import Connection
 
 _POLL_S: Final = 0.2

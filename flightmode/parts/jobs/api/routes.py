@@ -12,9 +12,9 @@ from starlette.responses import JSONResponse, Response
 
 from flightmode.api.endpoint import ETCD_SILENT, GET, Route
 from flightmode.api.routes.alerts import AlertSources
-from flightmode.api.routes.status import ApiAnswer
+from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import KNOWN, OWNER
-from flightmode.api.state.agent_state import AgentStateReader
+from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.errors import RecordUnreadable
 from flightmode.model.jobs import JOBS_DUTY, CachedJobRuns, JobsReport, runs_file_name
 from flightmode.store import codec, keys

@@ -24,7 +24,7 @@ from flightmode.model.jobs import (
     ScheduledJob,
 )
 from flightmode.postgres.internal_databases import create_own_database, open_own_database
-from flightmode.postgres.jobs_database import JobsConnection, connect_through_proxy
+from flightmode.postgres.jobs_database_connection import JobsConnection, connect_through_proxy
 from flightmode.postgres.settings import PostgresConfig
 
 _NOW: Final = "extract(epoch FROM clock_timestamp())::float8"

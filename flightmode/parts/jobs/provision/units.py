@@ -5,12 +5,12 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
+from flightmode.config.app_machine_selection import app_machines
 from flightmode.config.derived_values import jobs_of
-from flightmode.config.machines import app_machines
 from flightmode.model import app_paths
 from flightmode.model.app_paths import JOB_SETTINGS
+from flightmode.model.host_process_releases import CURRENT
 from flightmode.model.jobs import GRACE_S, JobRunnerSettings
-from flightmode.model.processes import CURRENT
 from flightmode.parts.app.provision.units import render_sandbox
 from flightmode.provision.desired_state import PROXY, UNITS, DesiredFile, DesiredHost, HostBundle, Ownership, unit_files
 from flightmode.provision.host_facts import HostFacts

@@ -6,7 +6,7 @@ from typing import Final
 
 from flightmode.config.cron_schedule import format_local_time
 from flightmode.errors import JobCutOff, JobFailed, JobMissed, JobsUnknown
-from flightmode.model.duration import humanize_duration
+from flightmode.model.format_duration import humanize_duration
 from flightmode.model.jobs import JobRun, JobRunState, JobsReport, JobStatus
 
 STALE_S: Final = 180.0

@@ -7,10 +7,10 @@ from flightmode.config import locations_of
 from flightmode.config.derived_values import api_url, jobs_of
 from flightmode.model.jobs import JOBS_DUTY
 from flightmode.parts.jobs.postgres.claims import JobsDatabase
-from flightmode.parts.jobs.steward.jobs_duty import EVERY_S, JobsDuty
+from flightmode.parts.jobs.steward.job_upkeep_duty import EVERY_S, JobsDuty
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.settings import APPLICATION
-from flightmode.process.guarded_path import GuardedPath
+from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.hooks import StewardSetup

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
-from flightmode.model.staging_copy import SOCKET
+from flightmode.model.staging_copy_record import SOCKET
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.hooks import StewardHooks, StewardSetup
 
@@ -14,8 +14,8 @@ from flightmode.steward.hooks import StewardHooks, StewardSetup
 def _build_duties(setup: StewardSetup) -> Iterator[Duty]:
     if not setup.has_database:
         return
-    from flightmode.parts.staging.steward.copy_runner import StagingCopyRunner
-    from flightmode.parts.staging.steward.staging_duty import EVERY_S, NAME, StagingDuty, StagingRecordFile
+    from flightmode.parts.staging.steward.copy_lifetime_duty import EVERY_S, NAME, StagingDuty, StagingRecordFile
+    from flightmode.parts.staging.steward.start_stop_copy import StagingCopyRunner
 
     server, room = setup.postgres_config(), locations_of(setup.config, setup.node).staging_dir
     user = setup.config.postgres.staging_user

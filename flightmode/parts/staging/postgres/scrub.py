@@ -14,12 +14,12 @@ from psycopg import sql
 
 from flightmode import process
 from flightmode.errors import PostgresCommandFailed, RequestWrong
-from flightmode.model import drill_rows, jobs
-from flightmode.parts.staging.postgres.credentials import run_psql_script
+from flightmode.model import drill_database_name, jobs
+from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
 from flightmode.parts.staging.postgres.scrub_role import PRISTINE, allow_functions, allow_settings, grant_scrub_rights
 from flightmode.postgres.settings import STAND_IN, SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.connection import HOME, fetch_rows, local_connection
-from flightmode.postgres.sql.raw_names import build_dbname_argument, list_databases
+from flightmode.postgres.sql.non_utf8_names import build_dbname_argument, list_databases
 
 _HELP: Final = "flightmode staging up --help"
 _APPLICATION: Final = "scrub"
@@ -105,7 +105,7 @@ def choose_database(names: Sequence[str], wanted: str | None) -> str:
             return wanted
         text = f"there is no database {wanted!r}; the databases are: {', '.join(names)}"
         raise RequestWrong(text, hint=_HELP)
-    theirs = [name for name in names if name not in (HOME, jobs.DATABASE, drill_rows.DATABASE)]
+    theirs = [name for name in names if name not in (HOME, jobs.DATABASE, drill_database_name.DATABASE)]
     if len(theirs) > 1:
         text = f"several databases exist: choose one to scrub with --database: {', '.join(theirs)}"
         raise RequestWrong(text, hint=_HELP)

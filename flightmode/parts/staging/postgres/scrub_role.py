@@ -7,8 +7,8 @@ role may change all rows and ordinary roles of the copy, but can reach neither p
 import re
 from typing import Final
 
-from flightmode.parts.staging.postgres.credentials import run_psql_script
-from flightmode.parts.staging.postgres.roles import FILE_ROLES, NO_FILE_FUNCTIONS
+from flightmode.parts.staging.postgres.demote_roles_grant_logins import FILE_ROLES, NO_FILE_FUNCTIONS
+from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
 from flightmode.postgres.settings import STAND_IN, PostgresConfig
 
 PRISTINE: Final = "template0"

@@ -5,7 +5,7 @@ from dataclasses import replace
 from shlex import quote
 
 from flightmode.config import Config
-from flightmode.model.staging_copy import STAGING_USER
+from flightmode.model.staging_copy_record import STAGING_USER
 from flightmode.parts.staging.provision import units
 from flightmode.parts.staging.provision.units import RULES, STAGING, STAGING_SOCKET, TABLE
 from flightmode.provision.desired_state import (

@@ -4,8 +4,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.entry_site import entry_machines, normalize_domain
-from flightmode.config.machines import find_staging_machine
+from flightmode.config.app_machine_selection import find_staging_machine
+from flightmode.config.derive_entry_site import entry_machines, normalize_domain
 from flightmode.model.staging_site import SECRET, StagingSite, digest_password
 from flightmode.pki import create_missing_secrets, read_secret
 from flightmode.provision.desired_state import HostBundle

@@ -10,8 +10,8 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.config.derived_values import client_hba_rules
 from flightmode.config.proxy import ProxyPool
-from flightmode.machine.nat import listen_address
-from flightmode.proxy.settings import Settings, build_data_path_settings
+from flightmode.machine.nat_listen_address import listen_address
+from flightmode.proxy.rust_proxy_settings import Settings, build_data_path_settings
 
 USERS: Final = "proxy-users"
 COPY: Final = "copy"

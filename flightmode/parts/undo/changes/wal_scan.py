@@ -11,11 +11,11 @@ from flightmode import process
 from flightmode.errors import PostgresCommandFailed
 from flightmode.model.backup_archive import AT_ONCE, WalSegment
 from flightmode.model.lsn import Lsn
-from flightmode.parts.undo.changes.catalogs import CatalogHistory
+from flightmode.parts.undo.changes.table_name_history import CatalogHistory
 from flightmode.parts.undo.changes.wal_record import WalRecord, read_wal_record
 from flightmode.parts.undo.changes.waldump_parser import MANAGERS, CommittedTransaction, TransactionTally, last_lsn
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.system import files
+from flightmode.postgres.system import durable_file_operations
 
 _BATCH_BYTES: Final = 64 << 20
 _ENVIRONMENT: Final = {"LC_ALL": "C", "TZ": "UTC"}
@@ -38,7 +38,7 @@ def copy_segment(config: PostgresConfig, source: Path, into: Path, begin: Lsn) -
     # pg_waldump may open `into` at any moment, to read the end of a record.
     draft = into.with_suffix(".draft")
     try:
-        files.copy(source, draft)
+        durable_file_operations.copy(source, draft)
     except FileNotFoundError:
         return False
     with draft.open("rb") as file:
@@ -47,7 +47,7 @@ def copy_segment(config: PostgresConfig, source: Path, into: Path, begin: Lsn) -
     if struct.unpack_from("=Q", header, 8) != (begin,) or not source.exists():
         draft.unlink()
         return False
-    files.chown_to_postgres(config, draft)
+    durable_file_operations.chown_to_postgres(config, draft)
     draft.replace(into)
     return True
 

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from flightmode.model.lsn import Lsn
-from flightmode.parts.undo.changes.catalogs import CatalogEdit, CatalogHistory
+from flightmode.parts.undo.changes.table_name_history import CatalogEdit, CatalogHistory
 from flightmode.parts.undo.changes.wal_record import File, WalRecord
 
 MANAGERS: Final = ("Heap", "Heap2", "Transaction", "XLOG", "Standby")

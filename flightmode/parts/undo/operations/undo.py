@@ -12,24 +12,24 @@ from typing import Final
 
 from flightmode.errors import FlightmodeError, NotConfirmed, RequestWrong, UndoBlocked, UndoRefused
 from flightmode.model.lsn import Lsn
-from flightmode.model.transaction import ObjectLoss, TransactionId
-from flightmode.model.undo import TableRepair, UndoRowState, describe_undo_caveats
-from flightmode.operations.backups.restore import NodeRestore
-from flightmode.operations.local.progress import Caution
-from flightmode.parts.undo.changes.catalogs import DestructiveEvent
-from flightmode.parts.undo.operations.changes import FoundTransaction, PrimaryWal
+from flightmode.model.undo_row_states import TableRepair, UndoRowState, describe_undo_caveats
+from flightmode.model.wal_transaction_summary import ObjectLoss, TransactionId
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
+from flightmode.operations.local.progress_events import Caution
+from flightmode.parts.undo.changes.table_name_history import DestructiveEvent
+from flightmode.parts.undo.operations.find_wal_transactions import FoundTransaction, PrimaryWal
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.dropped_database import DroppedDatabase
 from flightmode.parts.undo.repair.repaired_keys import RepairedKeys
 from flightmode.parts.undo.repair.row_repair import RowRepair, Work
 from flightmode.parts.undo.repair.schema_definitions import dump_definitions
 from flightmode.parts.undo.repair.transaction_diff import TransactionDiff, diff_with_before_state, export_after_state
-from flightmode.postgres.restore.outcome import TableRestoreOutcome, UnrestoredObject
+from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome, UnrestoredObject
 from flightmode.postgres.restore.tables import TableRestorePlan
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import local_connection
-from flightmode.postgres.sql.encoding import UNREADABLE
-from flightmode.postgres.system import files
+from flightmode.postgres.sql.lenient_text_decoding import UNREADABLE
+from flightmode.postgres.system import durable_file_operations
 
 _DEPENDENCIES: Final = 1214
 """pg_shdepend.  It is the only shared catalog that a DROP TABLE changes."""
@@ -97,7 +97,7 @@ class UndoOperation:
         undo = UndoResult(wanted, found.committed.wall_s, "")
         try:
             for each in (self._room, self._kept):
-                await asyncio.to_thread(files.create_empty_directory, self.config, each)
+                await asyncio.to_thread(durable_file_operations.create_empty_directory, self.config, each)
             undo = await (self._undo_drop_database(undo, drop) if drop else self._undo_table_changes(undo, found))
         except (UndoRefused, RequestWrong, UndoBlocked, NotConfirmed) as refusal:
             await asyncio.to_thread(shutil.rmtree, self._kept, ignore_errors=True)

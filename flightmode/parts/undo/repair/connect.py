@@ -8,10 +8,10 @@ from typing import Any
 import psycopg
 
 from flightmode.errors import PostgresError
-from flightmode.postgres.restore.queries import hide_user_code, open_superuser_session
+from flightmode.postgres.restore.run_superuser_queries import hide_user_code, open_superuser_session
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.data_session import DataSession
-from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.postgres.sql.non_utf8_names import build_dbname_argument
+from flightmode.postgres.sql.row_transfer_session import DataSession
 from flightmode.postgres.system.run_program import run_as_postgres
 
 

@@ -10,16 +10,16 @@ from typing import Final
 import psycopg
 
 from flightmode.errors import PostgresCommandFailed, UndoRefused
-from flightmode.parts.undo.changes.catalogs import FIRST_USER_OID
+from flightmode.parts.undo.changes.table_name_history import FIRST_USER_OID
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.table_structure import read_relations
-from flightmode.postgres.restore.outcome import TableRestoreOutcome, quote_qualified_name
-from flightmode.postgres.restore.rights import StatementRights
+from flightmode.postgres.restore.choose_executing_role import StatementRights
+from flightmode.postgres.restore.find_risky_type_owners import INCOMPLETE
+from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome, quote_qualified_name
 from flightmode.postgres.restore.tables import TableRestore
-from flightmode.postgres.restore.type_owners import INCOMPLETE
 from flightmode.postgres.restore.unprivileged_session import Restorer, open_restorer
-from flightmode.postgres.sql.data_session import describe_error, quote_literal
-from flightmode.postgres.system import files
+from flightmode.postgres.sql.row_transfer_session import describe_error, quote_literal
+from flightmode.postgres.system import durable_file_operations
 
 _OF_DATABASE: Final = re.compile(
     rf"^(\d+;) \d+ \d+ (?:DATABASE[A-Z ]* -|[A-Z ]+ - DATABASE) {INCOMPLETE} ", re.MULTILINE
@@ -98,7 +98,7 @@ class DroppedDatabase:
         await replace(self.copy, name=INCOMPLETE).run_pg_tool("pg_dump", *how)
         listing = await self.live.run_pg_tool("pg_restore", "--create", "--list", str(dump))
         numbers = "".join(f"{each}\n" for each in _OF_DATABASE.findall(listing))
-        await asyncio.to_thread(files.write_durably, self.live.config, chosen, numbers)
+        await asyncio.to_thread(durable_file_operations.write_durably, self.live.config, chosen, numbers)
         only = f"--use-list={chosen}"
         await self.live.run_pg_tool("pg_restore", "--create", "--exit-on-error", only, str(dump))
 

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.undo import UndoRowState, UserTrigger
+from flightmode.model.undo_row_states import UndoRowState, UserTrigger
 from flightmode.parts.undo.repair.row_images import REPAIRED, RowImages
 from flightmode.parts.undo.repair.table_structure import ForeignKey, UndoRelation, UndoTrigger
-from flightmode.postgres.restore.outcome import quote_qualified_name
-from flightmode.postgres.restore.rights import StatementRights
-from flightmode.postgres.sql.data_session import quote_literal
+from flightmode.postgres.restore.choose_executing_role import StatementRights
+from flightmode.postgres.restore.table_restore_outcome import quote_qualified_name
+from flightmode.postgres.sql.row_transfer_session import quote_literal
 
 EXAMPLES: Final = 3
 LISTED: Final = 20

@@ -8,11 +8,11 @@ import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
-from flightmode.model.transaction import TransactionId
+from flightmode.model.wal_transaction_summary import TransactionId
 from flightmode.parts.undo.repair.row_images import REPAIRED
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.system import files
-from flightmode.postgres.wal.retention import WalWritePosition
+from flightmode.postgres.system import durable_file_operations
+from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class RepairedKeys:
         for each in self.home.glob(f"*.{mistake}"):
             shutil.rmtree(each)
         if not self.home.exists():
-            files.create_empty_directory(self.config, self.home)
-        files.create_empty_directory(self.config, directory := self.home / f"{mistake}.{undo}")
+            durable_file_operations.create_empty_directory(self.config, self.home)
+        durable_file_operations.create_empty_directory(self.config, directory := self.home / f"{mistake}.{undo}")
         for each in room.glob(f"*.{REPAIRED}"):
             each.rename(directory / each.name)

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.parts.undo.repair.table_structure import RowKey, UndoRelation
-from flightmode.postgres.restore.outcome import quote_qualified_name
-from flightmode.postgres.sql.data_session import quote_literal
+from flightmode.postgres.restore.table_restore_outcome import quote_qualified_name
+from flightmode.postgres.sql.row_transfer_session import quote_literal
 
 REPAIRED: Final = "repaired"
 """The file with the keys of the rows that the undo has put back."""

@@ -10,20 +10,20 @@ from typing import Any, Final
 import psycopg
 
 from flightmode.errors import FlightmodeError, PostgresError, UndoBlocked, UndoRefused, UndoUnknown
-from flightmode.model.undo import TableRepair, UndoRowExample, UndoRowState, UserTrigger
+from flightmode.model.undo_row_states import TableRepair, UndoRowExample, UndoRowState, UserTrigger
 from flightmode.parts.undo.repair import repair_sql
 from flightmode.parts.undo.repair import table_structure as shape
+from flightmode.parts.undo.repair.advance_sequences import OldSequence, advance_sequences, find_lagging_sequences
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.repair_sql import ORPHANS, UndoTablePart
 from flightmode.parts.undo.repair.row_images import REPAIRED, RowImages
-from flightmode.parts.undo.repair.sequences import OldSequence, advance_sequences, find_lagging_sequences
 from flightmode.parts.undo.repair.table_structure import ForeignKey, TableStructure, UndoRelation
+from flightmode.postgres.restore.choose_executing_role import StatementRights
 from flightmode.postgres.restore.large_objects import LargeObjects, create_large_objects
 from flightmode.postgres.restore.not_valid_constraints import hide_not_valid_constraints
-from flightmode.postgres.restore.rights import StatementRights
 from flightmode.postgres.restore.unprivileged_session import CHECK_AT_ONCE, Restorer, open_restorer
-from flightmode.postgres.restore.user_code import RightsRefused
-from flightmode.postgres.sql.data_session import READING_TEXT
+from flightmode.postgres.restore.user_code_privilege_guard import RightsRefused
+from flightmode.postgres.sql.row_transfer_session import READING_TEXT
 
 _OWN_XID: Final = "SELECT pg_current_xact_id()::xid::text::bigint"
 _READING_FILES: Final = READING_TEXT | {"lc_monetary": "C"}

@@ -6,20 +6,20 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import UndoRefused
-from flightmode.parts.undo.changes.catalogs import FIRST_USER_OID
+from flightmode.parts.undo.changes.table_name_history import FIRST_USER_OID
 from flightmode.parts.undo.repair import row_images as images
 from flightmode.parts.undo.repair import table_structure
+from flightmode.parts.undo.repair.advance_sequences import OldSequence, read_old_sequences
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.row_images import RowImages
 from flightmode.parts.undo.repair.row_repair import ChangedTable, find_current_table, refuse_changed_columns
 from flightmode.parts.undo.repair.schema_definitions import SchemaDefinition, dump_definitions
-from flightmode.parts.undo.repair.sequences import OldSequence, read_old_sequences
 from flightmode.parts.undo.repair.table_structure import ForeignKey, UndoRelation
 from flightmode.postgres.restore import large_objects
 from flightmode.postgres.restore.large_objects import LargeObjects
-from flightmode.postgres.restore.outcome import SourceTable, quote_qualified_name
-from flightmode.postgres.restore.queries import build_all_rows_query
-from flightmode.postgres.sql.data_session import quote_literal
+from flightmode.postgres.restore.run_superuser_queries import build_all_rows_query
+from flightmode.postgres.restore.table_restore_outcome import SourceTable, quote_qualified_name
+from flightmode.postgres.sql.row_transfer_session import quote_literal
 
 _LARGE_OBJECTS: Final = {2613, 2995}
 """pg_largeobject and pg_largeobject_metadata."""

@@ -8,11 +8,10 @@ from typing import Final
 import psycopg
 
 from flightmode.errors import RequestWrong, ServerRefusedConnection
-from flightmode.postgres.restore.outcome import SourceTable, TableRestoreOutcome, quote_qualified_name
-from flightmode.postgres.restore.queries import hide_user_code, open_superuser_session, query_catalogs
+from flightmode.postgres.restore.run_superuser_queries import hide_user_code, open_superuser_session, query_catalogs
+from flightmode.postgres.restore.table_restore_outcome import SourceTable, TableRestoreOutcome, quote_qualified_name
 from flightmode.postgres.restore.tables.apply import Hook, apply_plan
-from flightmode.postgres.restore.tables.copies import check_schema_name
-from flightmode.postgres.restore.tables.dump_contents import read_contents
+from flightmode.postgres.restore.tables.parse_dump_entries import read_contents
 from flightmode.postgres.restore.tables.plan import (
     TableRestorePlan,
     build_name_taken_error,
@@ -20,11 +19,12 @@ from flightmode.postgres.restore.tables.plan import (
     plan_database,
     plan_tables,
 )
+from flightmode.postgres.restore.tables.plan_data_only_copies import check_schema_name
 from flightmode.postgres.restore.unprivileged_session import open_restorer
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import HOME
-from flightmode.postgres.sql.data_session import DataSession
-from flightmode.postgres.sql.encoding import UNREADABLE
+from flightmode.postgres.sql.lenient_text_decoding import UNREADABLE
+from flightmode.postgres.sql.row_transfer_session import DataSession
 
 __all__ = ["Hook", "SourceTable", "TableRestore", "TableRestorePlan"]
 

@@ -12,11 +12,12 @@ import psycopg
 
 from flightmode.errors import PostgresError, RequestWrong
 from flightmode.model.plural import format_count
+from flightmode.postgres.restore.choose_executing_role import StatementRights
 from flightmode.postgres.restore.large_objects import create_large_objects
 from flightmode.postgres.restore.not_valid_constraints import hide_not_valid_constraints
-from flightmode.postgres.restore.outcome import TableRestoreOutcome
-from flightmode.postgres.restore.rights import StatementRights
-from flightmode.postgres.restore.tables.copies import TableCopy
+from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
+from flightmode.postgres.restore.tables.advance_sequences import UNKNOWN, advance_sequence
+from flightmode.postgres.restore.tables.choose_role_per_entry import OWNER, may_run_domain_check
 from flightmode.postgres.restore.tables.copy_rows import (
     RowLoad,
     RowsDiffer,
@@ -24,16 +25,15 @@ from flightmode.postgres.restore.tables.copy_rows import (
     copy_view_rows,
     list_publications,
 )
-from flightmode.postgres.restore.tables.partitions import attach_over_default
 from flightmode.postgres.restore.tables.plan import BESIDE, TableRestorePlan
-from flightmode.postgres.restore.tables.privileges import plan_schema_grants, revoke_default_privileges
-from flightmode.postgres.restore.tables.sequences import UNKNOWN, advance_sequence
-from flightmode.postgres.restore.tables.step_rights import OWNER, may_run_domain_check
-from flightmode.postgres.restore.tables.steps import StepTracker, TableRestoreStep
+from flightmode.postgres.restore.tables.plan_data_only_copies import TableCopy
+from flightmode.postgres.restore.tables.reattach_partitions import attach_over_default
+from flightmode.postgres.restore.tables.step_tracker import StepTracker, TableRestoreStep
+from flightmode.postgres.restore.tables.verify_restored_privileges import plan_schema_grants, revoke_default_privileges
 from flightmode.postgres.restore.unprivileged_session import CHECK_AT_ONCE, Restorer
-from flightmode.postgres.restore.user_code import RightsRefused
+from flightmode.postgres.restore.user_code_privilege_guard import RightsRefused
 from flightmode.postgres.settings import SUPERUSER
-from flightmode.postgres.sql.data_session import EXACT_TEXT, READING_TEXT, DataSession, describe_error
+from flightmode.postgres.sql.row_transfer_session import EXACT_TEXT, READING_TEXT, DataSession, describe_error
 
 Hook = Callable[[Restorer], Awaitable[None]]
 """Runs more statements in the transaction of a restore."""

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.postgres.restore.queries import relation_oid_sql
-from flightmode.postgres.restore.rights import StatementRights
+from flightmode.postgres.restore.choose_executing_role import StatementRights
+from flightmode.postgres.restore.run_superuser_queries import relation_oid_sql
 from flightmode.postgres.restore.unprivileged_session import Restorer
-from flightmode.postgres.sql.data_session import READING_TEXT, DataSession, quote_literal
+from flightmode.postgres.sql.row_transfer_session import READING_TEXT, DataSession, quote_literal
 
 _COLUMNS: Final = """
 SELECT quote_ident(attname), attgenerated <> '' FROM pg_attribute

@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 from itertools import count
 from typing import Final
 
-from flightmode.postgres.restore.outcome import quote_qualified_name
-from flightmode.postgres.restore.tables.copies import truncate_name
-from flightmode.postgres.restore.tables.dump_contents import RELATIONS, DumpEntry
-from flightmode.postgres.restore.tables.steps import TableRestoreStep
-from flightmode.postgres.sql.data_session import DataSession
+from flightmode.postgres.restore.table_restore_outcome import quote_qualified_name
+from flightmode.postgres.restore.tables.parse_dump_entries import RELATIONS, DumpEntry
+from flightmode.postgres.restore.tables.plan_data_only_copies import truncate_name
+from flightmode.postgres.restore.tables.step_tracker import TableRestoreStep
+from flightmode.postgres.sql.row_transfer_session import DataSession
 
 _PARTS: Final = """
 SELECT c.oid::regclass::text, c.oid, part.owner, t.relname, n.nspname, c.relname,

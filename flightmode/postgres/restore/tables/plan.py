@@ -9,16 +9,30 @@ from flightmode.errors import RequestWrong
 from flightmode.model.plural import format_count
 from flightmode.postgres.restore import large_objects
 from flightmode.postgres.restore.large_objects import LargeObjects
-from flightmode.postgres.restore.outcome import RestoredTable, SourceTable, TableRestoreOutcome, quote_qualified_name
-from flightmode.postgres.restore.queries import PARTS, build_all_rows_query
-from flightmode.postgres.restore.tables.copies import TableCopy, check_schema_name, choose_copy_names, plan_copy
+from flightmode.postgres.restore.run_superuser_queries import PARTS, build_all_rows_query
+from flightmode.postgres.restore.table_restore_outcome import (
+    RestoredTable,
+    SourceTable,
+    TableRestoreOutcome,
+    quote_qualified_name,
+)
+from flightmode.postgres.restore.tables.advance_sequences import RestoredSequence, read_sequences
 from flightmode.postgres.restore.tables.copy_rows import RowLoad, plan_row_load
-from flightmode.postgres.restore.tables.dump_contents import RELATIONS, SCHEMAS, DumpEntry
 from flightmode.postgres.restore.tables.name_conflicts import plan_renames
-from flightmode.postgres.restore.tables.selection import RestoreSelection, select_everything, select_with_dependencies
-from flightmode.postgres.restore.tables.sequences import RestoredSequence, read_sequences
-from flightmode.postgres.restore.tables.steps import StepTracker, TableRestoreStep
-from flightmode.postgres.sql.data_session import DataSession, quote_literal
+from flightmode.postgres.restore.tables.parse_dump_entries import RELATIONS, SCHEMAS, DumpEntry
+from flightmode.postgres.restore.tables.plan_data_only_copies import (
+    TableCopy,
+    check_schema_name,
+    choose_copy_names,
+    plan_copy,
+)
+from flightmode.postgres.restore.tables.select_dependent_objects import (
+    RestoreSelection,
+    select_everything,
+    select_with_dependencies,
+)
+from flightmode.postgres.restore.tables.step_tracker import StepTracker, TableRestoreStep
+from flightmode.postgres.sql.row_transfer_session import DataSession, quote_literal
 
 BESIDE: Final = "restored"
 """The schema that we propose for old rows."""

@@ -4,10 +4,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from flightmode.alert.ack_and_flight_records import DUTY
 from flightmode.alert.alert_book import AlertBook
-from flightmode.alert.user_requests import DUTY
 from flightmode.api.server.auth import AccessControl
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import NodeUnreachable
 from flightmode.health.preflight_facts import FlightExpectations
 from flightmode.model.statement_stats import StatementStats, TopStatements

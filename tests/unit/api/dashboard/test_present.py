@@ -8,10 +8,10 @@ from typing import NoReturn
 import pytest
 
 from flightmode.alert.alert_book import AlertBook, apply_signals
-from flightmode.alert.service_periods import ServiceLevel, ServiceLevelPeriod
+from flightmode.alert.availability_periods import ServiceLevel, ServiceLevelPeriod
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.errors import ReachTested, StoreUnknown
-from flightmode.first_aid.remedies import choose_remedies
+from flightmode.first_aid.choose_remedies import choose_remedies
 from flightmode.health.customer_evidence import Heard
 from flightmode.health.preflight import FlightCheck
 from flightmode.model import first_aid

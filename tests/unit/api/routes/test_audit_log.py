@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
+from flightmode.alert.ack_and_flight_records import DUTY
 from flightmode.alert.acknowledgements import list_ack_audit_entries
 from flightmode.alert.alert_book import record_acknowledgement
-from flightmode.alert.user_requests import DUTY
 from flightmode.api.server.auth import AccessControl
 from flightmode.model.audit_log import KEPT, AuditEntry, AuditLogRecord
 from flightmode.store import keys

@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
+from flightmode.alert.ack_and_flight_records import FLIGHT, ReachTest
 from flightmode.alert.alert_book import AlertBook
-from flightmode.alert.trial_alarm import update_test_alerts
-from flightmode.alert.user_requests import FLIGHT, ReachTest
+from flightmode.alert.reachability_test_alarm import update_test_alerts
 from flightmode.api.server.auth import AccessControl
-from flightmode.api.state.report_inbox import DEPLOY_S, ReportInbox
+from flightmode.api.state.traffic_report_inbox import DEPLOY_S, ReportInbox
 from flightmode.health.customer_evidence import Heard
 from flightmode.model.backup_archive import (
     BACKUP_DUTY,

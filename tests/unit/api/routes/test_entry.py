@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from flightmode.api.server.auth import AccessControl
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.model.entry import (
     AcmeAttempts,
@@ -22,10 +22,10 @@ from flightmode.model.entry import (
     SiteCertificate,
 )
 from flightmode.model.entry_overview import EntryOverview
-from flightmode.parts.entry.api.endpoints import EntryAnswer
+from flightmode.parts.entry.api.endpoint_definitions import EntryAnswer
 from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.hooks.health import HOOKS
-from flightmode.parts.entry.rules.overview import has_fresh_records
+from flightmode.parts.entry.rules.overview_queries import has_fresh_records
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.store import codec
 from flightmode.store.audit_log import read_audit_log

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 from rich.console import Console
 
+from flightmode.alert.ack_and_flight_records import FLIGHT, OwnerFlight
 from flightmode.alert.status_signals import signals_from_status
-from flightmode.alert.user_requests import FLIGHT, OwnerFlight
-from flightmode.api.routes.status import build_cluster_status, redact_status
+from flightmode.api.routes.build_status_response import build_cluster_status, redact_status
 from flightmode.cli.output import render_status
 from flightmode.decide import decide
 from flightmode.health.major_upgrade_status import hide_upgrade_findings

@@ -4,7 +4,7 @@ from dataclasses import asdict, replace
 
 from flightmode.api.routes.traffic_reports import TrafficAnswer
 from flightmode.api.server.auth import AccessControl
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.customer_evidence import ExpectedReporters, Heard
 from flightmode.model.customer_verdict import HarmCauses, WebsiteCheck, WebsiteChecks
 from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic

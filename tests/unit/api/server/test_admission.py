@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.api.server import admission
-from flightmode.api.server.admission import FROM_ONE_ADDRESS, IN_ALL, ClientConnection, ConnectionGate
+from flightmode.api.server import connection_admission
+from flightmode.api.server.connection_admission import FROM_ONE_ADDRESS, IN_ALL, ClientConnection, ConnectionGate
 from flightmode.pki import CertificateAuthority, server_context
 from tests.wait import NEVER_S, WAIT_S
 
@@ -91,7 +91,7 @@ async def test_a_crowd_from_several_addresses_keeps_nobody_out() -> None:
 
 async def test_who_is_not_named_is_sent_away_before_any_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # Otherwise the handshake's timeout would also close an admitted client that sends nothing.
-    monkeypatch.setattr(admission, "HANDSHAKE_S", NEVER_S)
+    monkeypatch.setattr(connection_admission, "HANDSHAKE_S", NEVER_S)
     CertificateAuthority.create("main").issue_node("ams", ["127.0.0.1"]).save(tmp_path, "node")
     listening = socket.create_server(("127.0.0.1", 0))
     listening.setblocking(False)

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.customer_evidence import ExpectedReporters, Heard
-from flightmode.model.planned_stop import SILENT_S, StopAnnouncement, StopConfirmation
+from flightmode.model.proxy_stop_confirmations import SILENT_S, StopAnnouncement, StopConfirmation
 from flightmode.model.proxy_traffic import ProxyTraffic
 
 STOP = StopAnnouncement(term=4, revision=100)

@@ -10,8 +10,8 @@ import pytest
 
 from flightmode.config.app import Application
 from flightmode.errors import ProjectUnfit, RequestWrong
-from flightmode.parts.app.operations.archive import read_plan
-from flightmode.parts.app.operations.commit import pack_release, read_project, refuse_other_checkout
+from flightmode.parts.app.operations.pack_git_commit import pack_release, read_project, refuse_other_checkout
+from flightmode.parts.app.operations.release_archive import read_plan
 from flightmode.parts.app.provision.units import RUN_SCRIPT
 from tests.unit.operations.app.projects import commit, git
 from tests.unit.parts.app.project.samples import read_sample

@@ -9,7 +9,7 @@ from flightmode import errors
 from flightmode.model.app_paths import ENVIRONMENT
 from flightmode.model.entry import EntryRequests, MachineDrain, MaintenanceMode
 from flightmode.parts.app.operations import deploy
-from flightmode.parts.app.operations.catch_up import catch_up_machines
+from flightmode.parts.app.operations.deploy_to_lagging_machines import catch_up_machines
 from flightmode.parts.app.operations.restart import restart_drained
 from tests.unit.operations.app.two_machines import WITHOUT_ENTRY, Killed, Site
 
@@ -98,19 +98,19 @@ async def test_a_machine_that_was_down_stays_drained_until_it_has_caught_up(site
 
     async def nothing() -> None: ...
 
-    await restart_drained(site.here, "fra", nothing, report=site.news.append, connect=site.connect)
+    await restart_drained(site.cluster_dir, "fra", nothing, report=site.news.append, connect=site.connect)
     assert site.drained == {"fra"}
     site.events.clear()
-    assert await catch_up_machines(site.here, report=site.news.append, connect=site.connect) == ["fra"]
+    assert await catch_up_machines(site.cluster_dir, report=site.news.append, connect=site.connect) == ["fra"]
     assert site.story == "build fra, b fra, undrain fra"
-    assert await catch_up_machines(site.here, report=site.news.append, connect=site.connect) == []
+    assert await catch_up_machines(site.cluster_dir, report=site.news.append, connect=site.connect) == []
 
 
 async def test_catching_up_does_not_finish_somebody_s_deploy(site: Site) -> None:
     site.lives = 9
     with pytest.raises(Killed):
         await site.deploy("b")
-    assert await catch_up_machines(site.here, report=site.news.append, connect=site.connect) == []
+    assert await catch_up_machines(site.cluster_dir, report=site.news.append, connect=site.connect) == []
     assert site.releases == ["b", "a"]
     assert "run `flightmode deploy`" in site.cautions
 
@@ -122,10 +122,10 @@ async def test_a_restart_that_breaks_the_application_leaves_it_drained(site: Sit
 
     site.events.clear()
     with pytest.raises(errors.ReleaseUnhealthy, match="ImportError"):
-        await restart_drained(site.here, "ams", act, report=site.news.append, connect=site.connect)
+        await restart_drained(site.cluster_dir, "ams", act, report=site.news.append, connect=site.connect)
     with pytest.raises(errors.DeployUnfinished, match="customers need it"):
-        await restart_drained(site.here, "fra", act, report=site.news.append, connect=site.connect)
-    await restart_drained(site.here, "ams", act, report=site.news.append, connect=site.connect)
+        await restart_drained(site.cluster_dir, "fra", act, report=site.news.append, connect=site.connect)
+    await restart_drained(site.cluster_dir, "ams", act, report=site.news.append, connect=site.connect)
     assert site.story == "drain ams, act, act, undrain ams"
 
 
@@ -143,9 +143,9 @@ async def test_a_second_deploy_and_an_unprovisioned_machine_are_refused(site: Si
 
 
 async def test_web_sockets_are_closed_but_an_entry_that_still_sends_stops_it(site: Site) -> None:
-    config = site.here.config
+    config = site.cluster_dir.config
     hasty = config.model_copy(update={"app": config.app.model_copy(update={"stop_s": 0})})
-    site.here, site.web_sockets = replace(site.here, config=hasty), 1
+    site.cluster_dir, site.web_sockets = replace(site.cluster_dir, config=hasty), 1
     await site.deploy("b")
     assert "Continuing, although ams still handles 1 request or WebSocket" in site.cautions
     site.deaf = "ams"
@@ -200,7 +200,7 @@ async def test_secrets_that_were_not_installed_are_told(site: Site, monkeypatch:
 
 
 async def test_a_machine_that_an_old_toml_lacks_is_told(site: Site) -> None:
-    entry = site.here.config.entry.model_copy(update={"machines": ("ams",)})
-    site.here = replace(site.here, config=site.here.config.model_copy(update={"entry": entry}))
+    entry = site.cluster_dir.config.entry.model_copy(update={"machines": ("ams",)})
+    site.cluster_dir = replace(site.cluster_dir, config=site.cluster_dir.config.model_copy(update={"entry": entry}))
     await site.deploy("b")
     assert "fra serves customers, but is not changed" in site.cautions

@@ -7,12 +7,12 @@ import pytest
 
 from flightmode.errors import BuildFailed, DeployUnfinished, MachineLeftOut, NoEarlierRelease
 from flightmode.parts.app.operations import deploy_rules
-from flightmode.parts.app.operations.catch_up import catch_up_machines
+from flightmode.parts.app.operations.deploy_connections import connect_machines
 from flightmode.parts.app.operations.deploy_rules import DeployRecord
-from flightmode.parts.app.operations.digests import DIGESTS
-from flightmode.parts.app.operations.machines import connect_machines
+from flightmode.parts.app.operations.deploy_to_lagging_machines import catch_up_machines
+from flightmode.parts.app.operations.distribute_static_files import StaticFiles
 from flightmode.parts.app.operations.restart import restart_drained
-from flightmode.parts.app.operations.static_files import StaticFiles
+from flightmode.parts.app.operations.trusted_release_digests import DIGESTS
 from flightmode.store import codec
 from tests.unit.config.test_entry_edit import TEXT
 from tests.unit.operations.app.two_machines import APP, Host, Site
@@ -24,7 +24,7 @@ MIXED = f'{TEXT}machines = ["web", "ams"]\n[provision.apps.web]\nhost = "10.0.0.
 async def site(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Site:
     """Both machines serve b, and keep a."""
     made = Site(monkeypatch, MIXED)
-    made.here = replace(made.here, path=tmp_path / "flightmode.toml")
+    made.cluster_dir = replace(made.cluster_dir, path=tmp_path / "flightmode.toml")
     made.hosts = {name: Host(name, made) for name in ("web", "ams")}
     await made.deploy("a")
     await made.deploy("b")
@@ -32,7 +32,7 @@ async def site(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Site:
 
 
 async def provision(site: Site) -> list[str]:
-    return await catch_up_machines(site.here, report=site.news.append, connect=site.connect)
+    return await catch_up_machines(site.cluster_dir, report=site.news.append, connect=site.connect)
 
 
 async def nothing() -> None: ...
@@ -98,7 +98,7 @@ async def test_a_forged_record_does_not_choose_a_node_s_release(
     site: Site, history: tuple[str, ...], target: str
 ) -> None:
     forge_record(site, history, target)
-    await restart_drained(site.here, "ams", nothing, report=site.news.append, connect=site.connect)
+    await restart_drained(site.cluster_dir, "ams", nothing, report=site.news.append, connect=site.connect)
     assert await provision(site) == []
     record = codec.load(DeployRecord, site.hosts["web"].record)
     cleared = replace(record, serial=record.serial + 1, is_unconfirmed=False)
@@ -142,7 +142,7 @@ async def test_no_name_of_a_forged_record_gets_into_a_command(site: Site, name: 
 
 
 async def test_a_node_s_static_files_win(site: Site) -> None:
-    async with connect_machines(site.here, site.connect, site.news.append) as machines:
+    async with connect_machines(site.cluster_dir, site.connect, site.news.append) as machines:
         await machines.read_state()
         assert StaticFiles(machines)._list_machines() == ["ams", "web"]
 

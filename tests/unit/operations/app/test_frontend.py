@@ -8,7 +8,7 @@ import pytest
 
 from flightmode.config.app import Application, Frontend
 from flightmode.errors import FrontendFailed, ProjectUnfit
-from flightmode.parts.app.operations.commit import PackedRelease, pack_release
+from flightmode.parts.app.operations.pack_git_commit import PackedRelease, pack_release
 from tests.unit.operations.app.projects import commit
 
 

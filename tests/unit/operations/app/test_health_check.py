@@ -15,8 +15,8 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.model.worker_lease import ROUND_S, TAKE_OVER_S
 from flightmode.parts.app.operations import deploy_scripts, health_check
+from flightmode.parts.app.operations.deploy_connections import DeployMachines
 from flightmode.parts.app.operations.health_check import AppHealthCheck, wait_until_healthy
-from flightmode.parts.app.operations.machines import DeployMachines
 from flightmode.parts.app.rules.worker_lease import WorkerLeaseHolder
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.operations.app.two_machines import WITH_ENTRY

@@ -13,11 +13,11 @@ import pytest
 from flightmode.errors import BuildFailed
 from flightmode.model.app_paths import PRODUCTION
 from flightmode.parts.app.operations import deploy_scripts
-from flightmode.parts.app.operations.archive import read_plan
-from flightmode.parts.app.operations.commit import pack_release
+from flightmode.parts.app.operations.build_command_wrapper import wrap_command
+from flightmode.parts.app.operations.deploy_connections import DeployMachines
 from flightmode.parts.app.operations.install_scripts import get_locked_uv, install_packages, install_tools
-from flightmode.parts.app.operations.machines import DeployMachines
-from flightmode.parts.app.operations.user_shell import wrap_command
+from flightmode.parts.app.operations.pack_git_commit import pack_release
+from flightmode.parts.app.operations.release_archive import read_plan
 from flightmode.parts.app.project.build_plan import plan_build
 from flightmode.provision.release.package_lock import read_own_lock
 from tests.unit.operations.app.projects import commit
@@ -167,5 +167,5 @@ async def test_a_build_takes_the_python_that_its_packages_need_and_names_a_failu
     monkeypatch.setattr(DeployMachines, "try_step", fail_build)
     commit(tmp_path, {"requirements.txt": "django==6.1"})
     with pytest.raises(BuildFailed, match=r"^FM822.*lacks the compiler") as failed:
-        await site.deploys().deploy_commit(pack_release(tmp_path, "HEAD", site.here.config.app))
+        await site.deploys().deploy_commit(pack_release(tmp_path, "HEAD", site.cluster_dir.config.app))
     assert failed.value.hint_text == "flightmode provision"

@@ -14,7 +14,7 @@ import pytest
 from flightmode.errors import CommandCutOff, CommandNotStarted, HostUnreachable, NoMachineToRunOn
 from flightmode.model.app_paths import PRODUCTION, STAGING
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
-from flightmode.operations.local.progress import News
+from flightmode.operations.local.progress_events import News
 from flightmode.parts.app.operations import one_off, one_off_scripts
 from flightmode.parts.app.operations.deploy_rules import DeployDrain, DeployMachineState, DeployRecord
 from flightmode.parts.app.operations.one_off import run_command
@@ -105,7 +105,7 @@ class TwoShells:
 
     def __init__(self, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         (home / "flightmode.toml").write_text(TOML)
-        self.here, self.told = load_cluster_dir(home / "flightmode.toml"), list[News]()
+        self.cluster_dir, self.told = load_cluster_dir(home / "flightmode.toml"), list[News]()
         self.ams = ScratchShell(home / "ams", "a", DeployRecord(1, ("a",)))
         self.fra = ScratchShell(home / "fra", "b", DeployRecord(2, ("a", "b")))
         self.up = {"ams": self.ams, "fra": self.fra}
@@ -119,7 +119,7 @@ class TwoShells:
                 raise HostUnreachable(f"{name} is off")
             return self.up[name]
 
-        return await run_command(self.here, words, machine, self.told.append, connect)
+        return await run_command(self.cluster_dir, words, machine, self.told.append, connect)
 
 
 @pytest.fixture
@@ -134,7 +134,7 @@ async def test_words_stay_words_and_the_streams_stay_apart(two: TwoShells, capfd
     said = capfdbinary.readouterr()
     assert (said.out, said.err) == (b"".join(os.fsencode(each) + b"\0" for each in words), b"b\n")
     asked = (two.fra.scratch.home / "asked").read_text()
-    for line in render_sandbox(two.here.config).splitlines():
+    for line in render_sandbox(two.cluster_dir.config).splitlines():
         assert two.fra.scratch.moved(f"--property={line}\n") in asked
     assert "--property=BindsTo=flightmode-lease-" in asked
     assert "`id`" not in asked
@@ -227,7 +227,7 @@ def test_the_best_machine_with_the_good_release_is_chosen() -> None:
 def test_our_own_failures_have_one_status(
     two: TwoShells, capsys: pytest.CaptureFixture[str], words: tuple[str, ...]
 ) -> None:
-    ran = flightmode(capsys, "run", "--config", two.here.path, *words)
+    ran = flightmode(capsys, "run", "--config", two.cluster_dir.path, *words)
     assert (ran.status, ran.out) == (125, "")
     assert not ran.err.startswith("{")
 
@@ -239,7 +239,7 @@ def test_the_command_s_status_2_is_no_usage_error(
         return 2
 
     monkeypatch.setattr("flightmode.cli.commands.run.run_command", exit_with_2)
-    assert flightmode(capsys, "run", "--config", two.here.path, "true").status == 2
+    assert flightmode(capsys, "run", "--config", two.cluster_dir.path, "true").status == 2
 
 
 def test_staging_is_never_production(
@@ -253,9 +253,9 @@ def test_staging_is_never_production(
         return 0
 
     monkeypatch.setattr("flightmode.cli.commands.run.run_command", note_start)
-    words = ("run", "--config", two.here.path, "--staging", "true")
+    words = ("run", "--config", two.cluster_dir.path, "--staging", "true")
     assert "has no staging site" in flightmode(capsys, *words).err
-    two.here.path.write_text(TOML + STAGING_TABLES)
+    two.cluster_dir.path.write_text(TOML + STAGING_TABLES)
     assert flightmode(capsys, *words).status == 0
     (command,) = started
     assert f"EnvironmentFile={STAGING.environment_file} " in command

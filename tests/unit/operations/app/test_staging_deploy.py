@@ -14,10 +14,10 @@ from flightmode.cli.commands import deploy
 from flightmode.config import parse_config
 from flightmode.errors import MigrationFailed, RequestWrong, StagingCopyUnusable, StagingSiteUnreachable
 from flightmode.model.app_paths import PRODUCTION, STAGING
-from flightmode.model.staging_copy import STAGING_USER, StagingCopyRecord
-from flightmode.parts.app.operations import staging_install
-from flightmode.parts.app.operations.commit import PackedRelease
+from flightmode.model.staging_copy_record import STAGING_USER, StagingCopyRecord
+from flightmode.parts.app.operations import staging_install_scripts
 from flightmode.parts.app.operations.deploy import Deployer, DeployResult
+from flightmode.parts.app.operations.pack_git_commit import PackedRelease
 from flightmode.parts.app.operations.staging_deploy import StagingDeploy
 from flightmode.pki.private_files import write_private
 from flightmode.remote.port import RemoteCommandResult
@@ -48,19 +48,19 @@ class StagingHost(Host):
         if command.startswith("sha256sum"):
             had = {f"{sha256(t.encode()).hexdigest()}  {path}" for path, t in self.files.items()}
             return RemoteCommandResult(0, "\n".join({*given.splitlines()} - had), "")
-        if command == staging_install.LIST_OWN_UNITS:
+        if command == staging_install_scripts.LIST_OWN_UNITS:
             return RemoteCommandResult(0, " ".join(self.units), "")
-        if command.endswith(staging_install.RESET):
+        if command.endswith(staging_install_scripts.RESET):
             self.files, self.current, self.passed, self.migrated, self.record = {}, "", "", "", ""
         if "collect_releases" in command and "systemctl" not in command:
             return RemoteCommandResult(0, "{}", "")
         if command.startswith("cat "):
             return RemoteCommandResult(1, "", "No such file or directory")
-        parts = {"login": "psycopg", "provision": staging_install.IS_PROVISIONED}
+        parts = {"login": "psycopg", "provision": staging_install_scripts.IS_PROVISIONED}
         parts |= {f"entry {json.loads(given)['host']}": ""} if "class StagingProbe" in command else {}
         if broken := [key for key in self.site.broken & parts.keys() if parts[key] in command]:
             return RemoteCommandResult(1, broken[0], "")
-        if command.endswith((staging_install.RESET, staging_install.LOAD)):
+        if command.endswith((staging_install_scripts.RESET, staging_install_scripts.LOAD)):
             return OK
         return await super().run(command.replace("flightmode-staging-migrate", "flightmode-migrate"))
 
@@ -84,7 +84,7 @@ class Bed:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, home: Path, more: str = "") -> None:
         self.site = site = Site(monkeypatch, STAGED + more)
-        site.here = replace(site.here, path=home / "flightmode.toml")
+        site.cluster_dir = replace(site.cluster_dir, path=home / "flightmode.toml")
         self.ams, self.fra = StagingHost("ams", site, copy=COPY), StagingHost("fra", site)
         site.hosts = {"ams": self.ams, "fra": self.fra}
         (home / "secrets").mkdir()
@@ -94,7 +94,7 @@ class Bed:
     async def deploy(self, release: str = "a1") -> DeployResult:
         site = self.site
         site.events.clear()
-        deploys = StagingDeploy(site.here, site.news.append, site.connect)
+        deploys = StagingDeploy(site.cluster_dir, site.news.append, site.connect)
         return await deploys.deploy_commit(PackedRelease(release, release, "", b"source"))
 
 
@@ -192,11 +192,11 @@ def test_the_option_never_leads_to_production(
     monkeypatch.setattr(deploy, "Deployer", partial(Deployer, connect=site.connect))
     monkeypatch.setattr(deploy, "StagingDeploy", partial(StagingDeploy, connect=site.connect))
     monkeypatch.setattr(deploy, "pack_release", lambda *_: PackedRelease("a1", "a1", "", b""))
-    monkeypatch.setattr(deploy, "load_cluster_dir", lambda _: site.here)
+    monkeypatch.setattr(deploy, "load_cluster_dir", lambda _: site.cluster_dir)
     ran = flightmode(capsys, *words)
     assert "a1 answers at https://staging.example.org/" in ran.out
     assert "sesame" not in ran.out + ran.err
     assert "leave out" in flightmode(capsys, *words, "--", "true", "{host}").err
-    site.here = replace(site.here, config=parse_config(STAGED.replace(TABLE, "")))
+    site.cluster_dir = replace(site.cluster_dir, config=parse_config(STAGED.replace(TABLE, "")))
     assert "has no staging site" in flightmode(capsys, *words).err
     assert site.story == "build fra, migrate, a1 fra"

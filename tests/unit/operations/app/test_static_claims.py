@@ -6,9 +6,9 @@ import tarfile
 import pytest
 
 from flightmode.errors import DeployUnfinished
-from flightmode.parts.app.operations import static_restrictions
+from flightmode.parts.app.operations import untrusted_static_limits
 from flightmode.parts.app.operations.static_catalog import CollectedFolders, StaticInventory, StaticRelease
-from flightmode.parts.app.operations.static_restrictions import check_archive, restrict_inventory
+from flightmode.parts.app.operations.untrusted_static_limits import check_archive, restrict_inventory
 
 NODE = StaticInventory((StaticRelease("old", "", 1, {"/static/app.js": "ours"}),))
 
@@ -20,7 +20,7 @@ def test_it_adds_only_new_plain_names_under_the_prefixes(monkeypatch: pytest.Mon
     claim = StaticInventory((StaticRelease("x", "", 9, files),), {"old": CollectedFolders(files)})
     kept = restrict_inventory("web", claim, [NODE], ["/static/"])
     assert kept.catalog[0].files == kept.found["old"].files == wanted
-    monkeypatch.setattr(static_restrictions, "MOST_NAMES", 2)
+    monkeypatch.setattr(untrusted_static_limits, "MOST_NAMES", 2)
     with pytest.raises(DeployUnfinished, match="more than 2 names"):
         restrict_inventory("web", claim, [NODE], ["/static/"])
 
@@ -36,7 +36,7 @@ def pack(*names: str, size: int = 1, kind: bytes = tarfile.REGTYPE) -> bytes:
 
 
 def test_its_archive_is_small_and_as_ordered(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(static_restrictions, "MOST_MB", 1)
+    monkeypatch.setattr(untrusted_static_limits, "MOST_MB", 1)
     check_archive("web", pack("a", "b"), {"a", "b"})
     for packed, why in (
         (pack("a", size=2**21), "more than 1 MB"),

@@ -8,17 +8,17 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.errors import BuildFailed
 from flightmode.model.app_paths import PROJECT_LINK, ROOT
-from flightmode.operations.local.progress import News
+from flightmode.operations.local.progress_events import News
 from flightmode.parts.app.operations import lock_scripts
+from flightmode.parts.app.operations.deploy_connections import DeployMachines
 from flightmode.parts.app.operations.deploy_rules import DeployMachineState, DeployRecord
-from flightmode.parts.app.operations.machines import DeployMachines
+from flightmode.parts.app.operations.distribute_static_files import StaticFiles
 from flightmode.parts.app.operations.static_catalog import (
     CollectedFolders,
     StaticInventory,
     StaticRelease,
     merge_catalogs,
 )
-from flightmode.parts.app.operations.static_files import StaticFiles
 from flightmode.parts.app.operations.static_scripts import publish_current_release
 from flightmode.parts.app.operations.static_store import collect_release
 from tests.unit.operations.app.scratch import Scratch
@@ -104,7 +104,7 @@ async def test_a_missing_folder_fails_a_deploy_and_no_rollback(site: Site, monke
         site.events.append("share")
 
     await site.deploy("b")
-    site.here = replace(site.here, config=parse_config(TOML, name="it"))
+    site.cluster_dir = replace(site.cluster_dir, config=parse_config(TOML, name="it"))
     monkeypatch.setattr(StaticFiles, "_collect_inventory", collect)
     monkeypatch.setattr(StaticFiles, "_distribute", distribute)
     for _ in range(2):

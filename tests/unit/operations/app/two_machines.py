@@ -14,18 +14,18 @@ from typing import Any
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.entry_site import site_of
+from flightmode.config.derive_entry_site import site_of
 from flightmode.errors import HostUnreachable, NodeUnreachable, StoreUnknown
 from flightmode.model.entry import AppState, EntryReport, EntryRequests, MachineDrain
 from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, LatestEntryReport
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, News
-from flightmode.parts.app.operations import traffic
-from flightmode.parts.app.operations.commit import PackedRelease
+from flightmode.operations.local.progress_events import Caution, News
+from flightmode.parts.app.operations import deploy_drains
 from flightmode.parts.app.operations.deploy import Deployer, DeployResult
 from flightmode.parts.app.operations.health_check import UNHEALTHY
 from flightmode.parts.app.operations.lock_scripts import BUSY
+from flightmode.parts.app.operations.pack_git_commit import PackedRelease
 from flightmode.parts.entry.rules import drain_requests
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.store import codec
@@ -124,8 +124,8 @@ class Site:
     """The nodes.  Their entries obey at once."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, text: str = WITH_ENTRY) -> None:
-        self.here = ClusterDir(parse_config(text, name="it"), Path("flightmode.toml"))
-        self.web = site_of(self.here.config)
+        self.cluster_dir = ClusterDir(parse_config(text, name="it"), Path("flightmode.toml"))
+        self.web = site_of(self.cluster_dir.config)
         self.hosts = {name: Host(name, self) for name in ("ams", "fra")}
         self.wishes, self.wall_s = EntryRequests(), 1000.0
         self.broken = set[str]()
@@ -139,14 +139,14 @@ class Site:
         self.lives = -1
         """The number of changes after which the operator's computer is killed."""
         self.events, self.news = list[str](), list[News]()
-        monkeypatch.setattr(traffic, "operator_client", self._client)
-        monkeypatch.setattr(traffic, "FOLLOW_S", 0)
+        monkeypatch.setattr(deploy_drains, "operator_client", self._client)
+        monkeypatch.setattr(deploy_drains, "FOLLOW_S", 0)
         monkeypatch.setattr(ClusterDir, "find_operator_cert", lambda *_: (Path(), "client"))
 
     def deploys(self, *without: str) -> Deployer:
         self.events.clear()
         self.news.clear()
-        return Deployer(self.here, self.news.append, without, self.connect)
+        return Deployer(self.cluster_dir, self.news.append, without, self.connect)
 
     async def deploy(self, release: str, *without: str) -> DeployResult:
         return await self.deploys(*without).deploy_commit(PackedRelease(release, release, "", b"source"))

@@ -11,11 +11,11 @@ import pytest
 from flightmode.api.routes.backups import BackupWish, build_backups_answer, request_backup, request_rehearsal
 from flightmode.errors import ArchiveError, NodeUnreachable, ProgramMissing, RequestUnfinished
 from flightmode.model.backup_archive import BACKUP_DUTY, REHEARSAL_DUTY, BackupKind, RepositoryContents
-from flightmode.operations.backups.backup import WaitClock
-from flightmode.operations.backups.backup import request_backup as back_up
-from flightmode.operations.backups.backup import request_rehearsal as rehearse
+from flightmode.operations.backups.list_and_request import WaitClock
+from flightmode.operations.backups.list_and_request import request_backup as back_up
+from flightmode.operations.backups.list_and_request import request_rehearsal as rehearse
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
-from flightmode.operations.local.progress import News
+from flightmode.operations.local.progress_events import News
 from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.loop import Steward

@@ -9,9 +9,9 @@ import pytest
 from flightmode.errors import NoSuchTransaction
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.transaction import TransactionId
-from flightmode.parts.undo.operations.changes import PrimaryWal
-from flightmode.postgres.wal.retention import WalWritePosition
+from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.parts.undo.operations.find_wal_transactions import PrimaryWal
+from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from tests.unit.postgres.sample_node import CONFIG
 
 

@@ -10,11 +10,11 @@ from flightmode.errors import ArchiveTaken
 from flightmode.model.backup_archive import ARCHIVE_DUTY, Lineage, LineageBranch, WalReport
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.operations.backups.marker_commit import is_storage_taken, read_reported_lineage
-from flightmode.operations.backups.restore import NodeRestore
-from flightmode.operations.local.progress import ignore_progress
+from flightmode.operations.backups.commit_after_restore_target import is_storage_taken, read_reported_lineage
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
+from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.postgres.restore.scratch_server import ScratchServer
-from flightmode.postgres.wal.retention import LocalWal, WalWritePosition
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWritePosition
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore

@@ -14,14 +14,14 @@ from flightmode.errors import ArchiveUnreachable, MomentUnreachable, RequestRefu
 from flightmode.model.cluster_state import ClusterPause, ClusterState, CommitMode
 from flightmode.model.lsn import NOWHERE
 from flightmode.model.timeline import TimelineHistory
-from flightmode.operations.backups.restore import NodeRestore
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.backups.restore_in_place import (
     InPlaceRestore,
     RestoreTerms,
     run_uninterrupted,
     validate_in_place_options,
 )
-from flightmode.postgres.wal.retention import WalWritePosition
+from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Op, Put, Txn
 from simulator.memory.store import MemoryCluster, MemoryStore

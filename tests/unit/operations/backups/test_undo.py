@@ -12,18 +12,18 @@ from unittest.mock import AsyncMock, Mock, call, create_autospec
 import pytest
 
 from flightmode.model.lsn import Lsn
-from flightmode.model.transaction import ObjectLoss, TransactionId
-from flightmode.model.undo import TableRepair, UndoRowState
-from flightmode.parts.undo.changes.catalogs import CatalogHistory, DestructiveEvent
+from flightmode.model.undo_row_states import TableRepair, UndoRowState
+from flightmode.model.wal_transaction_summary import ObjectLoss, TransactionId
+from flightmode.parts.undo.changes.table_name_history import CatalogHistory, DestructiveEvent
 from flightmode.parts.undo.changes.waldump_parser import CommittedTransaction
 from flightmode.parts.undo.operations import undo
-from flightmode.parts.undo.operations.changes import FoundTransaction, PrimaryWal
+from flightmode.parts.undo.operations.find_wal_transactions import FoundTransaction, PrimaryWal
 from flightmode.parts.undo.operations.undo import UndoOperation, UndoResult
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.dropped_database import DroppedDatabase
 from flightmode.parts.undo.repair.row_repair import RowRepair
 from flightmode.parts.undo.repair.transaction_diff import TransactionDiff
-from flightmode.postgres.restore.outcome import SourceTable, TableRestoreOutcome
+from flightmode.postgres.restore.table_restore_outcome import SourceTable, TableRestoreOutcome
 from tests.unit.postgres.sample_node import CONFIG
 
 COMMITTED = CommittedTransaction(

@@ -4,14 +4,14 @@ from typing import Any
 
 from rich.console import Console
 
+from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.api.routes.process_releases import ProcessRoutes
-from flightmode.api.routes.status import build_cluster_status
 from flightmode.api.server.auth import AccessControl
 from flightmode.cli.output import render_status
 from flightmode.machine.processes import Installation
-from flightmode.model.processes import HostProcess, node_process_names
+from flightmode.model.host_process_releases import HostProcess, node_process_names
+from flightmode.operations.checks.not_green_reasons import list_concerns
 from flightmode.operations.checks.outdated_processes import compare_releases, describe_outdated
-from flightmode.operations.checks.status_concerns import list_concerns
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.store import keys
 from flightmode.store.etcd_messages import build_range_request

@@ -4,12 +4,12 @@ from typing import Any
 
 import pytest
 
-from flightmode.api.routes.status import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.errors import RequestRefused, RequestUnfinished
 from flightmode.model.status import Status
 from flightmode.operations.clients.api import StatusAnswer, freshness_rank
-from flightmode.operations.clients.requests import DecisionReporter, await_all_requests
-from flightmode.operations.local.progress import News
+from flightmode.operations.clients.submit_and_await_request import DecisionReporter, await_all_requests
+from flightmode.operations.local.progress_events import News
 from flightmode.operations.switchover import refuse_if_leader_silent
 from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, member, seen, store, view

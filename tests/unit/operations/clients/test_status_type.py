@@ -10,10 +10,10 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from pydantic import BaseModel
 
-from flightmode.api.routes.status import ClusterStatus
+from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.errors import RecordUnreadable
 from flightmode.model.status import OPTIONAL_KEYS, Status
-from flightmode.operations.checks import health
+from flightmode.operations.checks import cluster_health
 from flightmode.operations.clients.api import NodeResponse, decode_status, fetch_freshest_status
 
 ANSWERS = Path(__file__).parents[3] / "contract" / "status_answers"
@@ -71,6 +71,6 @@ async def test_an_unreadable_answer_is_passed_over_and_a_newer_one_keeps_its_key
 
 
 async def test_an_unreadable_answer_is_not_taken_for_a_cluster_that_is_down(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(health, "fetch_status", AsyncMock(side_effect=RecordUnreadable("it lacks writes")))
+    monkeypatch.setattr(cluster_health, "fetch_status", AsyncMock(side_effect=RecordUnreadable("it lacks writes")))
     with pytest.raises(RecordUnreadable):
-        await health.poll_for_primary(Mock(), 0.0)
+        await cluster_health.poll_for_primary(Mock(), 0.0)

@@ -11,12 +11,12 @@ from typing import Any
 
 from cryptography import x509
 
-from flightmode.backup.stanzas import new_cluster_ancestry
-from flightmode.config.databases import password_file_name
+from flightmode.backup.stanza_naming import new_cluster_ancestry
+from flightmode.config.database_owner_rules import password_file_name
 from flightmode.model.cache import DIRECTORY
 from flightmode.model.stanza import ClusterOrigin
-from flightmode.operations.clients.requests import OperatorRequest
-from flightmode.operations.credentials.backup_passphrase import WORKER
+from flightmode.operations.clients.submit_and_await_request import OperatorRequest
+from flightmode.operations.credentials.rotate_backup_passphrase import WORKER
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.rollout.rolling_update import Planner
 from flightmode.postgres.sql import scram_verifier
@@ -24,8 +24,8 @@ from flightmode.postgres.system.password_files import OWN
 from flightmode.provision import login_probe
 from flightmode.provision.desired_state import ETC, DesiredHost
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
-from flightmode.repository import ancestry_file
-from flightmode.repository.passphrases import encrypt_old_passphrase
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.old_passphrase_chain import encrypt_old_passphrase
 from tests.unit.operations.credentials.full_directory import list_hosts
 from tests.unit.operations.fake_cluster import Machine, World
 
@@ -170,4 +170,4 @@ class _Machine(Machine):
         old = self.world.read_secret(self.host.name, "backup-passphrase")
         first, birth = new_cluster_ancestry((ClusterOrigin("main"),), request["began_wall_s"], 0.0, None)
         birth = replace(birth, sealed_passphrase=encrypt_old_passphrase(old, request["passphrase"]))
-        return RemoteCommandResult(0, ancestry_file.dump((first, birth)), "")
+        return RemoteCommandResult(0, stanza_ancestry_file.dump((first, birth)), "")

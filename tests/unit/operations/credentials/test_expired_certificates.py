@@ -10,9 +10,9 @@ import pytest
 import tomlkit
 
 from flightmode.errors import StepFailed
-from flightmode.operations.credentials.certificates import renew_certificates
+from flightmode.operations.credentials.renew_certificates import renew_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.operations.local.progress import ignore_progress
+from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.pki import CertificateAuthority, check_certificate
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import World

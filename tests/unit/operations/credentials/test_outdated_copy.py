@@ -12,19 +12,19 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from flightmode.api.routes.password_rotation import PasswordRoutes
+from flightmode.api.routes.password_rotation_status import PasswordRoutes
 from flightmode.errors import DirectoryOutdated, NodeUnreachable
-from flightmode.operations.checks import outdated_directory
-from flightmode.operations.checks.unfinished_passwords import fetch_password_findings
+from flightmode.operations.checks import stale_local_passwords
+from flightmode.operations.checks.unfinished_password_changes import fetch_password_findings
 from flightmode.operations.clients.api import NodeResponse
-from flightmode.operations.credentials.app_password import PasswordChange
-from flightmode.operations.credentials.internal_passwords import renew_passwords
+from flightmode.operations.credentials.rotate_app_password import PasswordChange
+from flightmode.operations.credentials.rotate_internal_passwords import renew_passwords
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
-from flightmode.operations.local.progress import ignore_progress
+from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.pki import write_private
 from flightmode.provision.apply import plan_all_hosts
-from flightmode.provision.outdated_directory import LAST_CHANGE, PATH, refuse_outdated_directory
+from flightmode.provision.detect_stale_local_passwords import LAST_CHANGE, PATH, refuse_outdated_directory
 from flightmode.remote.port import RemoteCommandResult
 from tests.house.typable import is_a_command
 from tests.unit.commands import flightmode
@@ -79,7 +79,7 @@ def test_a_copy_that_has_missed_any_stage_is_refused(
         await plan_all_hosts(copy.config, [host], {name: Machine(World(alive={name}), host)}, None)
 
     monkeypatch.setattr(Machine, "run", run)
-    monkeypatch.setattr(outdated_directory, "operator_client", lambda *_: nullcontext(node))
+    monkeypatch.setattr(stale_local_passwords, "operator_client", lambda *_: nullcontext(node))
     for old in (before, between):
         with pytest.raises(DirectoryOutdated, match="fra has a change"):
             asyncio.run(plan(old, "fra"))

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import HostUnreachable, RequestWrong
-from flightmode.operations.credentials.internal_passwords import renew_passwords
+from flightmode.operations.credentials.rotate_internal_passwords import renew_passwords
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.operations.local.progress import ignore_progress
-from flightmode.pki.password_changes import CHANGES
+from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.pki.password_change_log import CHANGES
 from flightmode.postgres.system.password_files import OWN
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import World

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import FileMissing, FilesAlreadyExist, RequestWrong
-from flightmode.operations.credentials.certificates import issue_certificates
-from flightmode.operations.credentials.regain_directory import _read_proxy_secret, rebuild_cluster_dir
+from flightmode.operations.credentials.rebuild_operator_directory import _read_proxy_secret, rebuild_cluster_dir
+from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.operations.local.pending_changes import old_ca_path, require_nothing_pending
+from flightmode.operations.local.unfinished_node_replacements import old_ca_path, require_nothing_pending
 from flightmode.pki import (
     SECRETS,
     CertificateAuthority,

@@ -8,11 +8,11 @@ import pytest
 import tomlkit
 
 from flightmode.errors import HostUnreachable, NodeUnnamed, RequestWrong
-from flightmode.operations.credentials.certificates import renew_certificates
-from flightmode.operations.credentials.regain_directory import rebuild_cluster_dir
+from flightmode.operations.credentials.rebuild_operator_directory import rebuild_cluster_dir
+from flightmode.operations.credentials.renew_certificates import renew_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.operations.local.pending_changes import read_skipped_nodes, require_nothing_pending
-from flightmode.operations.local.progress import Caution, News, Report, ignore_progress
+from flightmode.operations.local.progress_events import Caution, News, Report, ignore_progress
+from flightmode.operations.local.unfinished_node_replacements import read_skipped_nodes, require_nothing_pending
 from flightmode.operations.nodes.replace import NodeReplacer
 from flightmode.operations.nodes.replacement_plan import plan_third_database
 from flightmode.pki import check_certificate, extract_public_keys

@@ -13,7 +13,7 @@ from flightmode.model import cache
 from flightmode.operations.credentials.renew_secrets import SecretRenewal, UnrenewedSecret
 from flightmode.operations.credentials.renewal_record import load_record
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.operations.local.progress import ignore_progress
+from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.pki import write_private
 from flightmode.provision.desired_state import AGENT, ETCD, STEWARD
 from flightmode.provision.secret_catalog import RENEWAL_RECORD, find_secret
@@ -108,7 +108,7 @@ def test_clients_that_we_do_not_run_keep_their_passwords_until_the_operator_says
     toml, world = start("[app]\n")
     monkeypatch.setattr(command, "NETWORK", world)
     monkeypatch.setattr(command, "require_no_flight", do_nothing)
-    monkeypatch.setattr("flightmode.parts.drills.operations.hold.send_hold", lambda *_: None)
+    monkeypatch.setattr("flightmode.parts.drills.operations.hold_off_drills.send_hold", lambda *_: None)
     old, password = list_own_secrets(toml, world), world.read_secret("web", "app")
     ran = flightmode(capsys, "secrets", "renew", "--config", toml)
     assert (ran.status, "secrets renew --finish" in ran.out) == (3, True)

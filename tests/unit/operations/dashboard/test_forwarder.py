@@ -20,7 +20,7 @@ from flightmode.parts.dashboard.operations.local_server import (
     listen_on_loopback,
     private_link_file,
 )
-from flightmode.parts.dashboard.operations.node_pool import DashboardNodePool, ForwardedRequest
+from flightmode.parts.dashboard.operations.node_failover_client import DashboardNodePool, ForwardedRequest
 from tests.unit.api.apps import ENDPOINTS
 from tests.unit.asgi import call
 

@@ -13,7 +13,7 @@ import pytest
 
 from flightmode.errors import LogsIncomplete
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.operations.local.progress import News
+from flightmode.operations.local.progress_events import News
 from flightmode.operations.logs import remote
 from flightmode.operations.logs.remote import LogLine, MachineLog, show_logs
 from flightmode.operations.logs.sources import LogPeriod, find_source

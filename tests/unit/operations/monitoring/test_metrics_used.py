@@ -6,9 +6,9 @@ from itertools import combinations
 import pytest
 import yaml
 
-from flightmode.operations.explain import read_runbook_page
 from flightmode.operations.monitoring.grafana import build_dashboard
-from flightmode.operations.monitoring.prometheus import render_alert_rules
+from flightmode.operations.monitoring.prometheus_rules_and_jobs import render_alert_rules
+from flightmode.operations.runbook_lookup import read_runbook_page
 from tests.house import metrics_reference
 from tests.house import proxy_metrics_reference as of_proxy
 from tests.house.typable import is_a_command

@@ -12,8 +12,12 @@ import tomlkit
 from flightmode.cli.commands.node import destroy_cluster, print_destroy_leftovers
 from flightmode.errors import HostUnfit, HostUnreachable
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.operations.local.pending_changes import replace_record_path, require_nothing_pending, write_record
-from flightmode.operations.local.progress import ignore_progress
+from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.operations.local.unfinished_node_replacements import (
+    replace_record_path,
+    require_nothing_pending,
+    write_record,
+)
 from flightmode.pki import CertificateAuthority
 from tests.unit.commands import Ran, flightmode
 from tests.unit.operations.fake_cluster import World

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.config.entry_site import site_of
+from flightmode.config.derive_entry_site import site_of
 from flightmode.errors import RequestRefused
 from flightmode.model.entry import AppState, EntryReport, EntryRequests, MachineDrain
 from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, LatestEntryReport

@@ -9,8 +9,8 @@ from flightmode.config.schema import NodeSettings
 from flightmode.errors import ConfigInvalid, HostUnfit, RequestWrong, StepFailed
 from flightmode.model.member import NodeKind
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
-from flightmode.operations.local.progress import ignore_progress
-from flightmode.operations.nodes.move import move_cluster
+from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.operations.nodes.move_cluster import move_cluster
 from flightmode.pki import CertificateAuthority
 from flightmode.pki.private_files import replace_file_text
 from tests.unit.operations.fake_cluster import Cut, World

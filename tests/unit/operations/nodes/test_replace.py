@@ -11,23 +11,23 @@ from flightmode.config.schema import NodeSettings
 from flightmode.errors import CertificateInvalid, HostUnfit, HostUnreachable, RequestRefused, RequestWrong
 from flightmode.model.member import NodeKind
 from flightmode.model.status import Status, StatusFinding
-from flightmode.operations.checks import health
-from flightmode.operations.checks.locales import plan_locales
+from flightmode.operations.checks import cluster_health
+from flightmode.operations.checks.missing_locales import plan_locales
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
-from flightmode.operations.local.pending_changes import (
+from flightmode.operations.local.progress_events import Caution, News, ignore_progress
+from flightmode.operations.local.unfinished_node_replacements import (
     reinstall_record_path,
     replace_record_path,
     require_nothing_pending,
 )
-from flightmode.operations.local.progress import Caution, News, ignore_progress
 from flightmode.operations.nodes.reinstall import begin_reinstall, load_desired_host
 from flightmode.operations.nodes.replace import NodeReplacer
 from flightmode.operations.nodes.replacement_plan import plan_replacement, plan_third_database
 from flightmode.pki import CertificateAuthority, check_certificate
 from flightmode.pki.private_files import replace_file_text
 from flightmode.provision.desired_state import FENCE
-from flightmode.provision.rollout.etcd_members import build_join_drop_in
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
+from flightmode.provision.rollout.reconcile_etcd_members import build_join_drop_in
 from flightmode.provision.step import HostPlan, ProvisionStep
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import Cut, World
@@ -510,8 +510,8 @@ async def test_the_end_waits_until_no_node_calls_the_new_member_unstable(
 ) -> None:
     calm, doubting = (Mock(status=Status(findings=(StatusFinding(each),))) for each in ("FM664", "FM661"))
     fetch = AsyncMock(side_effect=[[calm, doubting], [calm, calm]])
-    monkeypatch.setattr(health, "fetch_statuses", fetch)
-    monkeypatch.setattr(health, "operator_client", lambda *_: nullcontext())
-    monkeypatch.setattr(health, "_POLL_S", 0.0)
-    await health.wait_for_new_member(Mock(), 300)
+    monkeypatch.setattr(cluster_health, "fetch_statuses", fetch)
+    monkeypatch.setattr(cluster_health, "operator_client", lambda *_: nullcontext())
+    monkeypatch.setattr(cluster_health, "_POLL_S", 0.0)
+    await cluster_health.wait_for_new_member(Mock(), 300)
     assert fetch.await_count == 2

@@ -7,10 +7,10 @@ import pytest
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import HostUnfit, HostUnreachable, RequestWrong
 from flightmode.model.member import NodeKind
-from flightmode.operations import explain
+from flightmode.operations import runbook_lookup
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
-from flightmode.operations.local.pending_changes import require_nothing_pending
-from flightmode.operations.local.progress import Caution
+from flightmode.operations.local.progress_events import Caution
+from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
 from flightmode.operations.nodes.reinstall import begin_reinstall
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
 from tests.unit.operations.fake_cluster import Cut, World
@@ -130,4 +130,4 @@ async def test_while_nobody_decides_the_way_out_is_named(toml: Path, writes: str
     with pytest.raises(RequestWrong, match="fra and wit are silent") as refused:
         await anew(toml, world)
     page = refused.value.hint_text.removeprefix("flightmode explain ")
-    assert "ETCD_FORCE_NEW_CLUSTER" in explain.read_runbook_page(page)
+    assert "ETCD_FORCE_NEW_CLUSTER" in runbook_lookup.read_runbook_page(page)

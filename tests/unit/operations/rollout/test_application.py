@@ -12,17 +12,17 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.errors import AppChangeFailed, BuildFailed, DeployUnfinished, ReleaseUnhealthy
 from flightmode.model.app_paths import WEB_UNIT
-from flightmode.model.entry_settings import HAPROXY
+from flightmode.model.entry_controller_settings import HAPROXY
 from flightmode.model.status import Status
 from flightmode.operations.clients.api import StatusAnswer
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, News
+from flightmode.operations.local.progress_events import Caution, News
 from flightmode.operations.rollout import provision, rolling_update
 from flightmode.operations.rollout.hooks import Rollout, finish_rollout
-from flightmode.parts.app.operations import settings_update
+from flightmode.parts.app.operations import apply_app_settings
+from flightmode.parts.app.operations.apply_app_settings import AppUpdate
 from flightmode.parts.app.operations.restart import Act
-from flightmode.parts.app.operations.settings_update import AppUpdate
-from flightmode.parts.app.provision import commands, firewall, worker_monitoring
+from flightmode.parts.app.provision import firewall, unit_change_commands, worker_monitoring
 from flightmode.parts.entry.operations import remove_entries
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
@@ -37,12 +37,12 @@ CONFIG = parse_config(f'{TEXT}[app]\ncommand = "serve"\n')
 HERE = cast(ClusterDir, SimpleNamespace(config=CONFIG, path=Path("/c/flightmode.toml")))
 RESTART, RELEASE, REMOVE = AppWork.RESTART, AppWork.RELEASE, AppWork.REMOVE
 NAMES = {
-    commands.BEGIN: "save",
-    commands.install_files_command(commands.NEXT): "new",
-    commands.install_files_command(commands.BEFORE): "old",
-    commands.RESTART: "restart",
-    commands.END: "end",
-    commands.STOP_ALL + worker_monitoring.REMOVAL + firewall.REMOVAL: "stop",
+    unit_change_commands.BEGIN: "save",
+    unit_change_commands.install_files_command(unit_change_commands.NEXT): "new",
+    unit_change_commands.install_files_command(unit_change_commands.BEFORE): "old",
+    unit_change_commands.RESTART: "restart",
+    unit_change_commands.END: "end",
+    unit_change_commands.STOP_ALL + worker_monitoring.REMOVAL + firewall.REMOVAL: "stop",
 }
 
 
@@ -75,7 +75,7 @@ class World:
             return RemoteCommandResult(int(name == self.down and "Flightmode-probe" in command), "", "")
 
         async def put(path: str, _: bytes, *, mode: int, owner: str) -> None:
-            assert path.startswith(commands.NEXT)
+            assert path.startswith(unit_change_commands.NEXT)
             assert mode == (0o600 if "environment" in path else 0o644)
 
         return SimpleNamespace(run=run, put=put)
@@ -103,7 +103,7 @@ class World:
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
     made = World()
     for name in ("connect_to_hosts", "restart_drained", "catch_up_machines"):
-        monkeypatch.setattr(settings_update, name, getattr(made, name))
+        monkeypatch.setattr(apply_app_settings, name, getattr(made, name))
     return made
 
 

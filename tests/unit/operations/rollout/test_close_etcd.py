@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
-from flightmode.operations.local.progress import Caution, News
+from flightmode.operations.local.progress_events import Caution, News
 from flightmode.operations.rollout.close_etcd_to_apps import reissue_app_certificates
 from flightmode.pki import CertificateAuthority, app_certificates
 from tests.unit.commands import flightmode

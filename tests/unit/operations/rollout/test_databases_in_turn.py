@@ -10,7 +10,7 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.model.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import ignore_progress
+from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.operations.rollout import apply_config, create_databases, provision
 from flightmode.operations.rollout.hooks import Rollout
 from tests.unit.config.test_parsing import GOOD

@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.entry_site import site_of
+from flightmode.config.derive_entry_site import site_of
 from flightmode.errors import EntryUnfinished, RequestRefused, StepFailed
 from flightmode.model.entry import AppState, EntryReport, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
+from flightmode.model.entry_controller_settings import DIRECTORY, EntrySettings
 from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, LatestEntryReport
-from flightmode.model.entry_settings import DIRECTORY, EntrySettings
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, News
-from flightmode.operations.nodes.destroy import plan_host_removal
-from flightmode.operations.rollout import restarts, rolling_update
+from flightmode.operations.local.progress_events import Caution, News
+from flightmode.operations.nodes.uninstall_cluster import plan_host_removal
+from flightmode.operations.rollout import rolling_restarts, rolling_update
 from flightmode.operations.rollout.hooks import Rollout, finish_rollout, raise_if_unfinished
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.parts.entry.hooks.rollout import HOOKS
@@ -40,7 +40,7 @@ AGAIN = "flightmode upgrade --system"
 class World:
     """Nodes whose entries obey at once, and machines that record what is done to them."""
 
-    here: ClusterDir
+    cluster_dir: ClusterDir
     site: EntrySite
     wishes: EntryRequests = field(default_factory=EntryRequests)
     down: set[str] = field(default_factory=set)
@@ -103,9 +103,9 @@ class World:
     async def upgrade(self) -> str:
         self.events.clear()
         report = self.news.append
-        await RollingUpdate(self.here, self.plans, NOTHING_NEW, wait_s=0, report=report, drains_as=AGAIN).update_all(
-            primary_last=True
-        )
+        await RollingUpdate(
+            self.cluster_dir, self.plans, NOTHING_NEW, wait_s=0, report=report, drains_as=AGAIN
+        ).update_all(primary_last=True)
         return ", ".join(self.events)
 
     @property
@@ -230,7 +230,7 @@ async def test_a_former_entry_stays_while_customers_may_come(
         "getent": resolved,
     }
     world.site = replace(world.site, machines=world.site.machines[:1])
-    here, host = replace(world.here, config=config), build_desired_host(config, "fra", BUNDLE)
+    here, host = replace(world.cluster_dir, config=config), build_desired_host(config, "fra", BUNDLE)
     rollout = Rollout(here, [(host, HostPlan("fra", (), (), loses_entry=True))], 0, world.news.append)
     await finish_rollout(rollout)
     assert why in world.cautions
@@ -252,19 +252,19 @@ async def test_the_nodes_proxies_are_replaced_after_all_agents(world: World, mon
     async def does(plans: Sequence[HostPlan]) -> None:
         world.events += [f"{each.name} {step.title}" for each in plans for step in each.steps]
 
-    monkeypatch.setattr(restarts, "poll_for_primary", nothing)
-    monkeypatch.setattr(restarts, "wait_until_agent_answers", nothing)
+    monkeypatch.setattr(rolling_restarts, "poll_for_primary", nothing)
+    monkeypatch.setattr(rolling_restarts, "wait_until_agent_answers", nothing)
     steps = (agent_restart_step(), proxy_takeover_step())
     plans = [HostPlan(name, (), steps) for name in ("ams", "fra")]
-    await restarts.restart_hosts_in_turn(world.here, plans, does, world.news.append, wait_s=0)
+    await rolling_restarts.restart_hosts_in_turn(world.cluster_dir, plans, does, world.news.append, wait_s=0)
     assert world.events == [f"{name} {step.title}" for step in steps for name in ("ams", "fra")]
 
 
 def test_a_new_entry_ends_with_what_to_do_next(world: World) -> None:
-    config = world.here.config
+    config = world.cluster_dir.config
     hosts = [build_desired_host(config, name, BUNDLE) for name in config.nodes]
     planned = [(host, plan_host_steps(config, host, BARE, RELEASE, NOW_S)) for host in hosts]
-    (told,) = HOOKS.list_next_steps(Rollout(world.here, planned, 0, world.news.append))
+    (told,) = HOOKS.list_next_steps(Rollout(world.cluster_dir, planned, 0, world.news.append))
     assert "on ams and fra, listening on 127.0.0.1:8000" in told
     assert "Point the DNS records" in told
     assert "3. flightmode entry --config" in told

@@ -9,9 +9,9 @@ import pytest
 from flightmode.model.signing_keys import ORDER_KEY, OrderKeys, parse_order_keys
 from flightmode.operations.init import reissue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.operations.local.progress import ignore_progress
+from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
-from flightmode.pki.password_changes import CHANGES
+from flightmode.pki.password_change_log import CHANGES
 from flightmode.pki.signing_keys import read_or_create_order_keys, read_order_keys
 from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.host_file_bundle import load_host_bundle

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.model.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.rollout import provision, restarts
+from flightmode.operations.rollout import provision, rolling_restarts
 from flightmode.provision.step import HostPlan, ProvisionStep
 from tests.unit.provision.test_plan import CONFIG
 
@@ -37,7 +37,7 @@ async def test_only_a_serving_cluster_takes_turns(
     async def does(plans: Sequence[HostPlan]) -> None:
         seen.append("; ".join(f"{each.name}: {' '.join(each.step_titles)}" for each in plans))
 
-    monkeypatch.setattr(restarts, "poll_for_primary", status)
+    monkeypatch.setattr(rolling_restarts, "poll_for_primary", status)
     monkeypatch.setattr(provision, "require_no_flight", status)
     plans = [HostPlan(name, (), STEPS, has_database=serves) for name in ("ams", "fra")]
     here = ClusterDir(CONFIG, Path("flightmode.toml"))

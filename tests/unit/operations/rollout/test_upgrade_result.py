@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import StepFailed
-from flightmode.operations.checks import release_check
+from flightmode.operations.checks import verify_running_releases
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
-from flightmode.operations.local.progress import ignore_progress
-from flightmode.operations.rollout import upgrade
+from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.operations.rollout import upgrade_release_or_os as upgrade
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.pki import app_certificates
 from flightmode.provision.desired_state import DesiredHost
@@ -47,7 +47,7 @@ class Host:
 class Cluster:
     """Hosts on which the rolling part of an upgrade succeeds, and changes nothing."""
 
-    here: ClusterDir
+    cluster_dir: ClusterDir
     hosts: dict[str, Host]
     proxy_when_rolling: list[str] = field(default_factory=list)
 
@@ -68,8 +68,8 @@ class Cluster:
         async def no_plans(*_: object) -> list[HostPlan]:
             return []
 
-        rolling = RollingUpdate(self.here, no_plans, NOTHING_NEW, wait_s=1, report=ignore_progress)
-        return await upgrade.upgrade_and_verify(self.here, rolling, "new", wait_s=1, report=ignore_progress)
+        rolling = RollingUpdate(self.cluster_dir, no_plans, NOTHING_NEW, wait_s=1, report=ignore_progress)
+        return await upgrade.upgrade_and_verify(self.cluster_dir, rolling, "new", wait_s=1, report=ignore_progress)
 
 
 @pytest.fixture
@@ -79,7 +79,7 @@ def cluster(toml: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     hosts = {name: Host(dict.fromkeys(names, "new")) for name, names in PROCESSES.items()}
     made = Cluster(load_cluster_dir(toml), hosts)
     monkeypatch.setattr(upgrade, "connect_to_hosts", made.connect_to_hosts)
-    monkeypatch.setattr(release_check, "connect_to_hosts", made.connect_to_hosts)
+    monkeypatch.setattr(verify_running_releases, "connect_to_hosts", made.connect_to_hosts)
     monkeypatch.setattr(upgrade, "check_no_node_moved", made.nobody_has_moved)
     monkeypatch.setattr(RollingUpdate, "update_all", made.roll)
     return made

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from flightmode.model.cache import CacheServerState, SentinelState
-from flightmode.parts.cache.client import parse_sentinel_info, parse_server_info, read_reply
+from flightmode.parts.cache.redis_admin_client import parse_sentinel_info, parse_server_info, read_reply
 
 
 async def read(data: bytes) -> object:

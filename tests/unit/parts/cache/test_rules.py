@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.model.cache import CacheObservation, CacheServerState, CacheSettings
-from flightmode.parts.cache.rules.startup import (
+from flightmode.parts.cache.rules.startup_role import (
     DelayCacheStart,
     StartCacheServer,
     decide_server_start,

@@ -6,7 +6,7 @@ from pathlib import Path
 from psycopg.conninfo import conninfo_to_dict
 
 from flightmode.postgres import settings
-from flightmode.postgres.adopt.old_clients import find_postgres_cron_jobs
+from flightmode.postgres.adopt.client_lockout_warnings import find_postgres_cron_jobs
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
 from flightmode.postgres.system.environment import parse_environment_file, render_environment_file, server_environment
 from tests.unit.postgres.sample_node import CONFIG

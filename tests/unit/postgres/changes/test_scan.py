@@ -8,7 +8,7 @@ import pytest
 from flightmode import process
 from flightmode.model.lsn import Lsn
 from flightmode.parts.undo.changes import wal_scan
-from flightmode.parts.undo.changes.catalogs import CatalogHistory
+from flightmode.parts.undo.changes.table_name_history import CatalogHistory
 from flightmode.parts.undo.changes.waldump_parser import CommittedTransaction
 from tests.unit.postgres.changes.test_tally import AT, FILE, line
 from tests.unit.postgres.sample_node import CONFIG

@@ -4,8 +4,8 @@ from typing import NoReturn
 
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory
-from flightmode.parts.undo.changes.catalogs import CatalogHistory, PgClassRow
 from flightmode.parts.undo.changes.ranking import ChangesQuery, TransactionRanking
+from flightmode.parts.undo.changes.table_name_history import CatalogHistory, PgClassRow
 from flightmode.parts.undo.changes.waldump_parser import TransactionTally
 
 AT = "2026-12-21 14:03:07.000000 UTC"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.postgres.conf.safety_settings import NAMES, find_unsafe_settings
+from flightmode.postgres.conf.check_safety_settings import NAMES, find_unsafe_settings
 from tests.unit.postgres.sample_node import CONFIG
 
 RIGHT = {

@@ -5,7 +5,7 @@ import struct
 import pytest
 
 from flightmode.errors import DataUnreadable
-from flightmode.postgres.datadir.system_identifier import prefix_checksums, replace_identifier
+from flightmode.postgres.datadir.replace_system_identifier import prefix_checksums, replace_identifier
 
 
 def test_checksums_are_those_of_postgres() -> None:

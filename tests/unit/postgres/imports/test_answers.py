@@ -9,15 +9,13 @@ import pytest
 from flightmode.errors import CopyDiffers, ImportFailed
 from flightmode.parts.imports.operations.steps import ContentHashes, ImportSteps, check_generated_columns
 from flightmode.parts.imports.postgres.checks import find_import_obstacles, list_import_notes, list_path_bound_functions
-from flightmode.parts.imports.postgres.code_analysis import (
-    CodeDefinition,
-    LoadOrder,
-    find_load_order,
-    find_path_inheritors,
-    list_custom_settings,
+from flightmode.parts.imports.postgres.copy_database_settings import (
+    can_affect_results,
+    may_set_unknown,
+    parse_stored_settings,
 )
 from flightmode.parts.imports.postgres.dump_archive import RestoreStages, plan_stages, replace_toc_search_path
-from flightmode.parts.imports.postgres.facts import (
+from flightmode.parts.imports.postgres.fact_types import (
     ImportedTable,
     ImportRequest,
     SourceFacts,
@@ -25,9 +23,15 @@ from flightmode.parts.imports.postgres.facts import (
     SourceRowPolicy,
     TargetFacts,
 )
-from flightmode.parts.imports.postgres.search_path import translate_path_for_owners
-from flightmode.parts.imports.postgres.settings import can_affect_results, may_set_unknown, parse_stored_settings
-from flightmode.parts.imports.postgres.target import ImportRecord
+from flightmode.parts.imports.postgres.search_path_dependents import (
+    CodeDefinition,
+    LoadOrder,
+    find_load_order,
+    find_path_inheritors,
+    list_custom_settings,
+)
+from flightmode.parts.imports.postgres.search_path_parsing import translate_path_for_owners
+from flightmode.parts.imports.postgres.temporary_target_database import ImportRecord
 
 FORCED = ImportedTable("public", "notes", has_row_security=True, is_forced=True)
 WEB = SourceRole("web")

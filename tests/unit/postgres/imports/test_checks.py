@@ -6,9 +6,8 @@ from typing import Any
 import pytest
 
 from flightmode.parts.imports.postgres.checks import find_import_obstacles, list_changed_keys, list_import_notes
-from flightmode.parts.imports.postgres.code_analysis import CodeDefinition
-from flightmode.parts.imports.postgres.excluded_objects import find_referring_functions
-from flightmode.parts.imports.postgres.facts import (
+from flightmode.parts.imports.postgres.excluded_object_dependents import find_referring_functions
+from flightmode.parts.imports.postgres.fact_types import (
     ImportedTable,
     ImportRequest,
     OfferedExtension,
@@ -18,9 +17,10 @@ from flightmode.parts.imports.postgres.facts import (
     TextSample,
 )
 from flightmode.parts.imports.postgres.locales import ImportLocale, choose_locale
-from flightmode.parts.imports.postgres.source import detect_provider
-from flightmode.parts.imports.postgres.target import sort_by_dependencies
-from flightmode.provision.locales import find_localedef_recipe
+from flightmode.parts.imports.postgres.search_path_dependents import CodeDefinition
+from flightmode.parts.imports.postgres.source_address_and_provider import detect_provider
+from flightmode.parts.imports.postgres.temporary_target_database import sort_by_dependencies
+from flightmode.provision.locale_generation import find_localedef_recipe
 
 GIB = 2**30
 ORDERS = ImportedTable("public", "orders", 2 * GIB)

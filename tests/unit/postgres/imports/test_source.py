@@ -4,8 +4,8 @@ import pytest
 
 from flightmode.errors import RequestWrong
 from flightmode.parts.imports.postgres.dump_archive import dump_arguments, filter_restore_list
-from flightmode.parts.imports.postgres.facts import SourceFacts
-from flightmode.parts.imports.postgres.source import ImportSource
+from flightmode.parts.imports.postgres.fact_types import SourceFacts
+from flightmode.parts.imports.postgres.source_address_and_provider import ImportSource
 
 URL = "postgres://me:hunter2@db.example.com/shop"
 

@@ -10,10 +10,10 @@ import pytest
 
 from flightmode.errors import DataUnreadable, UpgradeFailed
 from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeStage
-from flightmode.postgres.major_upgrade.old_wal import OldWal
+from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
 from flightmode.postgres.major_upgrade.workspace import MajorUpgradeNotes, UpgradeWorkspace, find_data_dir_major
-from flightmode.postgres.system import files, postmaster
+from flightmode.postgres.system import durable_file_operations, postmaster
 from tests.unit.postgres.major.made_up import config_in, contents_of, fill
 
 OLD = {"PG_VERSION": "15\n", "pg_wal/last": "commits"}
@@ -47,7 +47,7 @@ async def is_cut_off(step: Callable[[], Awaitable[None]], flushes: int) -> bool:
             raise PowerCut
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(files, "sync_directory", flush)
+        patch.setattr(durable_file_operations, "sync_directory", flush)
         try:
             await step()
         except PowerCut:
@@ -99,7 +99,7 @@ async def test_a_primary_that_goes_back_has_no_data_but_keeps_its_wal(tmp_path: 
         was_cut = await is_cut_off(node.roll_back, flushes)
         assert (await node.read_progress()).stage is not UpgradeStage.NONE or not (home / "data").exists()
         await node.roll_back()
-        kept = [home / each for each in files.list_replaced_data_dirs(home / "data")]
+        kept = [home / each for each in durable_file_operations.list_replaced_data_dirs(home / "data")]
         assert set(home.iterdir()) == set(kept)
         assert len(kept) == (2 if stage is UpgradeStage.SWITCHED else 1)
         assert OLD in map(contents_of, kept)

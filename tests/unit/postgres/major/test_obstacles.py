@@ -4,15 +4,15 @@ from dataclasses import fields, replace
 
 import pytest
 
-from flightmode.postgres.major_upgrade.catalogs import analyze_stages
+from flightmode.postgres.major_upgrade.carry_over_logical_slots import has_table_changes
 from flightmode.postgres.major_upgrade.gather_facts import initdb_locale_options
-from flightmode.postgres.major_upgrade.logical_slots import has_table_changes
 from flightmode.postgres.major_upgrade.obstacles import (
     MajorUpgradeFacts,
     check_new_programs,
     check_upgrade_path,
     list_obstacles,
 )
+from flightmode.postgres.major_upgrade.per_database_steps import analyze_stages
 
 FINE = MajorUpgradeFacts(18, free_bytes=556 << 20, catalog_bytes=100 << 20)
 

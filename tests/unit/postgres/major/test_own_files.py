@@ -7,7 +7,7 @@ from flightmode.model.stanza import StanzaUpgrade
 from flightmode.postgres import settings
 from flightmode.postgres.major_upgrade.copy_config_files import copy_config_and_user_files
 from flightmode.postgres.settings import ReplicationSettings
-from flightmode.repository import ancestry_file
+from flightmode.repository import stanza_ancestry_file
 from tests.unit.postgres.major.made_up import config_in, contents_of, fill
 
 KEPT = {"postgresql.auto.conf": "work_mem = 7MB", "conf.d/own.conf": "", "pg_hba.conf": "rules"}
@@ -41,12 +41,12 @@ def test_each_upgrade_begins_a_stanza(tmp_path: Path) -> None:
     copy_config_and_user_files(one, two, FIRST)
     copy_config_and_user_files(two, three, SECOND)
 
-    found = ancestry_file.read_ancestry(three.data_dir, "main")
+    found = stanza_ancestry_file.read_ancestry(three.data_dir, "main")
 
     assert [(each.stanza, each.upgrade) for each in found] == [
         ("main", None),
         ("main--20010909T014640Z", FIRST),
         ("main--20330518T033320Z", SECOND),
     ]
-    (three.data_dir / ancestry_file.NAME).write_text(ancestry_file.dump(found))
-    assert ancestry_file.read_ancestry(three.data_dir, "main") == found
+    (three.data_dir / stanza_ancestry_file.NAME).write_text(stanza_ancestry_file.dump(found))
+    assert stanza_ancestry_file.read_ancestry(three.data_dir, "main") == found

@@ -7,7 +7,12 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import StandbyDiffers, UpgradeFailed
-from flightmode.postgres.major_upgrade.standby_files import COMPARED, PACK, build_dir_from_pack, pack_standby_files
+from flightmode.postgres.major_upgrade.pack_files_for_standby import (
+    COMPARED,
+    PACK,
+    build_dir_from_pack,
+    pack_standby_files,
+)
 from tests.unit.postgres.major.made_up import config_in, contents_of, fill
 
 CONTROL = dict.fromkeys(COMPARED, "1")

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.postgres.restore.rights import ALL_DATA, OwnerRole, choose_roles
-from flightmode.postgres.restore.tables.dump_contents import RELATIONS, DumpEntry
+from flightmode.postgres.restore.choose_executing_role import ALL_DATA, OwnerRole, choose_roles
+from flightmode.postgres.restore.tables.choose_role_per_entry import choose_rights, may_run_domain_check
 from flightmode.postgres.restore.tables.name_conflicts import propose_names
-from flightmode.postgres.restore.tables.selection import select_with_dependencies
-from flightmode.postgres.restore.tables.step_rights import choose_rights, may_run_domain_check
+from flightmode.postgres.restore.tables.parse_dump_entries import RELATIONS, DumpEntry
+from flightmode.postgres.restore.tables.select_dependent_objects import select_with_dependencies
 
 SHOP, CLERK, ROOT = OwnerRole("shop", False), OwnerRole("clerk", False), OwnerRole("postgres", True)
 TABLE = DumpEntry(3, "TABLE", "s.t", "CREATE TABLE", (2,), (RELATIONS, 3), 'ALTER x OWNER TO "a b";')

@@ -15,7 +15,7 @@ import pytest
 from flightmode.errors import NoRoomForCopy, PostgresError, RequestOpen
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.system import files, postmaster
+from flightmode.postgres.system import durable_file_operations, postmaster
 from tests.unit.postgres.sample_node import CONFIG
 
 
@@ -92,7 +92,7 @@ def test_a_start_of_the_server_comes_after_the_exchange_or_prevents_it(
     node: PostgresConfig, monkeypatch: pytest.MonkeyPatch, starts: str, is_atomic: bool
 ) -> None:
     if not is_atomic:
-        monkeypatch.setattr("flightmode.postgres.datadir.exchange.swap_atomically", lambda *_: False)
+        monkeypatch.setattr("flightmode.postgres.datadir.swap_in_restored_dir.swap_atomically", lambda *_: False)
     scratch = scratch_of(node)
     with scratch.prepare_data_dir_swap() as replace_database:
         if starts == "before the exchange":
@@ -106,7 +106,7 @@ def test_a_start_of_the_server_comes_after_the_exchange_or_prevents_it(
     else:
         assert kept is not None
         assert found == {node.data_dir: "restored", kept: "current"}
-        assert files.list_replaced_data_dirs(node.data_dir) == (kept.name,)
+        assert durable_file_operations.list_replaced_data_dirs(node.data_dir) == (kept.name,)
 
 
 def test_a_running_server_keeps_its_directory_whoever_has_started_it(node: PostgresConfig, tmp_path: Path) -> None:

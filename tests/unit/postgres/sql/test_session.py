@@ -1,6 +1,6 @@
 """Which settings the user's expressions get."""
 
-from flightmode.postgres.sql.data_session import EXACT_TEXT, merge_settings
+from flightmode.postgres.sql.row_transfer_session import EXACT_TEXT, merge_settings
 
 SERVER = [
     *((name, "default", True) for name in EXACT_TEXT),

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from flightmode.parts.staging.postgres.directory import empty_directory, keep_only_data
+from flightmode.parts.staging.postgres.chown_and_empty_directory import empty_directory, keep_only_data
 
 
 def test_only_the_storage_of_postgres_stays(tmp_path: Path) -> None:

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from flightmode.postgres.system.threads import run_in_thread
+from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from tests.wait import WAIT_S
 
 

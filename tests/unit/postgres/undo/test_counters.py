@@ -1,7 +1,7 @@
 """When an undo moves a sequence back to its old position."""
 
-from flightmode.parts.undo.repair.sequences import OldSequence
-from flightmode.postgres.restore.tables.sequences import RestoredSequence, SequencePosition
+from flightmode.parts.undo.repair.advance_sequences import OldSequence
+from flightmode.postgres.restore.tables.advance_sequences import RestoredSequence, SequencePosition
 
 THEN = RestoredSequence("ids", SequencePosition(33, True, 1, 1, 999), False, ())
 NOW = SequencePosition(2, True, 1, 1, 999)

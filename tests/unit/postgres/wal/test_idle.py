@@ -3,7 +3,7 @@
 import pytest
 
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.wal.idle_detection import WalChangeTracker
+from flightmode.postgres.wal.detect_idle_primary import WalChangeTracker
 
 PROBE = ("LogicalMessage", 7, 'MESSAGE transactional, prefix "flightmode"; payload (0 bytes): ')
 COMMIT = ("Transaction", 7, "COMMIT 2026-12-21 14:03:07.123456 UTC")

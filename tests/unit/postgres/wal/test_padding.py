@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.model.heartbeat import RoundTrip
-from flightmode.postgres.wal.padding import STEP_S, SegmentDeadline, padding_bytes_due
+from flightmode.postgres.wal.gradual_segment_padding import STEP_S, SegmentDeadline, padding_bytes_due
 from flightmode.steward.backups import pad_wal
 from flightmode.steward.duty import DutyContext
 

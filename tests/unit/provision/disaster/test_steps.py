@@ -8,8 +8,8 @@ from pathlib import Path
 
 from flightmode.config import parse_config
 from flightmode.config.backup import Backup
-from flightmode.config.backup_storage import BackupStorageKind
-from flightmode.model.configured_file import FileReader, NamedFile
+from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.model.config_referenced_file import FileReader, NamedFile
 from flightmode.parts.drills.disaster.provision_steps import (
     RESTORE,
     ROOM,
@@ -19,7 +19,7 @@ from flightmode.parts.drills.disaster.provision_steps import (
 )
 from flightmode.provision.desired_state import FENCE, HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.from_backup import BackupStartPoint
+from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.provision.symlink_safe_commands import render_in_data_parent
 from tests.unit.provision.disaster.production import COPY, HOSTS, PRODUCTION

@@ -3,9 +3,9 @@
 import zipfile
 from pathlib import Path
 
-from flightmode.provision.release.binaries import Binaries, HostPlatform
+from flightmode.provision.release.binaries_and_platforms import Binaries, HostPlatform
 from flightmode.provision.release.package_lock import LOCK
-from flightmode.provision.release.source import ReleaseSource
+from flightmode.provision.release.read_installed_source import ReleaseSource
 
 INTEL, ARM = HostPlatform("12", "x86_64", "3.11"), HostPlatform("12", "aarch64", "3.11")
 TRIXIE = HostPlatform("13", "x86_64", "3.13")

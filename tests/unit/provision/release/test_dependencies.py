@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import StepFailed, WheelRefused
-from flightmode.provision.release import cache, dependencies
-from flightmode.provision.release.binaries import tar
+from flightmode.provision.release import cache, download_dependency_wheels
+from flightmode.provision.release.binaries_and_platforms import tar
 from flightmode.provision.release.package_lock import LockedPackage
 from flightmode.provision.release.wheels import FlightmodeRelease, release_from_source
 from requirements.write_lock import render_package
@@ -67,7 +67,7 @@ def test_only_the_locked_content_counts_from_pip_and_from_the_cache(
     right = (index / name).read_bytes()
     downloads = [b"changed", right, right]
     monkeypatch.setattr(
-        dependencies,
+        download_dependency_wheels,
         "_run_pip_download",
         lambda listed, _: listed.with_name(name).write_bytes(downloads.pop(0)),
     )

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.host_facts import CURRENT, RELEASES, HostFacts, parse_facts, render_facts_script
+from flightmode.model.host_process_releases import CURRENT, RELEASES
+from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
 from flightmode.provision.release.install import LOCK, unpack_command
 from tests.unit.provision.test_plan import RELEASE, want
 from tests.wait import WAIT_S
@@ -43,7 +44,7 @@ echo "$2: $(ls -A "$2" | tr '\\n' ' ')" >> "$HERE/synced"
 
 class Host:
     def __init__(self, here: Path) -> None:
-        self.here, self.opt = here, here / "opt"
+        self.cluster_dir, self.opt = here, here / "opt"
         (here / "programs").mkdir()
         for name, text in (("programs/python3", PYTHON), ("pip", PIP), ("programs/sync", SYNC)):
             (here / name).write_text(text)
@@ -51,17 +52,17 @@ class Host:
 
     def local(self, command: str) -> str:
         for theirs, ours in (
-            (LOCK, f"{self.here}/lock"),
-            ("/usr/local/bin/flightmode", f"{self.here}/flightmode"),
+            (LOCK, f"{self.cluster_dir}/lock"),
+            ("/usr/local/bin/flightmode", f"{self.cluster_dir}/flightmode"),
             (RELEASES, str(self.opt)),
-            ("set -- /var/lib", f"set -- {self.here}"),
+            ("set -- /var/lib", f"set -- {self.cluster_dir}"),
         ):
             command = command.replace(theirs, ours)
         return command
 
     def begins(self, release: str = RELEASE, **environment: str) -> subprocess.Popen[bytes]:
-        path = f"{self.here}/programs:{os.environ['PATH']}"
-        told = {"PATH": path, "HERE": str(self.here), **environment}
+        path = f"{self.cluster_dir}/programs:{os.environ['PATH']}"
+        told = {"PATH": path, "HERE": str(self.cluster_dir), **environment}
         argv = ["sh", "-c", self.local(unpack_command(release))]
         return subprocess.Popen(argv, stdin=subprocess.PIPE, stderr=subprocess.PIPE, env=told)
 
@@ -76,7 +77,7 @@ class Host:
 
     @property
     def runs_of_pip(self) -> int:
-        return len((self.here / "installs").read_text().splitlines())
+        return len((self.cluster_dir / "installs").read_text().splitlines())
 
     def looked(self) -> HostFacts:
         text = self.local(render_facts_script(want("web")))
@@ -105,9 +106,9 @@ def test_a_release_is_current_when_it_is_whole_and_on_the_disk(host: Host) -> No
     assert host.installs() == 0
     assert host.current == RELEASE
     assert host.looked().release == RELEASE
-    assert (host.here / "flightmode").is_symlink()
+    assert (host.cluster_dir / "flightmode").is_symlink()
     assert list(host.opt.glob(".coming.*")) == []
-    before, marked, renamed = (host.here / "synced").read_text().splitlines()
+    before, marked, renamed = (host.cluster_dir / "synced").read_text().splitlines()
     assert before == f"{host.opt}/{RELEASE}: bin flightmode "
     assert marked == f"{host.opt}/{RELEASE}: .complete bin flightmode "
     assert renamed.endswith(f" {RELEASE} current "), renamed

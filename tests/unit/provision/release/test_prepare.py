@@ -15,9 +15,9 @@ from flightmode.provision.apply import prepare_release_for_plans, run_plans
 from flightmode.provision.desired_state import HostRole
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.cargo import compile_locally
-from flightmode.provision.release.host_build import BUILDS, JOB_MB, LOOK, BuildHost, inspect_build_host
+from flightmode.provision.release.compile_on_host import BUILDS, JOB_MB, LOOK, BuildHost, inspect_build_host
 from flightmode.provision.release.prepare import Say, choose_builder, prepare_release_wheels
-from flightmode.provision.release.source import RUST
+from flightmode.provision.release.read_installed_source import RUST
 from flightmode.provision.release.wheels import FlightmodeRelease, release_from_source
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.provision.release.parts import ARM, INTEL, TRIXIE, binaries, source
@@ -42,14 +42,14 @@ mkdir -p target/release && cp "$HERE"/made/* target/release""",
 
 @pytest.fixture(autouse=True)
 def poll_often(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("flightmode.provision.release.host_build._POLL_S", 0.05)
+    monkeypatch.setattr("flightmode.provision.release.compile_on_host._POLL_S", 0.05)
 
 
 class Host:
     """A fake host whose files are in a temporary directory."""
 
     def __init__(self, here: Path, machine: str = "x86_64", debian: str = "12") -> None:
-        self.here, self.ran = here, list[str]()
+        self.cluster_dir, self.ran = here, list[str]()
         self.facts = f"version {debian}\nmachine {machine}\ncores 8\ndisk 9000\n"
         self.facts += f"MemAvailable: {2 * JOB_MB + 1}\nSwapFree: 0\n"
         made = binaries(62 if machine == "x86_64" else 183)
@@ -61,16 +61,16 @@ class Host:
             (here / name).chmod(0o755)
 
     def calls(self, program: str) -> list[str]:
-        log = self.here / program
+        log = self.cluster_dir / program
         return log.read_text().splitlines() if log.exists() else []
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         self.ran.append(command)
         if command == LOOK:
             return RemoteCommandResult(0, self.facts, "")
-        local = command.replace(BUILDS, f"{self.here}/builds").replace("/run/", f"{self.here}/")
+        local = command.replace(BUILDS, f"{self.cluster_dir}/builds").replace("/run/", f"{self.cluster_dir}/")
         assert "/opt/" not in local
-        environment = {"PATH": f"{self.here}/bin:{os.environ['PATH']}", "HERE": str(self.here)}
+        environment = {"PATH": f"{self.cluster_dir}/bin:{os.environ['PATH']}", "HERE": str(self.cluster_dir)}
         pipe = asyncio.subprocess.PIPE
         shell = await asyncio.create_subprocess_shell(local, pipe, pipe, pipe, env=environment)
         out, err = await shell.communicate(stdin or b"")
@@ -175,15 +175,15 @@ async def test_a_checkout_with_cargo_compiles_here_and_a_failure_is_not_passed_o
 ) -> None:
     machine = os.uname().machine
     here, host = Host(tmp_path / "here", machine), Host(tmp_path / "ams", machine, "13")
-    monkeypatch.setenv("PATH", f"{here.here}/bin:{os.environ['PATH']}")
-    monkeypatch.setenv("HERE", str(here.here))
+    monkeypatch.setenv("PATH", f"{here.cluster_dir}/bin:{os.environ['PATH']}")
+    monkeypatch.setenv("HERE", str(here.cluster_dir))
     monkeypatch.setattr("platform.libc_ver", lambda: ("glibc", "2.36"))
-    mine = replace(source(), checkout=here.here)
+    mine = replace(source(), checkout=here.cluster_dir)
     for name in ("Cargo.toml", "Cargo.lock"):
-        (here.here / name).touch()
+        (here.cluster_dir / name).touch()
         mine = replace(mine, package={**mine.package, f"{RUST}{name}": b""})
     if fails:
-        (here.here / "error").write_text("error: mismatched types")
+        (here.cluster_dir / "error").write_text("error: mismatched types")
     with pytest.raises(StepFailed, match="mismatched types") if fails else nullcontext():
         await prepare_all(release_from_source(mine), {"ams": host}, print)
     assert len(here.calls("cargo")) == 1
@@ -194,7 +194,7 @@ def test_the_output_of_an_earlier_build_is_not_taken_for_this_one_s(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With `build.target` in its configuration, cargo succeeds and writes somewhere else."""
-    here = Host(tmp_path).here
+    here = Host(tmp_path).cluster_dir
     monkeypatch.setenv("PATH", f"{here}/bin:{os.environ['PATH']}")
     monkeypatch.setenv("HERE", str(here))
     sources = dict.fromkeys(("Cargo.toml", "Cargo.lock"), b"")
@@ -208,7 +208,7 @@ def test_the_output_of_an_earlier_build_is_not_taken_for_this_one_s(
 
 async def test_binaries_that_do_not_fit_are_not_kept(tmp_path: Path) -> None:
     host = Host(tmp_path / "ams")
-    (host.here / "made" / "lib_native.so").write_bytes(b"")
+    (host.cluster_dir / "made" / "lib_native.so").write_bytes(b"")
     with pytest.raises(StepFailed, match="do not fit Debian 12 on x86_64"):
         await prepare_all(release_from_source(source()), {"ams": host}, print)
     assert release_from_source(source()).binaries_for(INTEL, HostRole.DATABASE) is None
@@ -272,8 +272,8 @@ async def test_a_node_that_has_the_release_compiles_for_a_new_witness(tmp_path: 
 
 async def test_a_link_in_place_of_a_result_is_not_followed(tmp_path: Path) -> None:
     host = Host(tmp_path / "ams")
-    (host.here / "bin/cp").write_text('#!/bin/sh\nln -s "$HERE"/made/* "$3"\n')
-    (host.here / "bin/cp").chmod(0o755)
+    (host.cluster_dir / "bin/cp").write_text('#!/bin/sh\nln -s "$HERE"/made/* "$3"\n')
+    (host.cluster_dir / "bin/cp").chmod(0o755)
     with pytest.raises(StepFailed, match="did not leave two plain files"):
         await prepare_all(release_from_source(source()), {"ams": host}, print)
 

@@ -14,9 +14,9 @@ from flightmode.daemon.fence_launcher import find_fence_binary
 from flightmode.errors import RequestWrong, StepFailed
 from flightmode.provision.desired_state import HostRole
 from flightmode.provision.release import cache
-from flightmode.provision.release.binaries import Binaries, untar
+from flightmode.provision.release.binaries_and_platforms import Binaries, untar
 from flightmode.provision.release.cargo import PROFILE
-from flightmode.provision.release.source import read_source
+from flightmode.provision.release.read_installed_source import read_source
 from flightmode.provision.release.wheels import READY, release_from_source
 from flightmode.version import version_with_commit
 from tests.operator_machine import ROOT

@@ -12,7 +12,7 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.errors import RequestUnfinished, RequestWrong, StoreUnknown
 from flightmode.operations.nodes.reinstall import check_replaceable
-from flightmode.provision.rollout.etcd_members import (
+from flightmode.provision.rollout.reconcile_etcd_members import (
     DROP_IN,
     ETCD_DATA,
     HELD,

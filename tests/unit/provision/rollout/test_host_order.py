@@ -14,7 +14,7 @@ from flightmode.errors import FlightmodeError, HostUnreachable, RequestUnfinishe
 from flightmode.model.status import Status
 from flightmode.provision.plan import HostPlan, agent_restart_step, proxy_takeover_step
 from flightmode.provision.restart_commands import NOT_YET, TAKEN_OVER_S
-from flightmode.provision.rollout.host_order import (
+from flightmode.provision.rollout.host_restart_order import (
     list_new_problems,
     order_nodes,
     restarts_etcd,

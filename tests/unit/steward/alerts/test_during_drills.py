@@ -8,13 +8,13 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from flightmode.alert.service_periods import ServiceLevel
+from flightmode.alert.availability_periods import ServiceLevel
 from flightmode.health.finding_codes import StatementsFail
 from flightmode.model.drill import DRILL_DUTY, DrillKind, DrillPhase, DrillsRecord, DrillVerdict
 from flightmode.model.status import Status, StatusFinding
 from flightmode.parts.drills.hooks.steward import DrillAlertSource
 from flightmode.parts.drills.rules.alerts import OVERDUE_S, WARNS_FOR_S, drill_signals
-from flightmode.parts.drills.steward.local_copy import DrillCopy
+from flightmode.parts.drills.steward.local_drill_record import DrillCopy
 from flightmode.steward.alerts.outside_heartbeat import build_heartbeat_duty
 from tests.contract.test_alerting import OUTAGE, Cluster, no_waiting
 from tests.unit.drill_values import NOW, PHASE_S, plan, result, running

@@ -11,7 +11,7 @@ import pytest
 from flightmode.alert.alert_book import AlertBook, apply_signals
 from flightmode.alert.broken_ack_buttons import broken_button_signals
 from flightmode.alert.due_messages import EscalationPlan
-from flightmode.alert.message_budget import MessageUsage
+from flightmode.alert.ntfy_message_budget import MessageUsage
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.errors import NotDelivered
 from flightmode.steward.alerts.deliver import AlertDelivery

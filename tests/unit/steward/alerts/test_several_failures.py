@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.alert.ack_and_flight_records import Acknowledgement, OwnerFlight
 from flightmode.alert.alert_book import AlertBook, add_alert
 from flightmode.alert.due_messages import EscalationPlan
 from flightmode.alert.signal import AlertLevel, AlertSignal
-from flightmode.alert.user_requests import Acknowledgement, OwnerFlight
 from flightmode.config import parse_config
 from flightmode.daemon.alert_duties import build_ack_link_maker
 from flightmode.errors import NotDelivered, ReachTested
@@ -18,7 +18,7 @@ from flightmode.notify.port import Notification
 from flightmode.parts.drills.hooks.steward import DrillAlertSource
 from flightmode.pki.private_files import write_private
 from flightmode.steward.alerts.deliver import AlertDelivery
-from flightmode.steward.alerts.evaluate import AlertsDuty
+from flightmode.steward.alerts.evaluate_and_send import AlertsDuty
 from tests.contract.test_alerting import OUTAGE, Cluster, no_waiting
 from tests.unit.operations.test_people import TOML
 

@@ -7,9 +7,9 @@ from typing import Any
 
 from flightmode.health.preflight import ExpiringToken
 from flightmode.health.preflight_facts import FlightExpectations
-from flightmode.health.weekly_readiness import WeekReadiness
+from flightmode.health.weekly_preflight_results import WeekReadiness
 from flightmode.parts.entry.hooks.steward import HOOKS
-from flightmode.steward.alerts.weekly_report import WeeklyReportDuty
+from flightmode.steward.alerts.hourly_preflight_checks import WeeklyReportDuty
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
 from tests.unit.health.test_flight_facts import ALERTS, HISTORY, NOW, STATUS

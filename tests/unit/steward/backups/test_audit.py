@@ -21,7 +21,7 @@ from flightmode.model.backup_archive import (
 )
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name, render_history_file
-from flightmode.operations.checks.status_concerns import list_concerns
+from flightmode.operations.checks.not_green_reasons import list_concerns
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.repository import MemoryArchive

@@ -7,7 +7,7 @@ from typing import TypeVar
 import pytest
 
 from flightmode.backup.schedule import BackupSchedule
-from flightmode.health.machine_load import MachineReadings
+from flightmode.health.machine_load_history import MachineReadings
 from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupReport, WalReport
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.steward.backups.archive_wal import WalArchiveDuty

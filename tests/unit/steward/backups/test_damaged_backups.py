@@ -8,7 +8,7 @@ from flightmode.cli.output import render_backup_status
 from flightmode.errors import ArchiveError, PagesDamaged
 from flightmode.model.backup_archive import BACKUP_DUTY, BackupKind, WalSegment
 from flightmode.model.damaged_pages import DamagedFile, PageReport, page_report_name
-from flightmode.operations.checks.status_concerns import list_concerns
+from flightmode.operations.checks.not_green_reasons import list_concerns
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore

@@ -5,11 +5,11 @@ from functools import partial
 from flightmode.model.backup_archive import ARCHIVE_DUTY, Lineage, LineageBranch, WalReport
 from flightmode.model.lsn import NOWHERE
 from flightmode.model.timeline import StoredTimeline, TimelineHistory
-from flightmode.steward.backups import highest_timeline
+from flightmode.steward.backups import publish_highest_timeline
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
-from flightmode.store.view_tracker import StoreViewTracker
+from flightmode.store.read_freshness_tracker import StoreViewTracker
 from simulator.memory.store import MemoryStore
 from tests.unit.steward.test_duties import World, looks
 
@@ -18,8 +18,8 @@ async def test_the_agents_see_the_highest_number_that_was_reported() -> None:
     world = World()
     await world.leads("ams", 1)
     store = MemoryStore(world.cluster)
-    work = partial(highest_timeline.publish_highest_timeline, "main", store)
-    steward = world.steward("ams", Duty(highest_timeline.NAME, DutyPlacement.EVERYWHERE, 1.0, work))
+    work = partial(publish_highest_timeline.publish_highest_timeline, "main", store)
+    steward = world.steward("ams", Duty(publish_highest_timeline.NAME, DutyPlacement.EVERYWHERE, 1.0, work))
     tracker = StoreViewTracker(store, "main", lambda: world.now)
 
     async def seen_after(system: str, highest: int | None) -> StoredTimeline | None:

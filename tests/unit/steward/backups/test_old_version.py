@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.backup.restore_plan import plan_restore, required_end_lsn
-from flightmode.backup.stanzas import (
+from flightmode.backup.stanza_naming import (
     add_upgrades_to_ancestry,
     choose_cluster_to_restore,
     new_cluster_ancestry,
@@ -18,9 +18,9 @@ from flightmode.model.backup_archive import REHEARSAL_DUTY, Lineage, RehearsalRe
 from flightmode.model.lsn import Lsn
 from flightmode.model.major_upgrade import MajorUpgradeRecord, UpgradePhase
 from flightmode.model.stanza import ClusterOrigin, StanzaUpgrade, StoredCluster
-from flightmode.postgres.major_upgrade.old_wal import OldWal, last_record_end
+from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal, last_record_end
 from flightmode.repository.catalog import read_catalog
-from flightmode.steward.backups.pre_upgrade_backups import NAME, OldVersionDuty
+from flightmode.steward.backups.archive_pre_upgrade_wal import NAME, OldVersionDuty
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.store import codec, keys
 from flightmode.store.port import Put

@@ -5,10 +5,10 @@ import pytest
 from flightmode.errors import ArchiveUnreachable
 from flightmode.health.preflight import FlightCheck
 from flightmode.health.stolen_key_check import check_stolen_key_risk
-from flightmode.model.backup_protection import PROTECTION_DUTY, StorageProtection
+from flightmode.model.deletion_protection_report import PROTECTION_DUTY, StorageProtection
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.steward.backups.deletion_protection import ProtectionCheckDuty
+from flightmode.steward.backups.probe_deletion_protection import ProtectionCheckDuty
 from flightmode.steward.duty import Duty, DutyPlacement
 from tests.unit.daemon.test_check_backup_key import SAFE
 from tests.unit.steward.test_duties import DAY, SIZE, Stage, looks, stage

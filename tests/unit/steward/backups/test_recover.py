@@ -11,7 +11,7 @@ from flightmode.errors import ArchiveError, ArchiveUnreachable, MomentUnreachabl
 from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, LineageBranch
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.steward.backups.recover import Recoverer, Renew
+from flightmode.steward.backups.restore_and_replay import Recoverer, Renew
 from tests.unit.steward.backups.fake_restore import DAMAGED, DROP, SIZE, Server, Storage, backup, name_of
 
 

@@ -23,7 +23,7 @@ from flightmode.model.backup_archive import (
     WalSegment,
 )
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.wal.retention import WalReplayPosition
+from flightmode.postgres.wal.position_and_retention_slot import WalReplayPosition
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups.archive_from_standby import StandbyArchiveDuty
 from flightmode.steward.backups.base_backup import HURRY, BaseBackupDuty

@@ -5,8 +5,8 @@ from dataclasses import dataclass, field, replace
 from flightmode.model.backup_archive import UserArchiveReport
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.postgres.wal.user_archive import WalPosition
-from flightmode.steward.backups.user_wal_archive import UserArchiveDuty
+from flightmode.postgres.wal.user_archive_command import WalPosition
+from flightmode.steward.backups.complete_user_wal_archive import UserArchiveDuty
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from simulator.memory.store import MemoryCluster, MemoryStore

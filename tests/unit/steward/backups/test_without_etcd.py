@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.errors import StoreReadOnly, StoreUnknown
 from flightmode.model.backup_archive import WalSegment
-from flightmode.postgres.wal.retention import WalWritePosition
+from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.store.port import Compare, StoreSnapshot
 from simulator.memory.store import MemoryStore
 from tests.unit.steward.test_duties import SIZE, Stage, stage

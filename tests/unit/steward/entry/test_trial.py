@@ -9,15 +9,15 @@ from ports import free_port
 
 from chaos.knot import ZONE, real_knot
 from flightmode.config import parse_config
+from flightmode.config.derive_entry_site import site_of
 from flightmode.config.entry import Dns
-from flightmode.config.entry_site import site_of
 from flightmode.errors import DnsError, DnsRefused
 from flightmode.model.entry import DnsDutyState, DnsProviderTrial, DnsRecordSet, EntryRequests
 from flightmode.parts.entry.dns.authoritative_servers import AuthoritativeServers
 from flightmode.parts.entry.dns.build_provider import ReloadingDnsProvider
 from flightmode.parts.entry.dns.port import NameServer
 from flightmode.parts.entry.hooks.steward import build_entry_duties
-from flightmode.parts.entry.steward.dns_trial_duty import DnsTrial, trial_record_name
+from flightmode.parts.entry.steward.dns_write_test_duty import DnsTrial, trial_record_name
 from flightmode.parts.entry.steward.state_cache import EntryStateCache
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki import write_private

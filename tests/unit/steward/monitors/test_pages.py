@@ -10,7 +10,7 @@ from flightmode.api.routes.backups import build_backups_answer
 from flightmode.errors import ArchiveUnreachable, ServerSilent
 from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport
 from flightmode.model.member import MemberRecord
-from flightmode.steward.alerts import backup_reports
+from flightmode.steward.alerts import read_backup_reports
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.monitors.damaged_pages import PageCheckDuty
 from flightmode.store import codec, keys
@@ -87,7 +87,7 @@ class Cluster:
 
         async def alerts(context: DutyContext) -> None:
             now_s = self.world.now
-            found.extend(await backup_reports.read_backup_signals(context.reports, NODES, DAY, lambda: now_s))
+            found.extend(await read_backup_reports.read_backup_signals(context.reports, NODES, DAY, lambda: now_s))
 
         await looks(self.world.steward("wit", Duty("alerts", DutyPlacement.EVERYWHERE, 1, alerts)))
         alarms = [each for each in found if (each.code, each.level) == ("FM977", AlertLevel.ALARM)]

@@ -9,18 +9,19 @@ from unittest.mock import Mock
 
 import pytest
 
+from flightmode.alert.ack_and_flight_records import DUTY
 from flightmode.alert.alert_book import Alert, AlertBook, SentMessage
 from flightmode.alert.signal import AlertLevel, AlertSignal
-from flightmode.alert.user_requests import DUTY
 from flightmode.api.server.auth import AccessControl
-from flightmode.api.state.agent_state import DecisionSummary
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.agent_state_interface import DecisionSummary
+from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import StoreError
 from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.model import drill
 from flightmode.model.audit_log import AuditEntry, AuditLogRecord
 from flightmode.model.cluster_state import CommitMode, LeaderChange, LeaderStopReason
 from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.history_feed_messages import NEWS_PATH, RecordNews, RecordNewsRequest, ReportedTotals
 from flightmode.model.history_record import (
     ClusterSample,
     HistoryEvent,
@@ -30,17 +31,16 @@ from flightmode.model.history_record import (
     sum_counts,
 )
 from flightmode.model.proxy_traffic import ProxyTraffic
-from flightmode.model.record_news import NEWS_PATH, RecordNews, RecordNewsRequest, ReportedTotals
 from flightmode.model.traffic_totals import ProxyPause, TrafficTotals
 from flightmode.model.view import StoreView
-from flightmode.parts.history.api.change_tracker import ChangeTracker
 from flightmode.parts.history.api.routes import RecordRoutes
+from flightmode.parts.history.api.state_change_buffer import ChangeTracker
 from flightmode.parts.history.hooks.health import HOOKS
 from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.parts.history.recorder.writer import RecordWriter
 from flightmode.parts.history.steward.collector import CollectorSources, DatabaseSources, RecordCollector
 from flightmode.parts.history.steward.etcd_events import EtcdEventReader
-from flightmode.parts.history.steward.rate_limits import BURST
+from flightmode.parts.history.steward.event_flood_limits import BURST
 from flightmode.parts.history.steward.traffic_counts import TrafficCounter
 from flightmode.postgres.health.log_errors import LogErrorReader
 from flightmode.steward.loop import StewardClocks

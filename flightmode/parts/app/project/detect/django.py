@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from shlex import quote
 from typing import Final
 
+from flightmode.parts.app.project.committed_files import ProjectFiles
 from flightmode.parts.app.project.detect import platform_files
 from flightmode.parts.app.project.detect.description import ProjectDescription
 from flightmode.parts.app.project.detect.django_paths import ROOT, evaluate_paths
@@ -19,7 +20,6 @@ from flightmode.parts.app.project.detect.python_modules import (
     list_string_literals,
     read_constant,
 )
-from flightmode.parts.app.project.files import ProjectFiles
 
 SETTINGS_VARIABLE: Final = "DJANGO_SETTINGS_MODULE"
 _DEFAULT: Final = re.compile(rf"""{SETTINGS_VARIABLE}["']\]?\s*[,=]\s*["']([\w.]+)["']""")

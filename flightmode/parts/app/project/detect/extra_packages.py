@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from flightmode.parts.app.project.committed_files import ProjectFiles
 from flightmode.parts.app.project.detect.description import ProjectDescription
-from flightmode.parts.app.project.files import ProjectFiles
 
 _PROGRAMS: Final = {
     "gunicorn": (),

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from shlex import quote
 from typing import Final
 
+from flightmode.parts.app.project.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.detect.description import ProjectDescription
 from flightmode.parts.app.project.detect.django import build_asgi_command, build_wsgi_command
 from flightmode.parts.app.project.detect.frontend import note_empty_folder
@@ -17,7 +18,6 @@ from flightmode.parts.app.project.detect.python_modules import (
     is_script_or_migration,
     read_constant,
 )
-from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
 
 _CLASSES: Final = {"Flask": "Flask", "APIFlask": "Flask", "FastAPI": "FastAPI"}
 _USUAL_FILES: Final = ("wsgi", "asgi", "main", "app", "application", "autoapp", "run", "server")

@@ -5,9 +5,9 @@ import re
 from shlex import quote
 from typing import Final
 
+from flightmode.parts.app.project.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.detect import platform_files
 from flightmode.parts.app.project.detect.description import ProjectDescription
-from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
 
 _FOLDERS: Final = (".", "frontend", "client", "web", "ui", "../frontend", "../client", "../web")
 _TOOLS: Final = {

@@ -10,7 +10,7 @@ from typing import Any, Final
 import yaml
 
 from flightmode.errors import ProjectUnfit
-from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
+from flightmode.parts.app.project.committed_files import ProjectFiles, find_nested_table
 
 _COMPOSE: Final = re.compile(r"(docker-)?compose([.-]prod(uction)?)?\.ya?ml")
 _PLATFORMS: Final = re.compile(r"app\.json|heroku\.yml|render\.yaml|(nixpacks|fly)\.toml|\.do/.*ml")

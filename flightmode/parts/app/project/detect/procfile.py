@@ -5,9 +5,9 @@ from typing import Final
 
 from flightmode.errors import ProjectUnfit
 from flightmode.model.app_report import remove_beat_schedule
+from flightmode.parts.app.project.committed_files import ProjectFiles
 from flightmode.parts.app.project.detect import platform_files
 from flightmode.parts.app.project.detect.description import ProjectDescription
-from flightmode.parts.app.project.files import ProjectFiles
 
 _LINE: Final = re.compile(r"([\w.-]+)\s*:\s*(\S.*)")
 _STEP: Final = re.compile(r"""((?:[^;&'"]|'[^']*'|"[^"]*")+?)\s*(?:&&|;)\s*""")

@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import Final
 
 from flightmode.errors import ProjectUnfit
-from flightmode.parts.app.project.files import ProjectFiles
+from flightmode.parts.app.project.committed_files import ProjectFiles
 
 _NOT_THE_APPLICATION: Final = re.compile(
     r"(^|/)(tests?|testing|docs?|examples?|versions|node_modules|site-packages|\.[^/]*)/"

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from flightmode.parts.app.project.detect.description import ProjectDescription
 from flightmode.parts.app.project.detect.django import DjangoProject, uses_heroku_helper
 from flightmode.parts.app.project.detect.env_variables import find_variables
-from flightmode.parts.app.project.detect.production_values import AS_IN_DEVELOPMENT
+from flightmode.parts.app.project.detect.production_env_overrides import AS_IN_DEVELOPMENT
 from flightmode.parts.app.project.detect.python_modules import ProjectModule, list_string_literals, read_constant
 
 _READ_KEY = 'Write SECRET_KEY = os.environ["SECRET_KEY"], and add that to the secrets.'

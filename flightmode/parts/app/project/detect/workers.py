@@ -5,12 +5,12 @@ import re
 from collections.abc import Iterator
 from shlex import quote
 
+from flightmode.parts.app.project.committed_files import ProjectFiles
 from flightmode.parts.app.project.detect import platform_files
 from flightmode.parts.app.project.detect.description import ProjectDescription
 from flightmode.parts.app.project.detect.flask_fastapi import find_import_root
 from flightmode.parts.app.project.detect.procfile import add_worker
 from flightmode.parts.app.project.detect.python_modules import ProjectModule, dotted_module_name, is_script_or_migration
-from flightmode.parts.app.project.files import ProjectFiles
 
 
 def describe_workers(

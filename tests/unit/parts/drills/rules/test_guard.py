@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from flightmode.health.entry_codes import DnsUnmanaged
+from flightmode.health.entry_finding_codes import DnsUnmanaged
+from flightmode.health.external_service_checks import ServiceOutOfReach, ServiceUnproved
 from flightmode.health.finding_codes import DiskFills
-from flightmode.health.service_reachability import ServiceOutOfReach, ServiceUnproved
 from flightmode.model.backup_archive import RehearsalReport
 from flightmode.model.cluster_state import ClusterPause, CommitMode, Handover
 from flightmode.model.drill import ALL, DrillKind, DrillResultRecord, DrillsRecord, DrillVerdict

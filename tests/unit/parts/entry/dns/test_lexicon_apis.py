@@ -8,8 +8,8 @@ from lexicon.exceptions import AuthenticationError
 
 from flightmode.errors import DnsError, DnsRefused
 from flightmode.model.entry import DnsRecordSet
-from flightmode.parts.entry.dns.checked_provider import CheckedDnsProvider
 from flightmode.parts.entry.dns.lexicon_apis import LexiconApi
+from flightmode.parts.entry.dns.provider_safety_wrapper import CheckedDnsProvider
 
 ZONE = "example.test"
 APEX = DnsRecordSet(ZONE, "A", ("192.0.2.1", "192.0.2.2"))

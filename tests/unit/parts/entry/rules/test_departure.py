@@ -5,7 +5,7 @@ from dataclasses import replace
 from flightmode.model.entry import DnsChange, DnsDutyState, DnsRecordSet, EntryMachine, EntrySite
 from flightmode.model.entry_overview import EntryOverview
 from flightmode.model.floating_address import FloatingRecord, FloatingSettings
-from flightmode.parts.entry.rules.entry_removal import list_removal_waits
+from flightmode.parts.entry.rules.removal_preconditions import list_removal_waits
 
 NOW_S, NAME, STAYS, GOES = 10_000.0, "shop.example.org", "203.0.113.1", "203.0.113.2"
 SITE = EntrySite((NAME,), (EntryMachine("ams", "10.0.0.1", (STAYS,)),), ttl_s=60)

@@ -23,7 +23,7 @@ from flightmode.parts.entry.rules.drain_progress import (
     list_readiness_waits,
     list_undrain_waits,
 )
-from flightmode.parts.entry.rules.overview import longest_ttl_s, merge_overviews
+from flightmode.parts.entry.rules.overview_queries import longest_ttl_s, merge_overviews
 from tests.unit.parts.entry.rules.overviews import DOMAIN, ONE, REVISION, SITE, TWO, WELL, heard, ledger, probes, report
 
 WISH, APP_ONLY = MachineDrain("web1"), MachineDrain("web1", app_only=True)

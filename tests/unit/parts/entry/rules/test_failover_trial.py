@@ -17,7 +17,7 @@ from flightmode.model.entry import (
 )
 from flightmode.parts.entry.rules.address_health import health_by_address
 from flightmode.parts.entry.rules.dns_failover_trial import find_due_domain, plan_removal, record_trial_progress
-from flightmode.parts.entry.rules.dns_steps import DnsSituation
+from flightmode.parts.entry.rules.next_dns_change import DnsSituation
 from tests.unit.parts.entry.rules.overviews import ONE, SITE, TWO, WELL, ledger, probes
 
 NAME = SITE.domains[0]

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.errors import HaproxyRefuses
 from flightmode.model.entry import EntryMachine, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
-from flightmode.model.entry_settings import EntrySettings
+from flightmode.model.entry_controller_settings import EntrySettings
 from flightmode.model.haproxy import HaproxyPlan, HaproxySetup
 from flightmode.parts.entry.rules.haproxy_config import plan_marker_backend, render_haproxy_config
 

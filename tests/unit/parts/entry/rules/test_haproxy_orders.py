@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from flightmode.model.entry import AppState, EntryOrders, EntryReport, EntryRequests, MachineDrain
-from flightmode.parts.entry.rules.controller_orders import OrdersRevision, have_orders_changed, report_interval_s
+from flightmode.parts.entry.rules.order_acceptance import OrdersRevision, have_orders_changed, report_interval_s
 
 
 def test_a_lower_revision_counts_only_after_fifteen_seconds_without_the_higher() -> None:

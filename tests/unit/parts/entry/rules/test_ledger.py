@@ -4,14 +4,14 @@ from dataclasses import replace
 
 from flightmode.model.entry import AddressProbe, DnsDutyState, DnsRecordSet, DnsRemoval, EntryMachine, EntrySite
 from flightmode.parts.entry.rules.address_health import AddressHealth
-from flightmode.parts.entry.rules.dns_changes import (
+from flightmode.parts.entry.rules.dns_change_ledger import (
     drop_settled_removals,
     expire_ejections,
     record_pending_step,
     required_healthy_s,
     store_provider_records,
 )
-from flightmode.parts.entry.rules.dns_steps import DnsStep
+from flightmode.parts.entry.rules.next_dns_change import DnsStep
 
 A, B, OLD, NAME = "192.0.2.1", "192.0.2.2", "198.51.100.9", "shop.example"
 SITE = EntrySite((NAME,), (EntryMachine("ams", "ams", (A,)), EntryMachine("fra", "fra", (B,))))

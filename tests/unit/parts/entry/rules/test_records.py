@@ -15,7 +15,7 @@ from flightmode.model.entry import (
     MachineDrain,
 )
 from flightmode.parts.entry.rules.address_health import health_by_address
-from flightmode.parts.entry.rules.dns_steps import DnsSituation, choose_next_step, plan_ttl_reduction
+from flightmode.parts.entry.rules.next_dns_change import DnsSituation, choose_next_step, plan_ttl_reduction
 
 A, B, OLD, NAME = "192.0.2.1", "192.0.2.2", "198.51.100.9", "shop.example"
 SITE = EntrySite((NAME,), (EntryMachine("ams", "ams", (A,)), EntryMachine("fra", "fra", (B,))), ttl_s=60)

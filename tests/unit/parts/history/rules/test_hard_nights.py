@@ -10,9 +10,9 @@ from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.history_record import HistoryEventKind, HistoryPage, TrafficCount, UptimePage, VerdictSpan
 from flightmode.parts.history.rules.availability import Availability, availability_by_month
 from flightmode.parts.history.rules.customer_impact import measure_impact
+from flightmode.parts.history.rules.detect_trouble_periods import TroubleKind
 from flightmode.parts.history.rules.incidents import find_incidents, find_nearest
-from flightmode.parts.history.rules.status_page import render_status_page
-from flightmode.parts.history.rules.troubles import TroubleKind
+from flightmode.parts.history.rules.status_page_html import render_status_page
 from tests.unit.parts.history.rules.records import (
     FROM_S,
     LOST,

@@ -8,7 +8,7 @@ from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.history_record import HistoryEventKind, RecordedClockOffset, VerdictSpan
 from flightmode.parts.history.rules.clock_correction import NodeClock
 from flightmode.parts.history.rules.merge_records import merge_records
-from flightmode.parts.history.rules.service_periods import ServicePeriod
+from flightmode.parts.history.rules.up_down_periods import ServicePeriod
 from tests.unit.parts.history.rules.records import (
     LOST,
     NODES,

@@ -7,7 +7,7 @@ import pytest
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.history_record import HistoryEvent, UptimePage, VerdictSpan
 from flightmode.model.status import Status
-from flightmode.parts.history.rules.status_page import current_verdict, first_day_start_s, render_status_page
+from flightmode.parts.history.rules.status_page_html import current_verdict, first_day_start_s, render_status_page
 
 DAY_S = 86400
 TODAY_S = 20605.0 * DAY_S

@@ -17,7 +17,7 @@ from flightmode.model.history_record import HistoryEventKind, TrafficCount
 from flightmode.parts.history.rules.event_descriptions import RULES, describe_event
 from flightmode.parts.history.rules.incident_summary import add_day_and_time
 from flightmode.parts.history.rules.postmortem import escape_markdown, render_postmortem
-from flightmode.parts.history.rules.prevention import BY_CODE
+from flightmode.parts.history.rules.postmortem_prevention_advice import BY_CODE
 from flightmode.parts.history.rules.timeline import TimelineLine
 from tests.house.reference import known_errors
 from tests.unit.parts.history.rules.records import LOST, T, at, last_story, power_loss, record, term

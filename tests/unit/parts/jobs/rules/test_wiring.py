@@ -10,7 +10,7 @@ from typing import Any, cast
 import pytest
 
 from flightmode.api.server.auth import AccessControl
-from flightmode.api.state.steward_files import StewardFiles
+from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.cli.commands import jobs as verb
 from flightmode.config import parse_config
 from flightmode.config.derived_values import jobs_of
@@ -35,7 +35,7 @@ from flightmode.parts.app.provision.firewall import GUARD
 from flightmode.parts.jobs.hooks.steward import JobAlertSource
 from flightmode.parts.jobs.provision import units
 from flightmode.parts.jobs.rules.findings import list_job_findings
-from flightmode.parts.jobs.steward.jobs_duty import JobsDuty
+from flightmode.parts.jobs.steward.job_upkeep_duty import JobsDuty
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.provision.host_facts import render_facts_script
 from flightmode.provision.uninstall import plan_uninstall

@@ -3,8 +3,8 @@
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.postgres.restore.outcome import SourceTable
-from flightmode.postgres.restore.tables.copies import check_schema_name, choose_copy_names
+from flightmode.postgres.restore.table_restore_outcome import SourceTable
+from flightmode.postgres.restore.tables.plan_data_only_copies import check_schema_name, choose_copy_names
 
 
 def names(*tables: str, encoding: str = "utf-8") -> list[str]:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.postgres.restore.tables.escape_sql import escape_for_psql
+from flightmode.postgres.restore.tables.escape_for_psql import escape_for_psql
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.postgres.restore.tables.sequences import SequencePosition
+from flightmode.postgres.restore.tables.advance_sequences import SequencePosition
 
 
 @pytest.mark.parametrize(

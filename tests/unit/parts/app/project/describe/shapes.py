@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
+from flightmode.parts.app.project.committed_files import ProjectFiles
+from flightmode.parts.app.project.detect.describe_project import describe_project
 from flightmode.parts.app.project.detect.description import ProjectDescription
-from flightmode.parts.app.project.detect.project import describe_project
-from flightmode.parts.app.project.files import ProjectFiles
 
 DJANGO = {
     "requirements.txt": "Django==5.2\npsycopg==3.2\n",

@@ -5,8 +5,8 @@ import subprocess
 import pytest
 
 from flightmode.errors import ProjectUnfit
+from flightmode.parts.app.project.committed_files import ProjectFiles
 from flightmode.parts.app.project.detect.procfile import read_procfile
-from flightmode.parts.app.project.files import ProjectFiles
 from tests.unit.parts.app.project.describe.shapes import FLASK, describe
 
 BIND = "--bind 127.0.0.1:$PORT"

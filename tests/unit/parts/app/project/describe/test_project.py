@@ -2,8 +2,8 @@
 
 import pytest
 
-from flightmode.parts.app.project.detect.project import describe_project
-from flightmode.parts.app.project.files import ProjectFiles
+from flightmode.parts.app.project.committed_files import ProjectFiles
+from flightmode.parts.app.project.detect.describe_project import describe_project
 from tests.unit.parts.app.project.describe.shapes import DJANGO, FASTAPI, FLASK, describe
 
 SETTINGS = "site_/settings.py"

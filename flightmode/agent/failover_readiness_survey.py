@@ -1,0 +1,120 @@
+"""A background task that periodically checks what the next failover will need (preflight/)."""
+
+import asyncio
+import shutil
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from flightmode.agent.clock import Clock
+from flightmode.errors import FlightmodeError
+from flightmode.machine.pressure import PressureMeter
+from flightmode.model.failover_readiness_results import NOT_SURVEYED, EtcdMemberHealth, NodeReadiness, ReadinessSurvey
+from flightmode.model.member import NodeKind
+from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.view import View
+from flightmode.postgres.port import SelfTest
+from flightmode.postgres.system.nonblocking_reads import NonblockingReader
+from flightmode.store.port import VoterHealth
+
+_log = structlog.get_logger("agent.surveying")
+
+VOTES_EVERY_S: Final = 5.0
+READINESS_EVERY_S: Final = 25.0
+"""The interval between readiness checks.  Two in a row may fail before the result is too old."""
+_SOON_S: Final = 1.0
+_LOAD_EVERY_S: Final = 4.0
+_CONNECTS_S: Final = 3.0
+"""The delay before one more check when a proxy is newly missing on a standby.
+
+A standby that has just started runs its first check before the proxies have connected.
+"""
+_ELECTION_S: Final = 2.0
+"""During an etcd election no member has a leader, so only two failed checks count as unhealthy."""
+
+
+class ReadinessSurveyor:
+    """Checks one node's readiness for a failover.  `seen` has the results."""
+
+    def __init__(self, clock: Clock, voting: VoterHealth, self_test: SelfTest | None, state_dir: Path) -> None:
+        """`self_test`: None on a witness.  `state_dir`: where the node keeps its journal."""
+        self._clock = clock
+        self._voting = voting
+        self._self_test = self_test
+        self._state_dir = state_dir
+        self._disk = NonblockingReader()
+        self.seen: ReadinessSurvey = NOT_SURVEYED
+
+    async def run(self, last_view: Callable[[], View | None]) -> None:
+        """Check etcd's members and this node's readiness periodically, until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._monitor_etcd_members(last_view))
+            tasks.create_task(self._run_self_tests(last_view))
+            tasks.create_task(self._measure_load())
+
+    async def _measure_load(self) -> None:
+        meter = PressureMeter()
+        while True:
+            self.seen = replace(self.seen, load=meter.measure(self._clock.now_s()))
+            await asyncio.sleep(_LOAD_EVERY_S)
+
+    async def _monitor_etcd_members(self, last_view: Callable[[], View | None]) -> None:
+        while True:
+            view = last_view()
+            if view is None:
+                await asyncio.sleep(_SOON_S)
+                continue
+            nodes = [node.name for node in view.policy.nodes]
+            well = set(await self._voting.well())
+            if not well.issuperset(nodes):
+                await asyncio.sleep(_ELECTION_S)
+                well |= set(await self._voting.well())
+            self.seen = replace(self.seen, votes=update_etcd_health(self.seen.votes, nodes, well, self._clock.now_s()))
+            await asyncio.sleep(VOTES_EVERY_S)
+
+    async def _run_self_tests(self, last_view: Callable[[], View | None]) -> None:
+        missed: set[str] = set()
+        while True:
+            view = last_view()
+            found = None if view is None else await self._check_readiness(view)
+            if view is None or found is None:
+                missed = set()
+                await asyncio.sleep(_SOON_S)
+                continue
+            self.seen = replace(self.seen, readiness=found, readiness_s=self._clock.now_s())
+            awaited = view.policy.proxies if view.server.run is PostgresRunState.STANDBY else ()
+            before, missed = missed, set(awaited) - set(found.clients)
+            await asyncio.sleep(_CONNECTS_S if missed - before else READINESS_EVERY_S)
+
+    async def _check_readiness(self, view: View) -> NodeReadiness | None:
+        """Check the node's readiness.  Returns None if that is not possible now."""
+        try:
+            room = await self._disk.read("free space in the state directory", self._free_disk_fraction)
+            if view.me.kind is NodeKind.WITNESS:
+                return NodeReadiness(room=room)
+            if self._self_test is None or view.server.run not in (PostgresRunState.PRIMARY, PostgresRunState.STANDBY):
+                return None
+            found = await self._self_test.readiness(view.policy.proxies)
+        except (FlightmodeError, OSError) as failure:
+            _log.info("could not check readiness for a failover", why=str(failure))
+            return None
+        return replace(found, room=room)
+
+    def _free_disk_fraction(self) -> float:
+        usage = shutil.disk_usage(self._state_dir)
+        return round(usage.free / usage.total, 2)
+
+
+def update_etcd_health(
+    before: EtcdMemberHealth | None, nodes: Iterable[str], well: set[str], now_s: float
+) -> EtcdMemberHealth:
+    """Return the health of etcd's members after one more check.
+
+    It keeps the time at which each member was last unhealthy, to detect members that flap.
+    """
+    ailed = {} if before is None else dict(before.ailed)
+    ailed |= {name: now_s for name in nodes if name not in well}
+    return EtcdMemberHealth(now_s, tuple(sorted(well)), tuple(sorted(ailed.items())))

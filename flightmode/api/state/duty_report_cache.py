@@ -1,0 +1,36 @@
+"""Copies the stewards' reports, so that GET /status needs no read of etcd."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Final, TypeVar
+
+import structlog
+
+from flightmode.api.state.traffic_report_inbox import ReportInbox
+from flightmode.errors import StoreError
+from flightmode.model.replication_origins import ORIGINS_DUTY, OriginsReport
+from flightmode.store import codec, keys
+from flightmode.store.port import Store
+
+_log = structlog.get_logger("api.reports")
+
+_EVERY_S: Final = 5.0
+
+T = TypeVar("T")
+
+
+async def follow_duty_report(kind: type[T], store: Store, cluster: str, duty: str) -> AsyncIterator[T | None]:
+    """Yield the duty's report every few seconds, while etcd answers."""
+    key = keys.duty_report(cluster, duty)
+    while True:
+        try:
+            yield codec.load_from_snapshot(kind, await store.read(key), key)
+        except StoreError as failure:
+            _log.debug("can't read a steward's report", duty=duty, why=failure.message)
+        await asyncio.sleep(_EVERY_S)
+
+
+async def poll_origins_report(inbox: ReportInbox, store: Store, cluster: str) -> None:
+    """Keep the inbox's copy fresh until cancelled.  A silent etcd is a finding of its own."""
+    async for report in follow_duty_report(OriginsReport, store, cluster, ORIGINS_DUTY):
+        inbox.origins = report

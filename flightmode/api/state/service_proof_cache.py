@@ -1,0 +1,28 @@
+"""Copies the nodes' proofs, so that GET /status needs no read of etcd."""
+
+import asyncio
+from typing import Final
+
+import structlog
+
+from flightmode.api.state.traffic_report_inbox import ReportInbox
+from flightmode.errors import StoreError
+from flightmode.model.external_service_probes import NodeProofs
+from flightmode.store import codec, keys
+from flightmode.store.port import Store
+
+_log = structlog.get_logger("api.proofs")
+
+_EVERY_S: Final = 5.0
+
+
+async def poll_service_proofs(inbox: ReportInbox, store: Store, cluster: str) -> None:
+    """Keep the inbox's copy fresh until cancelled.  Without etcd it ages, and becomes unknown."""
+    while True:
+        try:
+            entries = (await store.read(keys.proofs_prefix(cluster))).entries.values()
+        except StoreError as failure:
+            _log.debug("can't read the proofs", why=failure.message)
+        else:
+            inbox.proofs = tuple(filter(None, (codec.load_if_readable(NodeProofs, x.value) for x in entries)))
+        await asyncio.sleep(_EVERY_S)

@@ -1,0 +1,286 @@
+"""The checks of `flightmode check`, one function each.  They change nothing."""
+
+import asyncio
+import os
+import shutil
+import socket
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, Literal
+
+from flightmode.backup.deletion_protection_verdict import judge_protection
+from flightmode.config.parameter_units import unit_value_problem
+from flightmode.daemon.factories import archive_config
+from flightmode.daemon.fence_launcher import find_fence_binary
+from flightmode.errors import ConfigInvalid, FlightmodeError, shell_quote
+from flightmode.model.backup_archive import StorageTrial
+from flightmode.model.deletion_protection_report import BackupsDestroyable, describe_verdict
+from flightmode.model.member import NodeKind
+from flightmode.model.plural import format_count
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.pki import SECRETS, check_certificate, read_secret
+from flightmode.pki.passwords import API_TOKEN
+from flightmode.pki.signing_keys import read_order_keys
+from flightmode.postgres.conf import dry_run as trial
+from flightmode.postgres.system.bin_dir import find_bin_dir
+from flightmode.postgres.system.os_user import look_up_system_user
+from flightmode.process.drop_root_file_rights import limit_writes_to_user
+from flightmode.process.landlock import has_landlock
+from flightmode.process.secrets_unix_group import find_node_group
+from flightmode.process.symlink_safe_path import GuardedPath
+from flightmode.provision.distribute_node_secrets import list_withheld_secrets
+from flightmode.provision.postgres_settings_check import build_dry_run
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.pgbackrest_versions import check_version
+from flightmode.repository.port import BackupArchive
+from flightmode.repository.run_pgbackrest import installed_version
+
+_STORAGE_S: Final = 20.0
+
+Level = Literal["ok", "warning", "error"]
+
+
+@dataclass(frozen=True, slots=True)
+class NodeCheckResult:
+    """The result of one check."""
+
+    level: Level
+    what: str
+    hint: str | None = None
+
+
+Look = Callable[[ClusterDir, str], Iterator[NodeCheckResult]]
+
+
+def check_certificates(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+    """Check the node's certificate, key and CA."""
+    directory = place.node_locations(node).tls_dir
+    try:
+        standing = check_certificate(directory, "node")
+    except FlightmodeError as wrong:
+        yield _result_from_error(wrong)
+        return
+    days = format_count(standing.days_left, "day")
+    if standing.name != node:
+        text = f"the certificate in {directory} belongs to {standing.name}, but this node is {node}"
+        yield NodeCheckResult("error", text, "flightmode init --help")
+    elif standing.expires_soon:
+        text = f"the certificate of {node} expires in {days}"
+        yield NodeCheckResult("warning", text, "flightmode certs renew")
+    else:
+        yield NodeCheckResult("ok", f"the certificate of {node} is valid for {days}")
+
+
+def check_secrets(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+    """Check that the secrets exist and are private."""
+    directory = place.node_locations(node).secrets_dir
+    withheld = list_withheld_secrets(place.config.nodes[node].kind)
+    known = (*SECRETS, API_TOKEN) if place.config.api.asks_for_token else SECRETS
+    needed, wrong = [name for name in known if name not in withheld], []
+    readers = [partial(read_secret, directory, name) for name in needed]
+    for read in (*readers, *(() if withheld else (partial(read_order_keys, directory),))):
+        try:
+            read()
+        except FlightmodeError as failure:
+            wrong.append(_result_from_error(failure))
+    yield from wrong
+    if not wrong:
+        yield NodeCheckResult("ok", f"all {format_count(len(needed), 'secret')} exist and are private")
+    # `os.path.exists` is false where this user may not look, which is reported above.
+    if needless := [name for name in withheld if os.path.exists(directory / name)]:
+        text = f"a witness does not need these secrets in {directory}: {', '.join(needless)}"
+        yield NodeCheckResult("warning", text, "flightmode provision")
+    if not withheld and find_node_group() is not None and not has_landlock():
+        text = "this kernel has no Landlock, so a restored server could read the node's secrets"
+        yield NodeCheckResult("warning", text, "cat /sys/kernel/security/lsm")
+
+
+def check_programs(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+    """Check that the fence and the right major version of PostgreSQL are installed."""
+    if place.config.nodes[node].kind is NodeKind.WITNESS:
+        return
+    try:
+        yield NodeCheckResult("ok", f"the fence is installed at {find_fence_binary()}")
+    except FlightmodeError as wrong:
+        yield _result_from_error(wrong)
+    major = place.config.cluster.postgres_major
+    try:
+        bin_dir = find_bin_dir(place.config.postgres.bin_dir, major)
+    except ConfigInvalid as wrong:
+        yield from (NodeCheckResult("error", each, wrong.hint_text) for each in wrong.problems)
+    else:
+        yield NodeCheckResult("ok", f"PostgreSQL {major} is in {bin_dir}")
+
+
+def check_setting_values(place: ClusterDir) -> Iterator[NodeCheckResult]:
+    """Find setting values that PostgreSQL can't parse.
+
+    PostgreSQL checks the rest on each machine.
+    """
+    for name, value in place.config.postgres.parameters.items():
+        wrong = unit_value_problem(name, value)
+        if wrong is not None:
+            text = f"postgres.parameters.{name}: {value!r} is {wrong}"
+            yield NodeCheckResult("error", text, f"sensible-editor {shell_quote(place.path)}")
+
+
+def check_postgres_starts(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+    """Check that this machine's PostgreSQL would start with its settings."""
+    config, edit = place.config, f"sensible-editor {shell_quote(place.path)}"
+    if config.nodes[node].kind is NodeKind.WITNESS:
+        return
+    try:
+        bin_dir = find_bin_dir(config.postgres.bin_dir, config.cluster.postgres_major)
+        owner = look_up_system_user(config.postgres.user)
+        asked = build_dry_run(config, str(place.node_locations(node).data_dir))
+        asked["program"] = str(bin_dir / "postgres")
+        user = (owner.pw_uid, owner.pw_gid) if os.geteuid() == 0 else None
+        with limit_writes_to_user(owner.pw_uid, owner.pw_gid):
+            found = trial.complaints(asked, user=user, path_type=GuardedPath)
+    except ConfigInvalid:
+        # Other checks already report the missing programs or user.
+        return
+    except PermissionError:
+        text = "not root: skipped the check that PostgreSQL would run with its settings"
+        yield NodeCheckResult("warning", text, "sudo flightmode check")
+        return
+    except (trial.Silent, OSError) as silent:
+        yield NodeCheckResult("warning", f"PostgreSQL could not check its settings: {silent}", edit)
+        return
+    yield from (NodeCheckResult("error", f"[postgres.parameters]: {each}", edit) for each in found)
+    if not found:
+        yield NodeCheckResult("ok", "PostgreSQL would run with its settings")
+
+
+def check_system_user(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+    """Check the system user that PostgreSQL runs as."""
+    if place.config.nodes[node].kind is NodeKind.WITNESS:
+        return
+    name = place.config.postgres.user
+    try:
+        entry = look_up_system_user(name)
+    except ConfigInvalid as wrong:
+        yield from (NodeCheckResult("error", each, wrong.hint_text) for each in wrong.problems)
+        return
+    if entry.pw_uid == 0:
+        text = f"the user {name!r} is root; PostgreSQL never runs as root"
+        yield NodeCheckResult("error", text, f"sensible-editor {shell_quote(place.path)}")
+    else:
+        yield NodeCheckResult("ok", f"PostgreSQL runs as {name}")
+
+
+def check_data_directory(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+    """Check the data directory's mode, and the free space of its parent,
+    which also holds old copies."""
+    if place.config.nodes[node].kind is NodeKind.WITNESS:
+        return
+    parent = place.node_locations(node).data_dir.parent
+    if not parent.is_dir():
+        yield NodeCheckResult("error", f"{parent} does not exist", f"mkdir -p {shell_quote(parent)}")
+        return
+    free = shutil.disk_usage(parent)
+    part = free.free / free.total
+    level: Level = "ok" if part > 0.2 else "warning"
+    yield NodeCheckResult(level, f"{parent}: {part:.0%} of the disk is free", f"df -h {shell_quote(parent)}")
+    data_dir = place.node_locations(node).data_dir
+    if data_dir.is_dir() and data_dir.stat().st_mode & 0o077:
+        text = f"{data_dir} is accessible to other users: PostgreSQL would not start"
+        yield NodeCheckResult("error", text, f"chmod 700 {shell_quote(data_dir)}")
+
+
+def check_hosts_resolve(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+    """Check that every node's host name resolves."""
+    for name, each in place.config.nodes.items():
+        try:
+            socket.getaddrinfo(each.host, each.api_port)
+        except OSError as wrong:
+            text = f"can't resolve {each.host}, the host of {name}: {wrong.strerror}"
+            yield NodeCheckResult("error", text, f"getent hosts {each.host}")
+
+
+def check_own_address(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+    """Check that this machine has the node's address."""
+    host = place.config.nodes[node].host
+    try:
+        with socket.create_server((host, 0), family=_address_family(host)):
+            yield NodeCheckResult("ok", f"this machine has the address {host}")
+    except OSError as wrong:
+        text = f"this machine can't listen on {host}: {wrong.strerror}"
+        yield NodeCheckResult("error", text, "ip address")
+
+
+def _address_family(host: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in host else socket.AF_INET
+
+
+def check_fence_privileges(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+    """Check what the fence needs: root, the watchdog device and nft."""
+    wants = place.config.fence
+    if os.geteuid() != 0 and (wants.cgroup or wants.nft or wants.watchdog):
+        text = "not root: skipped the fence checks that need root"
+        yield NodeCheckResult("warning", text, "sudo flightmode check")
+    if wants.watchdog is not None and not wants.watchdog.exists():
+        text = f"there is no {wants.watchdog} on this machine"
+        yield NodeCheckResult("error", text, "modprobe softdog")
+    if wants.nft and shutil.which("nft") is None:
+        yield NodeCheckResult("error", "nft is not installed", "apt-get install nftables")
+
+
+def check_backup_storage(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+    """Check that the storage can be written and read, and that the passphrase opens the backups."""
+    wanted = place.config.backup.kind is not None
+    if not wanted or place.config.nodes[node].kind is NodeKind.WITNESS:
+        return
+    try:
+        archive = PgBackRest(archive_config(place.config, node), answer_s=_STORAGE_S)
+        count, trial = asyncio.run(_probe_backup_storage(archive, place.config.cluster.postgres_major))
+    except FlightmodeError as wrong:
+        yield _result_from_error(wrong)
+        return
+    yield NodeCheckResult("ok", f"the backup storage can be written and read; backups: {count}")
+    yield from check_storage_key_rights(trial)
+
+
+async def _probe_backup_storage(archive: BackupArchive, pg_major: int) -> tuple[int, StorageTrial]:
+    count = len((await archive.read_contents()).usable_backups)
+    check_version(await installed_version(), pg_major)
+    return count, await archive.check_read_write()
+
+
+def check_storage_key_rights(trial: StorageTrial) -> Iterator[NodeCheckResult]:
+    """Report what the storage key can destroy.  Every database node has it, so it may be stolen."""
+    if not trial.deletes:
+        text = "the storage key can't delete backups: old backups stay forever and cost money"
+        yield NodeCheckResult("warning", text)
+    if trial.protection is not None:
+        answer, reason = judge_protection(trial.protection, time.time())
+        text = describe_verdict(answer, reason)
+        if answer is BackupsDestroyable.NO:
+            yield NodeCheckResult("ok", text)
+        else:
+            yield NodeCheckResult("warning", text, "flightmode explain protect-the-backups")
+
+
+def _result_from_error(failure: FlightmodeError) -> NodeCheckResult:
+    return NodeCheckResult("error", failure.message, failure.hint_text)
+
+
+LOOKS: Final[tuple[Look, ...]] = (
+    check_certificates,
+    check_secrets,
+    check_programs,
+    check_postgres_starts,
+    check_system_user,
+    check_data_directory,
+    check_hosts_resolve,
+    check_own_address,
+    check_fence_privileges,
+    check_backup_storage,
+)
+
+
+def run_all_checks(place: ClusterDir, node: str) -> list[NodeCheckResult]:
+    """Run all checks in order."""
+    return [finding for look in LOOKS for finding in look(place, node)]

@@ -1,0 +1,151 @@
+"""Chooses the remedies, and limits how often they are applied without a person."""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from flightmode.first_aid.lock_queues import LockQueues
+from flightmode.first_aid.mask_sql import mask_sql_values
+from flightmode.model.first_aid import AUTOMATIC, WRAPAROUND_AGE, AppliedRemedy, Remedy, RemedyKind, RemedyOutcome
+from flightmode.model.format_duration import humanize_duration
+from flightmode.model.plural import format_count
+from flightmode.model.postgres_activity import CLIENT, PostgresActivity, PostgresSession, VacuumHorizon
+from flightmode.model.printable import escape_unprintable
+
+_MANY: Final = 3
+"""A small site has no more workers than this."""
+_CANCEL_AFTER_S: Final = 15.0
+_IDLE_S: Final = 60.0
+"""An application may call a slow service in the middle of a transaction."""
+_IDLE_BEFORE_MANY_S: Final = 30.0
+_AT_ONCE: Final = 5
+_WORTH: Final = 50_000_000
+"""A vacuum must win this many IDs.  PostgreSQL warns when 40 million are left."""
+_TOOLS: Final = ("flightmode ", "pgBackRest", "pg_dump", "pg_restore", "pg_basebackup", "pg_rewind", "pg_repack")
+_HOUR_S: Final = 3600.0
+_SIGNALS: Final = ((10, _HOUR_S), (30, 24 * _HOUR_S))
+_VACUUMS: Final = ((1, 600.0), (6, 24 * _HOUR_S))
+_COMPLAINTS: Final = ((1, 6 * _HOUR_S),)
+"""Each limit is a number of acts, and the period in which they count."""
+
+
+def choose_remedies(activity: PostgresActivity) -> tuple[Remedy, ...]:
+    """Return what would help now.
+
+    An idle session is ended before a statement is cancelled: that statement may then succeed.
+    """
+    queues = LockQueues(activity.sessions)
+    return (*(_idle_blocker_remedies(queues) or _lock_queue_remedies(queues)), *_vacuum_remedies(activity))
+
+
+def is_protected_session(session: PostgresSession) -> bool:
+    """Whether it belongs to PostgreSQL, to Flightmode, or to a backup or maintenance tool."""
+    return session.kind != CLIENT or f"{session.application} ".startswith(_TOOLS)
+
+
+def describe_session(session: PostgresSession) -> str:
+    """Name a session so that its owner can be found."""
+    if session.kind != CLIENT:
+        return f"{session.kind} {session.pid}"
+    program = f", {session.application}" if session.application else ""
+    return escape_unprintable(f"session {session.pid} ({session.role} in {session.database}{program})")
+
+
+def _unprotected_pids(queues: LockQueues, pids: Iterable[int]) -> list[int]:
+    return [pid for pid in pids if not is_protected_session(queues.sessions[pid])]
+
+
+def _idle_blocker_remedies(queues: LockQueues) -> list[Remedy]:
+    found = []
+    for pid in queues.root_blockers():
+        one = queues.sessions.get(pid)
+        if one is None or not one.is_idle_in_transaction or is_protected_session(one):
+            continue
+        behind = _unprotected_pids(queues, queues.sessions_blocked_by(pid))
+        before_many = len(behind) >= _MANY and one.state_s >= _IDLE_BEFORE_MANY_S
+        if before_many or (queues.long_waiting_clients(behind) and one.state_s >= _IDLE_S):
+            why = (
+                f"idle in a transaction for {humanize_duration(one.state_s)}, with "
+                f"{format_count(len(behind), 'session')} waiting behind it"
+            )
+            name, what = f"terminate-{pid}-{one.state_us}", f"end {describe_session(one)}"
+            found.append(Remedy(name, RemedyKind.TERMINATE, what, why, mask_sql_values(one.statement), pid))
+    return found[:_AT_ONCE]
+
+
+def _lock_queue_remedies(queues: LockQueues) -> list[Remedy]:
+    """Choose the waiting statements that close a table, if many could continue without them.
+
+    The queue for a row has no such head.  Nor is a waiter cancelled if the lock's holder keeps
+    the others out anyway.
+    """
+    heads = {
+        pid
+        for pid in _unprotected_pids(queues, queues.waits)
+        if queues.waits[pid].for_s >= _CANCEL_AFTER_S and queues.blocks_whole_table(pid)
+    }
+    freed = set(_unprotected_pids(queues, queues.sessions_freed_by_ending(heads)))
+    found = []
+    for pid in sorted(heads):
+        one, wait, behind = (queues.sessions[pid], queues.waits[pid], queues.sessions_blocked_by(pid) & freed)
+        if len(behind) >= _MANY and any(pid in queues.waits[each].blockers for each in behind):
+            why = (
+                f"waiting for a lock for {humanize_duration(wait.for_s)}, with "
+                f"{format_count(len(behind), 'session')} waiting behind it"
+            )
+            name, what = (f"cancel-{pid}-{wait.since_us}", f"cancel the statement of {describe_session(one)}")
+            found.append(Remedy(name, RemedyKind.CANCEL, what, why, mask_sql_values(one.statement), pid))
+    # More of them are no stray migration: the application itself locks the table.
+    return found if len(found) <= _AT_ONCE else []
+
+
+def _vacuum_remedies(activity: PostgresActivity) -> list[Remedy]:
+    if max(activity.xid_age, activity.multixact_age) < WRAPAROUND_AGE:
+        return []
+    what, why, horizon = "vacuum the oldest tables", describe_xid_usage(activity), activity.horizon
+    is_held = horizon is not None and activity.xid_age - horizon.age < _WORTH
+    if horizon is not None and is_held and activity.multixact_age < WRAPAROUND_AGE:
+        return [Remedy("vacuum-held", RemedyKind.VACUUM, what, why, obstacle=describe_vacuum_blocker(horizon))]
+    return [Remedy("vacuum", RemedyKind.VACUUM, what, why, "VACUUM")]
+
+
+def describe_xid_usage(activity: PostgresActivity) -> str:
+    """Say how near the wraparound is."""
+    age, ids = max((activity.xid_age, "transaction"), (activity.multixact_age, "multixact"))
+    return f"{100 * age / 2**31:.0f} % of the {ids} IDs are used up"
+
+
+def describe_vacuum_blocker(horizon: VacuumHorizon) -> str:
+    """Say what keeps VACUUM from freezing, and which statement removes it."""
+    literal = "'" + horizon.name.replace("'", "''") + "'"
+    if horizon.kind == "prepared":
+        what = f"the prepared transaction {literal} in database {horizon.database}"
+        fix = f"ROLLBACK PREPARED {literal}"
+    elif horizon.kind == "slot":
+        what, fix = f"the replication slot {literal}", f"SELECT pg_drop_replication_slot({literal})"
+    else:
+        what = f"an old transaction of session {horizon.name}"
+        fix = f"SELECT pg_terminate_backend({horizon.name})"
+    return escape_unprintable(f"VACUUM can't help while {what} exists. If nobody needs it, run: {fix}")
+
+
+def is_first_aid_automatic(setting: str, *, flying: bool) -> bool:
+    """Whether remedies are applied without a person.  `setting` is `alerts.first_aid`."""
+    return setting == "always" or (setting == "in-flight" and flying)
+
+
+def is_within_rate_limits(remedy: Remedy, acts: Sequence[AppliedRemedy], wall_s: float) -> bool:
+    """Whether the remedy may be applied without a person.
+
+    If the trouble keeps coming back, remedies only hide it.  And a session that has survived a
+    signal gets no second one.
+    """
+    tried = [each for each in acts if each.by == AUTOMATIC and each.outcome is not RemedyOutcome.NEEDLESS]
+    same = [each for each in tried if each.remedy.id == remedy.id]
+    limits: Sequence[tuple[int, float]]
+    if remedy.kind is RemedyKind.VACUUM:
+        counting, limits = same, _COMPLAINTS if remedy.obstacle else _VACUUMS
+    elif same:
+        return False
+    else:
+        counting, limits = ([each for each in tried if each.remedy.kind is not RemedyKind.VACUUM], _SIGNALS)
+    return all(sum(abs(wall_s - each.wall_s) < period_s for each in counting) < most for most, period_s in limits)

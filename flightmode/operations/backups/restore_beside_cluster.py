@@ -1,0 +1,199 @@
+"""Restores the data of an earlier moment, beside the running cluster."""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from flightmode.backup.restore_plan import RestorePlan, plan_restore
+from flightmode.backup.timeline_lineage import advance_lineage, new_branch_start_time
+from flightmode.errors import ArchiveTaken, ArchiveUnreachable, PostgresError, RequestWrong
+from flightmode.model.backup_archive import AT_ONCE, BackupCatalog, Lineage, expected_segments
+from flightmode.model.lsn import Lsn
+from flightmode.operations.backups.restore_tables import copy_restored_tables
+from flightmode.operations.local.progress_events import Report
+from flightmode.polling import Poll
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWritePosition
+from flightmode.repository.catalog import read_catalog
+from flightmode.repository.port import BackupArchive
+from flightmode.steward.backups.restore_and_replay import CompletedRestore, Recoverer
+
+_STORED_S: Final = 120.0
+_POLL_S: Final = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreTarget:
+    """What the operator wants to restore."""
+
+    wall_s: float | None
+    """The moment to restore.  None means the newest."""
+    tables: tuple[str, ...] = ()
+    """If empty, everything is restored into a server that stays for inspection."""
+    database: str | None = None
+    into: str | None = None
+    """A schema that gets the tables' rows.  None: each table is restored as it was."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeRestore:
+    """A restore on this node.
+
+    Its methods raise MomentUnreachable, NoRoomForCopy, ArchiveError and PostgresError.
+    """
+
+    archive: BackupArchive
+    server: LocalWal
+    """This node's own server."""
+    scratch: ScratchServer
+    report: Report
+    stored_s: float = _STORED_S
+    """How long it waits until the last changes are stored."""
+    mark: Callable[[float], Awaitable[None]] | None = None
+    """Asks the primary for an end marker, with a timeout.  None if there is no cluster to ask."""
+    reported: Callable[[], Awaitable[Lineage | None]] | None = None
+    """Returns the lineage in the leader's last report.  None if there is no cluster to ask."""
+    elsewhere: Callable[[float | None], Awaitable[BackupArchive | None]] | None = None
+    """Returns the backups that hold a moment, if they are another cluster's."""
+    is_own: bool = True
+    """Whether `server` writes to `archive`."""
+    is_taken: Callable[[], Awaitable[bool]] | None = None
+    """Whether the leader has found another cluster's history in the backups."""
+
+    def with_archive(self, archive: BackupArchive) -> "NodeRestore":
+        """Return a restore from backups about which the running cluster knows nothing."""
+        apart = replace(self, mark=None, reported=None, elsewhere=None)
+        return replace(apart, archive=archive, is_own=False)
+
+    async def restore_tables(
+        self, wanted: RestoreTarget, on_restored: Callable[[CompletedRestore], None] = lambda _: None
+    ) -> list[TableRestoreOutcome]:
+        """Restore that moment in a temporary server, and copy the wanted tables into the cluster.
+
+        With tables, the server is deleted afterwards.  Without, it keeps running.
+        Raises RequestWrong.
+        """
+        if wanted.tables and await self._read_wal_position() is None:
+            text = "tables can only be restored on the primary's machine, and this is not the primary"
+            raise RequestWrong(text, hint="flightmode status")
+        if wanted.tables:
+            await self.scratch.tables.precheck_request(wanted.tables, wanted.database, wanted.into)
+        on_restored(await self.start_scratch_server(wanted.wall_s))
+        if not wanted.tables:
+            return []
+        try:
+            return await copy_restored_tables(self.scratch.tables, wanted.tables, wanted.database, wanted.into)
+        finally:
+            await self.scratch.remove()
+
+    async def start_scratch_server(self, wall_s: float | None, before: Lsn | None = None) -> CompletedRestore:
+        """Restore and start the temporary server.  A failure or a cancellation deletes it again.
+
+        With `before` instead of a time, recovery stops before that LSN of the live history.
+        """
+        if self.elsewhere is not None and (other := await self.elsewhere(wall_s)) is not None:
+            return await self.with_archive(other).start_scratch_server(wall_s, before)
+        recovery = await self._plan_recovery(wall_s, before)
+        is_primary = await self._read_wal_position() is not None
+        if is_primary and recovery.is_live:
+            self.report("archiving the latest changes")
+            await self._wait_until_archived(await self._finish_wal_segment(recovery.backups[0].start), wall_s)
+            recovery = await self._plan_recovery(wall_s, before)
+        asks = not is_primary and recovery.is_live and self.mark is not None
+        renew = partial(self._plan_after_marker_commit, wall_s, before) if asks else None
+        try:
+            recoverer = Recoverer(self.archive, self.scratch, self.report)
+            return await self.scratch.run_with_disk_guard(recoverer.recover(recovery, renew))
+        except BaseException:
+            await self.scratch.remove()
+            raise
+
+    async def archive_latest_wal(self, within_s: float) -> None:
+        """Finish this primary's segment, and wait until it is stored.  Raises ArchiveError."""
+        segments = {await self.server.finish_segment()}
+        try:
+            async with asyncio.timeout(within_s):
+                await self._wait_until_archived(segments, None)
+        except TimeoutError:
+            raise ArchiveUnreachable(f"the upload took more than {within_s:g} s") from None
+
+    async def read_backup_catalog(self) -> BackupCatalog:
+        """Look at the repository, with all that the running cluster knows of its history."""
+        written = await self._read_wal_position()
+        live = None if written is None else written.history
+        known = None if self.reported is None else await self.reported()
+        found = await read_catalog(self.archive, live, (known,), time.time())
+        lineage, theirs = found.lineage, found.lineage.live_branch.history
+        if written is None:
+            # Only the leader can tell a copy's history from that of a failover a moment ago.
+            differs = known is not None and theirs != known.live_branch.history
+            if known is not None and differs and self.is_taken and await self.is_taken():
+                return replace(found, lineage=replace(known, highest=lineage.highest))
+            return found
+        if theirs != live and theirs.timeline >= written.history.timeline:
+            # Either this primary was replaced, or a copy of the cluster has recorded its history.
+            if known is None:
+                text = "the backups follow another history than this primary, and etcd names none"
+                raise ArchiveTaken(text, hint="flightmode status")
+            if known.live_branch.history.timeline > written.history.timeline:
+                return found
+            lineage = replace(known, highest=lineage.highest)
+        # The steward may not have recorded this primary's timeline yet.
+        began_s = new_branch_start_time(lineage, time.time(), written.since_wall_s)
+        lineage = advance_lineage(lineage, written.history, began_s, written.segment_bytes)
+        return replace(found, lineage=lineage)
+
+    async def _plan_recovery(self, wall_s: float | None, before: Lsn | None) -> RestorePlan:
+        return plan_restore(await self.read_backup_catalog(), wall_s, before)
+
+    async def _plan_after_marker_commit(self, wall_s: float | None, before: Lsn | None) -> RestorePlan:
+        """Ask the primary for a later commit.  For most moments the storage already has one."""
+        assert self.mark is not None
+        self.report("no later commit is archived yet: asking the primary to archive its latest changes")
+        await self.mark(self.stored_s)
+        return await self._plan_recovery(wall_s, before)
+
+    async def _read_wal_position(self) -> WalWritePosition | None:
+        """Return the WAL position of this node's server.  None unless it is a running primary."""
+        try:
+            return await self.server.read_wal_position() if self.is_own else None
+        except PostgresError:
+            return None
+
+    async def _finish_wal_segment(self, since: Lsn) -> set[str]:
+        """Finish the current segment.
+
+        Return its name, and those of earlier ones that may upload later.
+        """
+        names = {await self.server.finish_segment()}
+        if (written := await self.server.read_wal_position()) is None:
+            return names
+        size = written.segment_bytes
+        end = written.position // size
+        last = expected_segments(written.history, max(end - AT_ONCE, since // size), end, size)
+        beside = (self.server.wal / each.file_name(size) for each in last)
+        return names | {each.name for each in beside if each.exists()}
+
+    async def _wait_until_archived(self, segments: set[str], wall_s: float | None) -> None:
+        """Wait until the steward has archived these segments.
+
+        On a timeout, raises ArchiveUnreachable only if there is no target time.  An earlier moment
+        may not need them, and a full storage can still be read.
+        Recovery then shows whether it is reached.
+        """
+        async for _ in Poll(self.stored_s, _POLL_S):
+            if not (segments := segments - await self._list_archived_segments(segments)):
+                return
+        text = f"the latest changes were not archived within {self.stored_s:g} s"
+        if wall_s is None:
+            raise ArchiveUnreachable(text, hint="flightmode logs --steward")
+        self.report(f"{text}: continuing with the WAL that is already archived")
+
+    async def _list_archived_segments(self, segments: set[str]) -> set[str]:
+        """Return the stored names in the folders of these segments."""
+        folders = {each[:16] for each in segments}
+        return {name for folder in folders for name in await self.archive.list_segments(folder)}

@@ -1,0 +1,60 @@
+"""Tries the ports between the machines, before anything is changed."""
+
+import asyncio
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+
+from flightmode.config import Config
+from flightmode.errors import HostUnfit
+from flightmode.operations.checks.network_latency import check_round_trips
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.provision import port_probe
+from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.port_check import PortRoundTrip, judge_all_probes, list_required_ports
+from flightmode.remote.port import RemoteHost
+
+_WITHIN_S = 120.0
+
+
+async def check_ports(
+    config: Config, hosts: Sequence[DesiredHost], remotes: Mapping[str, RemoteHost], report: Report
+) -> tuple[PortRoundTrip, ...]:
+    """Try each port that one of these machines needs on another, and return the round trips.
+
+    Raises HostUnfit if a port to or from a new machine is closed, or if a new node is too far away.
+    Raises HostUnreachable.
+    """
+    needs = list_required_ports(config, hosts)
+    if not needs:
+        return ()
+    run, first = f"flightmode-{secrets.token_hex(8)}", secrets.choice(port_probe.FIRST_PORTS)
+    said = {each.name: "" for each in hosts}
+
+    def watch(name: str) -> str:
+        ports = dict.fromkeys(each.port for each in needs if each.target.name == name)
+        return port_probe.start_watcher_command(run, first, ports)
+
+    def send(name: str) -> str:
+        targets = [(each.target.host, each.port) for each in needs if each.source.name == name]
+        return port_probe.send_probes_command(run, first, [*said].index(name), targets)
+
+    async def on(name: str, command: Callable[[str], str]) -> None:
+        ran = await remotes[name].run(command(name), within_s=_WITHIN_S)
+        said[name] += f"{ran.out}\n"
+
+    try:
+        for command in (watch, send):
+            await asyncio.gather(*(on(name, command) for name in said))
+    finally:
+        # End the watchers even after a failure, or the next run would find its ports taken.
+        await asyncio.gather(*(on(n, lambda _: port_probe.collect_results_command(run)) for n in said))
+    seen = {name: port_probe.parse_probe_output(text) for name, text in said.items()}
+    found = judge_all_probes(needs, seen)
+    for words in found.cautions:
+        report(Caution(words))
+    if found.refusals:
+        raise HostUnfit("\n  ".join(("nothing was changed:", *found.refusals)))
+    report(found.summary)
+    new = [name for name in seen if seen[name].is_new]
+    check_round_trips(config, found.trips, new, report, tried=seen)
+    return found.trips

@@ -1,0 +1,89 @@
+"""Gives the backups a new passphrase.  `backups/new_passphrase.py` is the node's part."""
+
+import json
+import shlex
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from flightmode.errors import StepFailed, shell_quote
+from flightmode.model.member import NodeKind
+from flightmode.model.printable import escape_unprintable
+from flightmode.operations.credentials.renewal_record import RenewalRecord, write_secret
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.operations.nodes.reinstall import load_desired_host
+from flightmode.operations.rollout.machine_access_interface import ClusterAccess
+from flightmode.pki import read_private_text, read_secret
+from flightmode.provision.apply import plan_all_hosts
+from flightmode.provision.desired_state import TOML
+from flightmode.provision.service_health_scripts import PYTHON
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.old_passphrase_chain import ancestry_up_to_passphrase
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, RENEWALS
+
+WORKER: Final = "flightmode.daemon.passphrase_worker"
+_BACKUP_S: Final = 48 * 3600.0
+
+
+@dataclass(frozen=True, slots=True)
+class PassphraseChange:
+    """The change to the record's new passphrase."""
+
+    cluster_dir: ClusterDir
+    access: ClusterAccess
+    record: RenewalRecord
+    wait_s: float
+    report: Report
+
+    async def run(self) -> None:
+        """Change it.  May be repeated.  Raises StepFailed, and what `ClusterAccess.roll_out` raises."""
+        cluster_dir, new, secrets = self.cluster_dir, self.record.passphrase, self._cluster_dir / "secrets"
+        if read_secret(secrets, PASSPHRASE) != new:
+            for name, node in cluster_dir.config.nodes.items():
+                if node.kind is NodeKind.DATABASE:
+                    await self._run_worker_on_node(name, step="hello")
+            began = {"passphrase": new, "began_wall_s": self.record.began_wall_s}
+            ancestry = await self._run_worker_on_node(await self._find_primary(), step="prepare", **began)
+            self._parse_new_stanza(ancestry)
+            write_secret(self._cluster_dir, RENEWALS, ancestry)
+            write_secret(self._cluster_dir, PASSPHRASE, f"{new}\n")
+        text = f"{secrets / PASSPHRASE} is new. Replace the copy that you keep elsewhere now: "
+        self.report(Caution(f"{text}the old passphrase opens no newer backup."))
+        planner = partial(plan_all_hosts, cluster_dir.config, release=None)
+        await self.access.roll_out(cluster_dir, planner, lost=(), goes_on=(), wait_s=self.wait_s, report=self.report)
+        stanza = self._parse_new_stanza(read_private_text(secrets / RENEWALS))
+        await self._run_worker_on_node(await self._find_primary(), step="finish", stanza=stanza)
+
+    def _parse_new_stanza(self, text: str) -> str:
+        """Return the stanza that has the new passphrase.  Raises StepFailed."""
+        ancestry = ancestry_up_to_passphrase(stanza_ancestry_file.load(text) or (), self.record.passphrase)
+        if not ancestry:
+            raise StepFailed("nothing shows which backups have the new passphrase")
+        return ancestry[-1].stanza
+
+    async def _find_primary(self) -> str:
+        primary = (await self.access.fetch_status(self.cluster_dir)).writes
+        if primary is None:
+            hint = f"flightmode status --config {shell_quote(self.cluster_dir.path)}"
+            raise StepFailed("no node is the primary", hint=hint)
+        return str(primary)
+
+    async def _run_worker_on_node(self, node: str, **request: object) -> str:
+        command = shlex.join([PYTHON, "-I", "-m", WORKER, TOML, node])
+        given = json.dumps({**request, "wait_s": self.wait_s}).encode()
+        async with self.access.connect_to_hosts(
+            self.cluster_dir, [load_desired_host(self.cluster_dir, node)]
+        ) as remotes:
+            ran = await remotes[node].run(command, stdin=given, within_s=_BACKUP_S)
+        if ran.status == 0:
+            return ran.out
+        why = escape_unprintable((ran.err.strip().splitlines() or ["no answer"])[-1])
+        if f"No module named {WORKER}" in why:
+            why = "its release is too old for that. Run `flightmode upgrade` first"
+        raise StepFailed(f"{node}: {why}")
+
+    @property
+    def _cluster_dir(self) -> Path:
+        return self.cluster_dir.path.absolute().parent

@@ -1,0 +1,106 @@
+"""Records of unfinished node replacements, kept beside flightmode.toml.
+
+`leaving/NAME.toml`: NAME is being replaced by another machine.  It holds the previous file.
+`leaving/NAME.anew`: NAME is being reinstalled.  It holds the ID of the old etcd member.
+`leaving/NAME.lost`: NAME is lost, and all other machines trust the CA that `regain` created.
+`leaving/NAME.drained`: an upgrade or a replacement has drained NAME, and must end that drain.
+"""
+
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+from flightmode.errors import RequestWrong, shell_quote
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.pki import BEFORE, write_private
+
+_ROOM = "leaving"
+
+
+def replace_record_path(path: Path, name: str) -> Path:
+    """Return the path of the saved flightmode.toml that still has the node.
+
+    `path` is the current one.
+    """
+    return path.parent / _ROOM / f"{name}.toml"
+
+
+def reinstall_record_path(path: Path, name: str) -> Path:
+    """Return the path of the record that this node is being reinstalled."""
+    return path.parent / _ROOM / f"{name}.anew"
+
+
+def drain_record_path(path: Path, name: str) -> Path:
+    """Return the path of the record that an operation has drained this machine."""
+    return path.parent / _ROOM / f"{name}.drained"
+
+
+def write_record(record: Path, text: str) -> None:
+    """Write a record atomically and durably."""
+    record.parent.mkdir(mode=0o700, exist_ok=True)
+    write_private(record, text)
+
+
+def list_replace_records(path: Path) -> list[Path]:
+    """Return the records of all nodes that are being replaced."""
+    return sorted((path.parent / _ROOM).glob("*.toml"))
+
+
+def list_reinstall_records(path: Path) -> list[Path]:
+    """Return the records of all nodes that are being reinstalled."""
+    return sorted((path.parent / _ROOM).glob("*.anew"))
+
+
+def old_ca_path(path: Path) -> Path:
+    """Return the path of the lost CA's certificate.  It exists while a new CA replaces that one."""
+    return path.parent / "ca" / BEFORE
+
+
+def read_skipped_nodes(path: Path) -> list[str]:
+    """Return the lost nodes that were skipped when the others began to trust the new CA."""
+    return sorted(each.stem for each in (path.parent / _ROOM).glob("*.lost"))
+
+
+def record_skipped_nodes(path: Path, names: Collection[str]) -> None:
+    """Write down that all machines but these trust the new authority."""
+    for name in {*read_skipped_nodes(path)} - {*names}:
+        _lost_record_path(path, name).unlink()
+    for name in names:
+        write_record(_lost_record_path(path, name), "")
+
+
+def mark_replaced(path: Path, name: str) -> None:
+    """Record that a lost node was replaced by a machine that trusts the new CA."""
+    _lost_record_path(path, name).unlink(missing_ok=True)
+
+
+def list_tolerated_records(path: Path, *going: str) -> tuple[Path, ...]:
+    """Return the records that may stay unfinished while these nodes are replaced.
+
+    That is the change of the CA, if it waits for one of them.  All other machines already trust the
+    new node's certificate.
+    """
+    return (old_ca_path(path),) if {*going} & {*read_skipped_nodes(path)} else ()
+
+
+def _lost_record_path(path: Path, name: str) -> Path:
+    return path.parent / _ROOM / f"{name}.lost"
+
+
+def require_nothing_pending(cluster_dir: ClusterDir, but: Sequence[Path] = ()) -> None:
+    """Raise RequestWrong if there is a record of an interrupted operation that is not in `but`."""
+    begun = [*list_replace_records(cluster_dir.path), *list_reinstall_records(cluster_dir.path)]
+    names = ", ".join(each.stem for each in begun if each not in but)
+    if names:
+        text = f"the replacement of {names} was started but not finished"
+        raise RequestWrong(text, hint=f"flightmode node finish --config {shell_quote(cluster_dir.path)}")
+    if old_ca_path(cluster_dir.path) in but or not old_ca_path(cluster_dir.path).exists():
+        return
+    config, lost = f"--config {shell_quote(cluster_dir.path)}", read_skipped_nodes(cluster_dir.path)
+    if lost:
+        text = (
+            f"the lost authority is still trusted, because {lost[0]} was left out: replace it "
+            "first. If its machine is back, run `flightmode certs renew`"
+        )
+        raise RequestWrong(text, hint=f"flightmode node replace {lost[0]} {config}")
+    text = "the lost authority is still trusted: each machine needs a certificate from the new one"
+    raise RequestWrong(text, hint=f"flightmode certs renew {config}")

@@ -1,0 +1,117 @@
+"""Upgrades Flightmode or Debian's packages, one machine at a time."""
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import replace
+
+from flightmode.errors import shell_quote
+from flightmode.model.host_process_releases import AGENT, PROXY
+from flightmode.operations.checks.node_identity import check_no_node_moved
+from flightmode.operations.checks.verify_running_releases import read_running_releases, verify_release
+from flightmode.operations.checks.wait_for_proxies import wait_for_proxies
+from flightmode.operations.clients.ssh import connect_to_hosts
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress_events import Report
+from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
+from flightmode.operations.rollout.close_etcd_to_apps import close_etcd_to_apps
+from flightmode.operations.rollout.rolling_update import RollingUpdate, find_primary
+from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
+from flightmode.provision import apt_upgrade
+from flightmode.provision.apply import plan_all_hosts, run_plans
+from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.plan import HostPlan, proxy_takeover_step
+from flightmode.provision.probe_process_releases import HostProcesses
+from flightmode.provision.release.wheels import NOTHING_NEW, build_release
+from flightmode.provision.step import AppWork
+from flightmode.remote.port import RemoteHost
+
+_ROUNDS = 4
+"""Rounds per machine: the packages, then restarts or a reboot,
+and both again if something is left."""
+
+
+async def prepare_release_upgrade(
+    cluster_dir: ClusterDir, *, wait_s: float, report: Report
+) -> tuple[RollingUpdate, str]:
+    """Prepare the upgrade to the version that runs here, and return it with that version's name.
+
+    Raises RequestWrong if the cluster is not healthy.
+    """
+    require_nothing_pending(cluster_dir)
+    await find_primary(cluster_dir)
+    report("building the Flightmode packages")
+    release = await asyncio.to_thread(build_release)
+
+    async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:
+        plans = await plan_all_hosts(cluster_dir.config, hosts, remotes, release, fence_too=True)
+        return [replace(each, app=AppWork.NOTHING) for each in plans]
+
+    return RollingUpdate(cluster_dir, planner, release, wait_s=wait_s, report=report), release.name
+
+
+async def plan_stale_proxies(cluster_dir: ClusterDir, rolling: RollingUpdate) -> list[HostPlan]:
+    """Plans that replace the proxies which an earlier upgrade left behind.  Changes nothing.
+
+    They come before everything else.  Such a proxy asks etcd for the primary, and the earlier
+    upgrade may have closed etcd to it: its clients would not follow the switchover.
+    """
+    hosts = [rolling.desired_host(name) for name in cluster_dir.machines]
+    await check_no_node_moved(cluster_dir)
+    async with connect_to_hosts(cluster_dir, hosts) as remotes:
+        found = await asyncio.gather(*(read_running_releases(remotes[each.name], each) for each in hosts))
+    return plan_proxy_takeovers({host.name: each for host, each in zip(hosts, found, strict=True)})
+
+
+def plan_proxy_takeovers(running: Mapping[str, HostProcesses]) -> list[HostPlan]:
+    """A takeover for each proxy that is behind both its own host and all agents.
+
+    While an agent still runs the proxy's release, the proxy waits for its turn after the nodes.
+    """
+    processes = (process for host in running.values() for process in host.processes)
+    agents = {process.release for process in processes if process.name == AGENT}
+    return [
+        HostPlan(name, (), (proxy_takeover_step(),))
+        for name, host in running.items()
+        if any(p.name == PROXY and p.release not in agents for p in host.list_outdated(host.installed))
+    ]
+
+
+async def upgrade_and_verify(
+    cluster_dir: ClusterDir, rolling: RollingUpdate, release: str, *, wait_s: float, report: Report
+) -> int:
+    """Upgrade all machines, and verify each process's release.  Returns the number of steps.
+
+    Raises what `RollingUpdate.update_all` and `verify_release` document.
+    """
+    first = await plan_stale_proxies(cluster_dir, rolling)
+    for plan in first:
+        async with connect_to_hosts(cluster_dir, [rolling.desired_host(plan.name)]) as remotes:
+            await run_plans([plan], remotes, NOTHING_NEW, report)
+    steps = len(first) + await rolling.update_all(primary_last=True)
+    steps += await close_etcd_to_apps(cluster_dir, wait_s=wait_s, report=report)
+    await verify_release(cluster_dir, [rolling.desired_host(name) for name in cluster_dir.machines], release, report)
+    steps += await OrderKeyChange(cluster_dir, report).enforce_signatures()
+    await wait_for_proxies(cluster_dir, cluster_dir.machines, wait_s, report)
+    return steps
+
+
+def prepare_os_upgrade(
+    cluster_dir: ClusterDir, *, wait_s: float, report: Report
+) -> tuple[RollingUpdate, Mapping[str, apt_upgrade.OutdatedSoftware]]:
+    """Prepare the upgrade of Debian's packages.  Raises RequestWrong.
+
+    The mapping fills while the upgrade runs: what the last look at each machine has found.
+    """
+    last: dict[str, apt_upgrade.OutdatedSoftware] = {}
+
+    async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:
+        ages = await asyncio.gather(*(apt_upgrade.inspect_outdated(remotes[h.name], h) for h in hosts))
+        found = list(zip(hosts, ages, strict=True))
+        last.update({host.name: age for host, age in found})
+        return [apt_upgrade.plan_os_upgrade(cluster_dir.config, host, age) for host, age in found]
+
+    again = f"flightmode upgrade --system --config {shell_quote(cluster_dir.path)}"
+    rolling = RollingUpdate(
+        cluster_dir, planner, NOTHING_NEW, wait_s=wait_s, report=report, rounds=_ROUNDS, drains_as=again
+    )
+    return rolling, last

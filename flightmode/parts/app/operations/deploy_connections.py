@@ -1,0 +1,263 @@
+"""The application's machines during a deploy: their connections, their lock and their record."""
+
+import asyncio
+import getpass
+import secrets
+import socket
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import replace
+from typing import Final, TypeVar
+
+from flightmode.config import Config
+from flightmode.config.derive_entry_site import candidate_app_machines
+from flightmode.errors import DeployBusy, DeployUnfinished, HostKeyChanged, HostRefused, HostUnreachable, MachineLeftOut
+from flightmode.model.app_paths import PRODUCTION
+from flightmode.operations.clients.ssh import ssh_login_of
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.parts.app.operations import deploy_scripts, lock_scripts
+from flightmode.parts.app.operations.deploy_rules import (
+    DeployMachineState,
+    DeployRecord,
+    choose_record,
+    has_safe_release_names,
+)
+from flightmode.parts.app.operations.health_check import UNCHECKED, UNHEALTHY
+from flightmode.parts.app.operations.trusted_release_digests import DIGESTS, DigestFile
+from flightmode.remote.port import RemoteCommandResult, RemoteHost
+from flightmode.remote.ssh import SshHost
+from flightmode.store import codec
+
+T = TypeVar("T")
+Connect = Callable[[ClusterDir, str], Awaitable[RemoteHost]]
+
+LONG_S: Final = 7 * 86400.0
+"""The limit of a step that has its own, or may take any time.  SSH notices a dead machine."""
+_RENEW_S: Final = 10.0
+_POLL_S: Final = 0.5
+
+
+async def connect_by_ssh(cluster_dir: ClusterDir, machine: str) -> RemoteHost:
+    """Connect to a machine."""
+    return await SshHost.connect(machine, cluster_dir.host_of(machine), ssh_login_of(cluster_dir))
+
+
+class DeployMachines:
+    """The machines that have answered."""
+
+    def __init__(self, config: Config, remotes: Mapping[str, RemoteHost], report: Report) -> None:
+        self.config, self.remotes, self.report = config, remotes, report
+        self.instance, self.record = config.app.instance, DeployRecord()
+        self.digests = DigestFile(None, report)
+        self.seen: dict[str, DeployMachineState] = {}
+        self.missing: dict[str, str] = {}
+        """For each machine that has one, a file that `provision` has not installed yet."""
+        self.left_out: Collection[str] = ()
+        """These are locked if they answer, but not changed."""
+        self._token, self._now_s = secrets.token_hex(8), 0
+
+    @property
+    def present(self) -> list[DeployMachineState]:
+        return [each for name, each in self.seen.items() if name not in self.left_out]
+
+    def is_node(self, name: str) -> bool:
+        """Whether it is a database node.  The witness never runs the application."""
+        return name in self.config.nodes
+
+    async def read_state(self) -> None:
+        """Read each machine's releases, and the newest record."""
+        script = deploy_scripts.inspect_machine(self.config)
+        answers = await run_on_each(self.remotes, lambda name: self.remotes[name].run(script))
+        copies = dict[str, DeployRecord]()
+        for name, ran in answers.items():
+            if ran.status != 0:
+                raise DeployUnfinished(f"{name} can't be inspected:\n{failure_output(ran)}")
+            lines = [line.partition(" ")[::2] for line in ran.out.splitlines()]
+            said, built = dict(lines), frozenset(value for key, value in lines if key == "built")
+            current = said.get("current", "")
+            has_passed = said.get("passed") == current
+            self.seen[name] = DeployMachineState(
+                name, current, has_passed, built, said.get("migrated", ""), self.is_node(name)
+            )
+            self._now_s = max(self._now_s, int(said["now"]))
+            if "missing" in said:
+                self.missing[name] = said["missing"]
+            if text := said.get("deploys.json"):
+                copies[name] = codec.load(DeployRecord, text.encode())
+        self._choose_record(copies)
+
+    def _choose_record(self, copies: Mapping[str, DeployRecord]) -> None:
+        trusted, claimed = [self.record] if self.record.serial else [], list[DeployRecord]()
+        # Among themselves, the application's machines have the same rights.
+        has_nodes = any(map(self.is_node, candidate_app_machines(self.config)))
+        for name, copy in copies.items():
+            if not has_safe_release_names(copy):
+                text = f"{self.instance.deploy_record_file} on {name} is ignored, because no deploy wrote it."
+                self.report(Caution(f"{text} Has somebody taken {name} over?"))
+            elif self.is_node(name) or not has_nodes or self.digests.has_record(copy):
+                trusted.append(copy)
+            else:
+                claimed.append(copy)
+        self.record = choose_record(trusted, claimed)
+
+    async def save_archive_digests(self, *packed: tuple[str, str]) -> None:
+        """Keep the digests of the nodes' archives, and these pairs of a release and a digest.
+
+        When the nodes are lost, an application's machine can then supply their successors.
+        """
+        if self.digests.path is None:
+            return
+        script, nodes = (deploy_scripts.hash_archives(self.instance), filter(self.is_node, self.remotes))
+        answers = await run_on_each(nodes, lambda n: self.remotes[n].run(script, within_s=LONG_S))
+        lines = (line.partition("  ") for ran in answers.values() for line in ran.out.splitlines())
+        found = [(release, digest) for digest, _, release in lines]
+        self.digests.add_archives([*found, *packed], (*self.record.history, self.record.target))
+
+    async def save_record(self, record: DeployRecord) -> None:
+        """Write the record to the machines.
+
+        The serial follows the clock.  So of two machines that were each down in turn, the one that
+        was deployed last counts.
+        """
+        self.record = replace(record, serial=max(self.record.serial + 1, self._now_s * 1000))
+        self.digests.add_record(self.record)
+        script = deploy_scripts.save_record(self.instance, codec.dump(self.record).decode())
+        names = [each.name for each in self.present]
+        for name, problem in (await run_on_each(names, lambda n: self.try_step(n, script))).items():
+            if problem:
+                raise DeployUnfinished(f"{name} can't write {self.instance.deploy_record_file}:\n{problem}")
+
+    async def try_step(self, name: str, script: str) -> str:
+        """Run a step, and return its output if it fails.  Raises DeployBusy, HostUnreachable."""
+        ran = await self._run_step(name, script)
+        return "" if ran.status == 0 else failure_output(ran)
+
+    async def run_checked_step(self, name: str, script: str) -> str:
+        """Run a step that ends in a check, and return why the application is not healthy."""
+        ran = await self._run_step(name, script)
+        if ran.status not in (0, UNHEALTHY):
+            raise DeployUnfinished(f"{name} could not be switched or checked:\n{failure_output(ran)}")
+        for line in ran.out.splitlines() if ran.status == 0 else ():
+            if line.startswith(UNCHECKED):
+                text = f"{name}: {line.removeprefix(UNCHECKED)} does not run, and was not checked"
+                why = "the database does not answer for its lease. See `flightmode explain FM848`"
+                self.report(Caution(f"{text}: {why}."))
+        return "" if ran.status == 0 else failure_output(ran)
+
+    async def _run_step(self, name: str, script: str) -> RemoteCommandResult:
+        step = lock_scripts.wrap_in_lock(self.instance, self._token, script)
+        ran = await self.remotes[name].run(step, within_s=LONG_S)
+        if ran.status == lock_scripts.BUSY:
+            raise DeployBusy(f"another deploy has taken over on {name}, while this one was silent")
+        return ran
+
+    @asynccontextmanager
+    async def hold_lock(self) -> AsyncIterator[None]:
+        """Lock the machines, wait for steps of a killed deploy, and look.  Raises DeployBusy."""
+        take = lock_scripts.acquire_lock(self.instance, self._token, f"{getpass.getuser()}@{socket.gethostname()}")
+        async with AsyncExitStack() as stack:
+            # In one order, so that of two deploys one gets all machines.
+            for name in sorted(self.remotes):
+                ran = await self.remotes[name].run(take)
+                if ran.status == lock_scripts.BUSY:
+                    raise DeployBusy(
+                        f"{ran.out.strip()} is deploying to {name} now, so nothing was changed.\n"
+                        "Wait until that has ended. If that computer has lost its network, "
+                        f"this takes {lock_scripts.LEASE_S} s."
+                    )
+                if ran.status != 0:
+                    raise DeployUnfinished(f"{name} can't be locked:\n{failure_output(ran)}")
+                stack.push_async_callback(self._release_lock, name, asyncio.create_task(self._keep_renewing_lock(name)))
+            await run_on_each(self.remotes, self._wait_for_leftover_step)
+            await self.read_state()
+            try:
+                yield
+            except BaseException:
+                for name in sorted(self.record.drained - {*self.left_out}):
+                    self.report(Caution(f"{name} may still be drained. The next deploy ends that."))
+                raise
+
+    async def _keep_renewing_lock(self, name: str) -> None:
+        # The next step on that machine reports the lost connection.
+        with suppress(HostUnreachable):
+            while True:
+                await asyncio.sleep(_RENEW_S)
+                await self.remotes[name].run(lock_scripts.renew_lock(self.instance, self._token))
+
+    async def _release_lock(self, name: str, renewal: asyncio.Task[None]) -> None:
+        renewal.cancel()
+        await asyncio.wait([renewal])
+        # The lock ends with the connection in any case.
+        with suppress(HostUnreachable):
+            await self.remotes[name].run(lock_scripts.release_lock(self.instance, self._token), within_s=_RENEW_S)
+
+    async def _wait_for_leftover_step(self, name: str) -> None:
+        told = ""
+        while what := (await self.remotes[name].run(lock_scripts.find_leftover_step(self.instance))).out.strip():
+            if what != told:
+                end = "" if what == "step" else f" To end it there: `systemctl stop {what}`"
+                self.report(Caution(f"{name}: waiting for a step of an interrupted deploy.{end}"))
+            told = what
+            await asyncio.sleep(_POLL_S)
+
+
+@asynccontextmanager
+async def connect_machines(
+    cluster_dir: ClusterDir,
+    connect: Connect,
+    report: Report,
+    *,
+    optional: Collection[str] = (),
+    lost: Collection[str] = (),
+) -> AsyncIterator[DeployMachines]:
+    """Connect to the application's machines, except the `lost` ones.
+
+    Raises MachineLeftOut if one that is not `optional` does not answer.
+    """
+    names = [each for each in candidate_app_machines(cluster_dir.config) if each not in lost]
+    async with AsyncExitStack() as stack:
+
+        async def link(name: str) -> RemoteHost | None:
+            try:
+                remote = await connect(cluster_dir, name)
+            except (HostUnreachable, HostRefused, HostKeyChanged) as failure:
+                if name in optional:
+                    return None
+                if not isinstance(failure, HostUnreachable) or len(names) == 1:
+                    raise
+                raise MachineLeftOut(
+                    f"{failure.message}.\nNothing was changed. Start that machine, or repeat the "
+                    f"command with `--without {name}`.",
+                    hint=failure.hint_text,
+                ) from None
+            stack.push_async_callback(remote.close)
+            return remote
+
+        links = await run_on_each(names, link)
+        machines = DeployMachines(cluster_dir.config, {n: r for n, r in links.items() if r is not None}, report)
+        if cluster_dir.config.provision.apps and machines.instance == PRODUCTION:
+            machines.digests = DigestFile(cluster_dir.path.parent / DIGESTS, report)
+        try:
+            yield machines
+        except HostUnreachable as failure:
+            name = failure.message.partition(":")[0]
+            text = f"lost the connection to {name}. Type the same command again: it continues."
+            raise DeployUnfinished(text) from failure
+
+
+async def run_on_each(names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+    """Work on all machines at once.  The first error is raised when all have ended."""
+    listed, results = list(names), dict[str, T]()
+    outcomes = await asyncio.gather(*map(work, listed), return_exceptions=True)
+    for name, outcome in zip(listed, outcomes, strict=True):
+        if isinstance(outcome, BaseException):
+            raise outcome
+        results[name] = outcome
+    return results
+
+
+def failure_output(ran: RemoteCommandResult) -> str:
+    """Return what a failed command has said.  Never empty."""
+    said = "\n".join(filter(None, (ran.out.strip(), ran.err.strip())))
+    return said or f"exit status {ran.status}"

@@ -1,0 +1,153 @@
+"""Gives every machine the static files of the last releases, before any machine switches."""
+
+import asyncio
+import base64
+import hashlib
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from flightmode.errors import DeployUnfinished
+from flightmode.model import entry_controller_settings
+from flightmode.model.app_paths import PROJECT_LINK
+from flightmode.operations.local.progress_events import Caution
+from flightmode.parts.app.operations.deploy_connections import LONG_S, DeployMachines, failure_output, run_on_each
+from flightmode.parts.app.operations.static_catalog import StaticInventory, merge_catalogs
+from flightmode.parts.app.operations.static_scripts import call_store, check_catalog_setting
+from flightmode.parts.app.operations.untrusted_static_limits import check_archive, restrict_inventory
+from flightmode.parts.app.project.build_failures import NO_STATIC_FOLDER
+from flightmode.store import codec
+
+
+@dataclass(frozen=True, slots=True)
+class StaticFiles:
+    """The static files on the application's machines."""
+
+    machines: DeployMachines
+
+    @property
+    def root(self) -> str:
+        return self.machines.instance.root
+
+    @property
+    def _folders(self) -> Mapping[str, str]:
+        return self.machines.config.app.static
+
+    @property
+    def _settings_digest(self) -> str:
+        return hashlib.sha256(json.dumps(sorted(self._folders.items())).encode()).hexdigest()[:16]
+
+    async def are_outdated(self) -> bool:
+        """Whether a machine has not got the files that [app.static] names."""
+        if not (self._folders and self.machines.record.good):
+            return False
+        script, names = (check_catalog_setting(self.root, self._settings_digest), self._list_machines())
+        answers = await run_on_each(names, lambda name: self.machines.remotes[name].run(script))
+        return any(each.status != 0 for each in answers.values())
+
+    async def sync_to_machines(self, release: str, *, is_new: bool) -> dict[str, str]:
+        """Share the files on locked machines, and return why a new release must not start.
+
+        An earlier release may be older than the setting, and a rollback is urgent.  So these only
+        get a warning.
+        """
+        if not self._folders:
+            return {}
+        try:
+            inventories = await run_on_each(self._list_machines(), lambda n: self._collect_inventory(n, release))
+            problems = self._check_folders(inventories, release)
+            if problems and is_new:
+                return problems
+            for problem in dict.fromkeys(problems.values()):
+                self.machines.report(Caution(f"{release}: {problem}"))
+            await self._distribute(inventories, release)
+        except DeployUnfinished as failure:
+            if is_new:
+                raise
+            self.machines.report(Caution(f"Static files may be missing: {failure.message}"))
+        return {}
+
+    def _list_machines(self) -> list[str]:
+        """The nodes come first, so an application's machine can't replace a file of their build."""
+        names = (each.name for each in self.machines.present)
+        return sorted(names, key=lambda each: not self.machines.is_node(each))
+
+    def _list_needed_releases(self, release: str) -> list[str]:
+        currents = (each.current for each in self.machines.present if each.current)
+        return [*self.machines.record.history[-2:], *currents, release]
+
+    async def _collect_inventory(self, name: str, release: str) -> StaticInventory:
+        asked = {
+            "folders": self._folders,
+            "setting": self._settings_digest,
+            "project_link": PROJECT_LINK,
+            "built": sorted(self.machines.seen[name].built),
+            "needed": self._list_needed_releases(release),
+            "target": release,
+        }
+        answer = await self._call_static_store(name, "collect", json.dumps(asked))
+        return codec.from_data(StaticInventory, json.loads(answer))
+
+    def _check_folders(self, inventories: Mapping[str, StaticInventory], release: str) -> dict[str, str]:
+        """Warn of links that are left out, and return each machine's missing folder."""
+        found = {name: e.found[release] for name, e in inventories.items() if release in e.found}
+        if outside := sorted({url for each in found.values() for url in each.outside}):
+            more = f" and {len(outside) - 1} more" if outside[1:] else ""
+            text = f"Not served: {outside[0]!r}{more}. A link must stay inside its static folder"
+            self.machines.report(Caution(f"{text}, so let the build copy these files."))
+        return {
+            name: f'{NO_STATIC_FOLDER} "{self._folders[prefix]}" for {prefix} after the build'
+            for name, each in found.items()
+            for prefix in each.missing[:1]
+        }
+
+    async def _distribute(self, inventories: Mapping[str, StaticInventory], release: str) -> None:
+        is_node = self.machines.is_node
+        nodes = [each for name, each in inventories.items() if is_node(name)]
+        offers = [
+            restrict_inventory(name, each, nodes, self._folders) if nodes and not is_node(name) else each
+            for name, each in inventories.items()
+        ]
+        catalog = merge_catalogs(offers, self._settings_digest, self._list_needed_releases(release))
+        text = json.dumps([codec.to_data(each) for each in catalog]).encode()
+        wanted = {digest for each in catalog for digest in each.files.values()}
+
+        async def send(name: str) -> None:
+            lacking = wanted - inventories[name].objects
+            for source, inventory in inventories.items():
+                if there := lacking & inventory.objects:
+                    self.machines.report(f"{name}: copying {len(there)} static files from {source}")
+                    packed = await self._call_static_store(source, "pack", stdin="\n".join(there).encode())
+                    archive = base64.b64decode(packed)
+                    if is_node(name) and not is_node(source):
+                        await asyncio.to_thread(check_archive, source, archive, there)
+                    await self._call_static_store(name, "unpack", stdin=archive)
+                    lacking -= there
+            await self._call_static_store(name, "add", stdin=text)
+
+        async def install(name: str) -> None:
+            script = call_store(self.root, "install", hashlib.sha256(text).hexdigest())
+            if problem := await self.machines.try_step(name, script):
+                raise DeployUnfinished(f"{name} can't serve the static files:\n{problem}")
+
+        await run_on_each(inventories, send)
+        await run_on_each(inventories, install)
+        await run_on_each(inventories, self._warn_of_unknown_prefix)
+
+    async def _warn_of_unknown_prefix(self, name: str) -> None:
+        ran = await self.machines.remotes[name].run(
+            f"cat {entry_controller_settings.DIRECTORY}/{entry_controller_settings.SETTINGS}"
+        )
+        # Without the file, the machine has no entry.
+        unknown = [each for each in self._folders if json.dumps(each) not in ran.out]
+        if unknown and ran.status == 0:
+            text = f"The entry of {name} does not serve {unknown[0]} yet."
+            self.machines.report(Caution(f"{text} Run `flightmode provision`."))
+
+    async def _call_static_store(self, name: str, *words: str, stdin: bytes | None = None) -> str:
+        """Run a verb that only reads or adds.  It is no step, so it holds up no later deploy."""
+        script = call_store(self.root, *words)
+        ran = await self.machines.remotes[name].run(script, stdin=stdin, within_s=LONG_S)
+        if ran.status != 0:
+            raise DeployUnfinished(f"{name} can't prepare the static files:\n{failure_output(ran)}")
+        return ran.out

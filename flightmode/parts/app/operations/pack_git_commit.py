@@ -1,0 +1,278 @@
+"""Packs one git commit of the user's project."""
+
+import hashlib
+import io
+import posixpath
+import subprocess
+import tarfile
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from flightmode.config.app import Application
+from flightmode.config.database_owner_rules import OWNER_SECRET
+from flightmode.errors import ProjectUnfit, RequestWrong
+from flightmode.model import cache
+from flightmode.model.app_paths import HOME
+from flightmode.model.plural import format_count
+from flightmode.model.signing_keys import ORDER_KEY
+from flightmode.parts.app.operations.frontend import build_frontend
+from flightmode.parts.app.operations.release_archive import write_archive
+from flightmode.parts.app.project.build_plan import BuildPlan, is_default_plan, plan_build
+from flightmode.parts.app.project.committed_files import ProjectFiles
+from flightmode.parts.app.project.lock_files import LOCK_FILES
+from flightmode.parts.app.project.requirements import drop_editable_marks
+from flightmode.parts.app.project.uv_workspace import is_member
+from flightmode.pki.passwords import API_TOKEN, BOTH, SECRETS
+from flightmode.repository.pgbackrest_settings import KEY, PASSPHRASE, SSH_KEY
+
+_LFS_POINTER: Final = b"version https://git-lfs.github.com/spec/"
+_SUBMODULE: Final = "160000 "
+_LINK: Final = "120000 "
+_DECIDE_THE_BUILD: Final = (*LOCK_FILES, ".python-version", "runtime.txt")
+_ON_THE_MACHINES: Final = (f"{HOME}/", "/usr/")
+"""A link may lead here."""
+_OF_A_CLUSTER: Final = (
+    *(
+        f"secrets/{name}"
+        for name in (
+            *SECRETS,
+            API_TOKEN,
+            ORDER_KEY,
+            f"app{BOTH}",
+            f"{OWNER_SECRET}*",
+            cache.SECRET,
+            PASSPHRASE,
+            KEY,
+            SSH_KEY,
+        )
+    ),
+    "ca.key",
+    "operator/client.key",
+    "tls/client.key",
+    "tls/node.key",
+)
+"""Beside a flightmode.toml, paths with these ends show that the cluster's secrets are committed."""
+
+
+@dataclass(frozen=True, slots=True)
+class PackedRelease:
+    """A project, ready to be sent."""
+
+    release: str
+    """The commit's first digits, and a hash of what else decides what a deploy does."""
+    commit: str
+    subject: str
+    archive: bytes = field(repr=False)
+    """A compressed tar."""
+    caution: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class _GitExport:
+    """What git has of a project."""
+
+    commit: str
+    prefix: str
+    """The project's directory in the repository: empty, or with a final slash."""
+    what: str
+    """The project and its commit, for messages."""
+    tar: bytes
+    holes: tuple[str, ...]
+    """Says what the commit has and the tar lacks."""
+    project: ProjectFiles
+
+
+def read_project(directory: Path, revision: str = "HEAD") -> ProjectFiles:
+    """Read the files that a deploy of that commit would send.  Raises ProjectUnfit."""
+    return _export_commit(directory, revision).project
+
+
+def check_project(directory: Path, app: Application, revision: str = "HEAD") -> BuildPlan:
+    """Raise ProjectUnfit for whatever would stop a deploy, without a server or a build."""
+    return _check_export(_export_commit(directory, revision), app)
+
+
+def refuse_other_checkout(project: Path, directory: Path) -> None:
+    """Raise RequestWrong if `directory` is in a clone or worktree of the project at another commit.
+
+    The user who types `deploy` there may mean either.
+    """
+    places = (project, directory)
+    try:
+        heads = {_read_git_text(each, "", "rev-parse", "HEAD") for each in places}
+        firsts = {_read_git_text(each, "", "rev-list", "--max-parents=0", "HEAD") for each in places}
+    except ProjectUnfit:
+        return  # One is in no repository.  If that is the project, packing it says so.
+    if len(heads) == 2 and len(firsts) == 1:
+        raise RequestWrong(
+            f"`app.project` is {project}, but you are in another checkout of it, at another "
+            "commit.\nName the directory that you mean.",
+            hint="flightmode deploy .",
+        )
+
+
+def _export_commit(project: Path, revision: str) -> _GitExport:
+    if not project.is_dir():
+        raise ProjectUnfit(
+            f"{project} is not a directory. Name your project's directory.\n"
+            "To run a command of your own, give it a machine: -- ./release.sh {host}"
+        )
+    prefix = _read_git_text(project, f"{project.absolute()} is in no git repository", "rev-parse", "--show-prefix")
+    name = ("rev-parse", "--verify", "--end-of-options", f"{revision}^{{commit}}")
+    commit = _read_git_text(project, f"the repository has no commit {revision!r}", *name)
+    what = f"{project.absolute()} in commit {commit[:12]}"
+    member = _find_workspace_member(project, commit, prefix)
+    root = _find_repository_root(project, member)
+    listed = _read_git_text(root, f"{what} can't be read", "ls-tree", "-r", "-z", commit).split("\0")
+    if not any(listed):
+        raise ProjectUnfit(f"{what} has no files.\nCommit your project, or name its directory.")
+    tar = _run_git(root, f"{what} can't be packed", "archive", "--format=tar", commit)
+    files = ProjectFiles(_read_tar_files(tar), member)
+    return _GitExport(commit, prefix, what, tar, tuple(_list_omitted_files(listed, files)), files)
+
+
+def _list_omitted_files(listed: list[str], project: ProjectFiles) -> Iterator[str]:
+    """`listed` are the lines of `git ls-tree`."""
+    deciding = {each for name in _DECIDE_THE_BUILD for each in (name, project.path_from_root(name))}
+    for line in listed:
+        path = line.partition("\t")[2]
+        if line.startswith(_SUBMODULE):
+            yield f"{path} is a submodule"
+        elif path in deciding and path not in project.files and not line.startswith(_LINK):
+            yield f"{path} decides the build, but .gitattributes marks it export-ignore"
+
+
+def _find_workspace_member(project: Path, commit: str, prefix: str) -> str:
+    """Return the project's directory in its uv workspace, or `.` if it is no member of one."""
+    above = [str(each / "pyproject.toml") for each in Path(prefix, "x").parents]
+    words = ("ls-tree", "--full-tree", "--name-only", "-z", commit, "--", *above)
+    found = _read_git_text(project, "git can't list the commit", *words).split("\0")
+    if above[0] not in found:
+        return "."
+    for path in (each for each in above[1:] if each in found):
+        content = _run_git(project, f"{path} can't be read", "cat-file", "blob", f"{commit}:{path}")
+        member = str(Path(prefix).relative_to(Path(path).parent))
+        if is_member(ProjectFiles({"pyproject.toml": content}), member):
+            return member
+    return "."
+
+
+def _read_tar_files(tar: bytes) -> dict[str, bytes]:
+    with tarfile.open(fileobj=io.BytesIO(tar)) as archive:
+        links = {each.name: _follow_link(each) for each in archive if each.issym()}
+        opened = ((each.name, archive.extractfile(each)) for each in archive if each.isfile())
+        files = {name: file.read() for name, file in opened if file}
+    return files | {name: files[to] for name, to in links.items() if to in files}
+
+
+def _follow_link(link: tarfile.TarInfo) -> str:
+    return posixpath.normpath(posixpath.join(posixpath.dirname(link.name), link.linkname))
+
+
+def _check_export(export: _GitExport, app: Application) -> BuildPlan:
+    what, tar = export.what, export.tar
+    if holes := [*export.holes, *_find_missing_content(tar)]:
+        raise ProjectUnfit(
+            f"{what} would arrive incomplete:\n  " + "\n  ".join(holes[:10]) + "\n"
+            "Commit these files themselves, or install them as a package."
+        )
+    _refuse_secrets(tar, what, "Your application")
+    output = export.project.path_from_root(app.frontend.output) if app.frontend else ""
+    if output.partition("/")[0] in (".", "..") or output == export.project.directory:
+        raise ProjectUnfit(
+            f"`app.frontend.output` is no folder inside {what}.\n"
+            "Let the front end's build write into your project, and name that folder."
+        )
+    try:
+        return plan_build(export.project, app.python_packages)
+    except ProjectUnfit as unfit:
+        raise type(unfit)(f"{what}: {unfit.message}", hint=unfit.hint_text) from None
+
+
+def pack_release(project: Path, revision: str, app: Application) -> PackedRelease:
+    """Pack the project as it is in that commit.  Raises ProjectUnfit, FrontendFailed."""
+    export = _export_commit(project, revision)
+    plan, commit, what = _check_export(export, app), export.commit, export.what
+    # An older Flightmode may have built this commit without its lock or its Python.
+    mark = () if is_default_plan(plan) else ("by plan",)
+    recipe = _hash_words(export.prefix, app.build, app.migrate, app.database, *mark)[:4]
+    folder, files = "", dict[str, bytes]()
+    if app.frontend:
+        folder = export.project.path_from_root(app.frontend.output)
+        top = _find_repository_root(project, export.prefix)
+        whole = _run_git(top, f"{what} can't be packed", "archive", "--format=tar", commit)
+        _refuse_secrets(whole, what, "The front end's build")
+        files = build_frontend(whole, export.prefix, app.frontend)
+    if files or app.python_packages:
+        # Two builds of one commit may differ.  One name must never stand for both.
+        sums = (f"{hashlib.sha256(data).hexdigest()} {name}" for name, data in files.items())
+        recipe += _hash_words(*app.python_packages, folder, *sums)[:8]
+    subject = _read_git_text(project, f"{what} can't be read", "log", "-1", "--format=%s", commit, "--")
+    archive = write_archive(export.tar, plan, folder, files, drop_editable_marks(export.project))
+    caution = _describe_uncommitted(_find_repository_root(project, export.project.directory))
+    return PackedRelease(f"{commit[:12]}-{recipe}", commit, subject, archive, caution)
+
+
+def _hash_words(*words: str) -> str:
+    return hashlib.sha256("\0".join(words).encode(errors="surrogateescape")).hexdigest()
+
+
+def _find_repository_root(project: Path, path: str) -> Path:
+    """Return the directory in which the project has that path."""
+    return project.resolve().joinpath(*(".." for _ in Path(path).parts))
+
+
+def _refuse_secrets(tar: bytes, what: str, reader: str) -> None:
+    if secret := _find_cluster_secret(tar):
+        raise ProjectUnfit(
+            f"{what} contains the cluster's secrets, such as {secret}. {reader} could "
+            "read them, and take the cluster over.\n"
+            "Remove the cluster's directory from git, add it to .gitignore, and commit."
+        )
+
+
+def _find_missing_content(tar: bytes) -> Iterator[str]:
+    with tarfile.open(fileobj=io.BytesIO(tar)) as files:
+        for each in files:
+            if each.issym():
+                to = _follow_link(each)
+                if to.partition("/")[0] in ("..", "") and not f"{to}/".startswith(_ON_THE_MACHINES):
+                    yield f"{each.name} is a link out of the project"
+            elif (file := files.extractfile(each)) and file.read(100).startswith(_LFS_POINTER):
+                yield f"{each.name} is a Git LFS pointer"
+
+
+def _find_cluster_secret(tar: bytes) -> str:
+    with tarfile.open(fileobj=io.BytesIO(tar)) as files:
+        paths = [Path(each.name) for each in files if each.isfile()]
+    homes = {each.parent for each in paths if each.name == "flightmode.toml"}
+    inside = (each for each in paths if homes.intersection(each.parents))
+    return next((str(each) for each in inside if any(map(each.match, _OF_A_CLUSTER))), "")
+
+
+def _describe_uncommitted(project: Path) -> str:
+    status = _read_git_text(project, "`git status` has failed", "status", "--porcelain", "--", ".")
+    if not (lines := status.splitlines()):
+        return ""
+    names = ", ".join(each[3:] for each in lines[:3]) + (", …" if lines[3:] else "")
+    return f"Not deployed: {format_count(len(lines), 'uncommitted change')} ({names})."
+
+
+def _read_git_text(project: Path, failure: str, *words: str) -> str:
+    return _run_git(project, failure, *words).decode(errors="replace").rstrip("\n")
+
+
+def _run_git(project: Path, failure: str, *words: str) -> bytes:
+    # The user's own settings must not change line ends, file modes or the output.
+    settings = ("core.autocrlf=false", "core.eol=lf", "tar.umask=022", "log.showSignature=false")
+    command = ["git", "-C", str(project), *(word for each in settings for word in ("-c", each))]
+    try:
+        done = subprocess.run([*command, *words], capture_output=True, check=False)
+    except FileNotFoundError:
+        raise ProjectUnfit("git is not installed", hint="sudo apt-get install git") from None
+    if done.returncode != 0:
+        said = done.stderr.decode(errors="replace").strip()
+        raise ProjectUnfit(f"{failure}:\n  {said}")
+    return done.stdout

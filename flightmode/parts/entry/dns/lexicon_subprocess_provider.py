@@ -1,0 +1,65 @@
+"""The providers of dns-lexicon.  Each call runs in a child process, which can be killed.
+
+The library sets no time-outs, and is too large for the steward's memory.
+"""
+
+import json
+import os
+import sys
+import time
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
+from typing import Any, Final
+
+from flightmode import process
+from flightmode.errors import DnsChanged, DnsError, DnsRefused, DnsSettingsInvalid
+from flightmode.model.entry import DnsRecordSet
+from flightmode.parts.entry.dns.port import DEADLINE_S
+from flightmode.parts.entry.dns.provider_safety_wrapper import deadline_error
+
+_PROGRAM: Final = "flightmode.parts.entry.dns.lexicon_child"
+_ERRORS: Final = {each.code: each for each in (DnsRefused, DnsChanged, DnsSettingsInvalid)}
+
+
+@dataclass(frozen=True, slots=True)
+class LexiconProvider:
+    """A `Provider` of dns-lexicon."""
+
+    provider: str
+    secret: str = field(repr=False)
+    zones: tuple[str, ...]
+    ttl_s: int
+    """For providers that write the other values again when one is removed."""
+    url: str | None = None
+    deadline_s: float = DEADLINE_S
+
+    async def read_records(self, name: str, kind: str) -> DnsRecordSet:
+        found = await self._call_child("read", DnsRecordSet(name, kind))
+        return DnsRecordSet(name, kind, tuple(found["values"]), found["ttl_s"])
+
+    async def add_record(self, before: DnsRecordSet, value: str, ttl_s: int) -> None:
+        await self._call_child("add", before, value=value, ttl_s=ttl_s)
+
+    async def remove_record(self, before: DnsRecordSet, value: str) -> None:
+        await self._call_child("remove", before, value=value)
+
+    async def _call_child(self, verb: str, before: DnsRecordSet, **more: object) -> Mapping[str, Any]:
+        ends_s = time.monotonic() + self.deadline_s
+        call = asdict(before) | asdict(self) | more | {"verb": verb, "ends_s": ends_s}
+        # The credentials go to its standard input: all users can read a command line.
+        argv, given = (sys.executable, "-m", _PROGRAM), json.dumps(call).encode()
+        try:
+            ended = await process.run_program(argv, os.environ, within_s=self.deadline_s, given=given)
+        except TimeoutError:
+            raise deadline_error(self.deadline_s) from None
+        except OSError as failure:
+            raise DnsError(f"dns-lexicon can't be started: {failure.strerror}") from None
+        if ended.status != 0:
+            if time.monotonic() >= ends_s:
+                raise deadline_error(self.deadline_s)
+            # Its standard error may quote the credentials.
+            raise DnsError(f"dns-lexicon has crashed with exit status {ended.status}")
+        answer: dict[str, Any] = json.loads(ended.output)
+        if "code" in answer:
+            raise _ERRORS.get(answer["code"], DnsError)(answer["message"])
+        return answer

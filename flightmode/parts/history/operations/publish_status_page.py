@@ -1,0 +1,42 @@
+"""`flightmode status-page`: renders the page from the nodes' answers, and saves or pushes it."""
+
+import time
+from pathlib import Path
+
+from flightmode.errors import DirectoryUnwritable, RequestWrong, shell_quote
+from flightmode.operations.clients.api import ClusterClient, fetch_statuses
+from flightmode.operations.clients.choose_best_status import choose_best_status
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.parts.history.operations.incident import fetch_uptimes
+from flightmode.parts.history.rules.status_page_html import current_verdict, first_day_start_s, render_status_page
+from flightmode.pki.passwords import read_secret
+from flightmode.repository.status_page_bucket import StatusBucket, read_access_key
+
+
+async def fetch_and_render_page(cluster_dir: ClusterDir, cluster: ClusterClient) -> str:
+    """Return the page as a steward would push it now.  Raises NodeUnreachable, NoRecord."""
+    section, wall_s = cluster_dir.config.status_page, time.time()
+    async with cluster:
+        answers = await fetch_statuses(cluster)
+        uptimes, _ = await fetch_uptimes(cluster, first_day_start_s(wall_s), wall_s)
+    verdict = current_verdict(choose_best_status(answers).status)
+    return render_status_page(section.title, verdict, uptimes, wall_s, section.every_s)
+
+
+def save_page(text: str, path: Path) -> None:
+    """Write the page to a file.  Raises PlaceUnusable."""
+    try:
+        path.write_text(text, encoding="utf-8")
+    except OSError as wrong:
+        hint = f"ls -ld {shell_quote(path.parent)}"
+        raise DirectoryUnwritable(f"can't write {path}: {wrong.strerror}", hint=hint) from None
+
+
+def open_status_bucket(cluster_dir: ClusterDir) -> StatusBucket:
+    """Return the bucket, with the key of this directory.  Raises RequestWrong, and as `read_access_key`."""
+    if not cluster_dir.config.status_page.bucket:
+        text = f"{cluster_dir.path} has no bucket in [status_page]"
+        raise RequestWrong(text, hint=f"sensible-editor {shell_quote(cluster_dir.path)}")
+    secrets_dir = cluster_dir.path.absolute().parent / "secrets"
+    read_access_key(secrets_dir, read_secret)
+    return StatusBucket(cluster_dir.config.status_page, secrets_dir, read_secret)

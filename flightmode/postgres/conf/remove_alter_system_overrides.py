@@ -1,0 +1,59 @@
+"""Keeps ALTER SYSTEM and edits of postgresql.conf from overriding Flightmode's settings.
+
+PostgreSQL reads postgresql.auto.conf (ALTER SYSTEM) last, and within a file the last line wins.
+Only command-line arguments override that, but they can't change at run time, as a detach and the
+sync set must.  So before we write a setting, we remove whatever would override it.  A standby that
+somebody has pointed elsewhere can then still be detached and promoted.
+
+An ALTER SYSTEM in the same few milliseconds may be lost, or may win once more.  Settings that
+matter are verified after the reload, and written again if needed.
+"""
+
+import time
+from collections.abc import Iterable
+from typing import Final
+
+import structlog
+
+from flightmode.postgres import replication_origin_limit, settings
+from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.system import durable_file_operations
+
+_log = structlog.get_logger("postgres.last_word")
+
+_TOLD_S: Final = 600.0
+
+
+class OverrideRemover:
+    """Removes overriding settings from one data directory."""
+
+    def __init__(self, config: PostgresConfig) -> None:
+        self._config = config
+        self._taken_out: dict[str, float] = {}
+
+    def remove_overrides(self, refused: Iterable[str] = ()) -> None:
+        """Remove the overrides.
+
+        Call it before writing flightmode.conf.  Takes effect at the next reload.
+
+        The settings in `refused`, which PostgreSQL would not start with, are removed too.
+        """
+        conf, auto = (self._config.data_dir / name for name in ("postgresql.conf", "postgresql.auto.conf"))
+        text = conf.read_text() if conf.exists() else ""
+        durable_file_operations.write_durably(self._config, conf, settings.append_include_line(text))
+        text = auto.read_text() if auto.exists() else ""
+        # With less room, the server would die in recovery once the proxies use their origins.
+        low = replication_origin_limit.find_too_low_override(text, dict(self._config.parameters), self._config.pg_major)
+        names = (*settings.find_managed_settings(text), *low)
+        durable_file_operations.write_durably(
+            self._config, auto, settings.strip_managed_settings(text, {*refused, *low})
+        )
+        if names:
+            _log.warning("removed settings that Flightmode manages from postgresql.auto.conf", settings=names)
+            self._taken_out.update(dict.fromkeys(names, time.monotonic()))
+
+    @property
+    def removed_settings(self) -> tuple[str, ...]:
+        """Return the names of the settings that were removed recently."""
+        since_s = time.monotonic() - _TOLD_S
+        return tuple(name for name, at_s in self._taken_out.items() if at_s > since_s)

@@ -1,0 +1,260 @@
+"""Writes flightmode.conf, and falls back to the last settings that worked.
+
+A server with yesterday's settings is better than none.  PostgreSQL checks the configured settings
+in a dry run before each start.  Some errors only show in a real start.  After such a failure, the
+next start uses the settings with which the server last came up on this machine.
+"""
+
+import asyncio
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from hashlib import sha256
+from pathlib import Path
+from typing import Final, Protocol
+
+from flightmode.errors import SettingsRefused
+from flightmode.postgres import settings
+from flightmode.postgres.conf import validate
+from flightmode.postgres.conf.dry_run import AUTO, logical_slots
+from flightmode.postgres.conf.remove_alter_system_overrides import OverrideRemover
+from flightmode.postgres.datadir import recovery_sync_method
+from flightmode.postgres.datadir.free_space import slot_wal_limit_mb
+from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
+from flightmode.postgres.system import durable_file_operations
+from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
+
+_LAST_BYTES: Final = 64 << 10
+_FATAL: Final = re.compile(r"^.*?\b(?:FATAL|PANIC):  (.*)$", re.MULTILINE)
+_OF_CLIENTS: Final = re.compile(
+    "the database system is|authentication failed|no pg_hba.conf|does not exist|too many clients"
+    "|connection slots|terminating|could not (receive|send|connect)|canceling"
+)
+"""FATAL messages about a login or a lost connection.  They don't explain a failed start."""
+
+
+_REMARK: Final = "# "
+
+
+def _render_with_comment(remark: str, parameters: tuple[tuple[str, str], ...]) -> str:
+    lines = (f"{name} = {settings.quote_conf_value(text)}\n" for name, text in parameters)
+    return "".join([f"{_REMARK}{remark}\n", *lines])
+
+
+class ConfigRereader(Protocol):
+    """Reads this server's configuration from flightmode.toml again."""
+
+    waits: tuple[str, ...]
+    """The other changes that the last call found.  They need a restart of the agent."""
+
+    def __call__(self) -> PostgresConfig:
+        """Return the current configuration.  Raises ConfigMissing, ConfigInvalid."""
+
+
+class ConfFile:
+    """The flightmode.conf of one node."""
+
+    def __init__(self, config: PostgresConfig) -> None:
+        self.config = config
+        self.last_word = OverrideRemover(config)
+        self.floors: dict[str, int] = {}
+        """The minimum values of settings on a standby."""
+        self.refused: tuple[str, ...] = ()
+        """PostgreSQL's errors about the configured settings."""
+        self.altered: frozenset[str] = frozenset()
+        """The ALTER SYSTEM settings with which PostgreSQL would not start."""
+        self._takes = False
+        """Whether PostgreSQL accepts the configured settings.
+        Until then, the old ones are written."""
+        self._failed: tuple[tuple[str, str], ...] | None = None
+        """The parameters with which a start failed."""
+        self.last_words = ""
+        """The server's fatal message, if its last start failed."""
+        self._log_began: int | None = None
+        """The size of the server's log when the pending start began."""
+        self.writing = asyncio.Lock()
+        """Guards each read and write: a reload can run beside a job that sets the sync names."""
+
+    @property
+    def path(self) -> Path:
+        return self.config.data_dir / settings.CONF
+
+    @property
+    def _last_good_path(self) -> Path:
+        """The file with the last settings that worked.
+
+        It is outside the data directory, which is cloned to other machines.
+        """
+        return self.config.log.with_name("postgres.proven")
+
+    @property
+    def _failed_start_path(self) -> Path:
+        """The file with the settings of a failed start and the reason,
+        for the next agent to report."""
+        return self.config.log.with_name("postgres.unfit")
+
+    # ---------------------------------------------------------------- judging
+
+    async def validate_settings(self, *, asked: bool = False) -> None:
+        """Check the configured settings, and use them if they pass.  Raises PostgresError, OSError.
+
+        Settings with which a start failed stay rejected until they change, or until the operator
+        has `asked` for another try.
+        """
+        await run_in_thread(self._load_failed_start)
+        if self._failed == self.config.parameters and not asked:
+            return
+        self._failed = None
+        await run_in_thread(durable_file_operations.remove, self._failed_start_path)
+        text = settings.render_conf(self.config, ReplicationSettings(None, ()), settings.SLOT_KEEP_LEAST_MB)
+        proven = await run_in_thread(self._is_known_good)
+        ask = partial(validate.find_conf_errors, self.config, text, text_only=proven)
+        self.refused, self.altered = await ask(), frozenset()
+        self._takes = not self.refused
+        if self.refused and not await ask(altered=False):
+            # The configured settings are valid.  The fault is in an ALTER SYSTEM setting.
+            self._takes = True
+            self.altered = frozenset(each.partition(":")[0] for each in self.refused)
+
+    def build_refusal_error(self, wrong: tuple[str, ...]) -> SettingsRefused:
+        """Build the error for rejected settings."""
+        told = "PostgreSQL rejects the new settings and keeps the previous ones"
+        return SettingsRefused(f"{self.config.name}: {told}: {'; '.join(wrong)}")
+
+    # ---------------------------------------------------------------- starts
+
+    def note_server_starting(self) -> None:
+        """Note that the server is about to start with this file."""
+        log = self.config.log
+        self._log_began = log.stat().st_size if log.exists() else 0
+
+    def note_server_started(self, *, waits: bool) -> None:
+        """Record that the server answers, so these parameters work on this machine.
+
+        `waits`: some settings in the file still wait for a restart.
+        """
+        began, self._log_began, self.last_words = self._log_began, None, ""
+        if began is None:
+            self._load_failed_start()
+        if self._takes and began is not None:
+            self._save_last_good(self.config.parameters)
+        elif not waits and not self._last_good_path.exists() and self.path.exists():
+            self._save_last_good(self._read_parameters())
+
+    def _save_last_good(self, parameters: tuple[tuple[str, str], ...]) -> None:
+        durable_file_operations.write_durably(self.config, self._last_good_path, self._render_last_good(parameters))
+
+    def _render_last_good(self, parameters: tuple[tuple[str, str], ...]) -> str:
+        """Return the record of a good start: the parameters and a hash of postgresql.auto.conf."""
+        altered = self.config.data_dir / AUTO
+        mark = sha256(altered.read_bytes() if altered.exists() else b"").hexdigest()
+        return _render_with_comment(f"ran together with {mark}", parameters)
+
+    def _is_known_good(self) -> bool:
+        """Whether the server has run with these parameters and these ALTER SYSTEM settings."""
+        wanted = self._render_last_good(self.config.parameters)
+        return self._last_good_path.exists() and self._last_good_path.read_text() == wanted
+
+    def note_server_stopped(self) -> None:
+        """Note that the server is down.
+
+        If its start failed, the next uses the previous parameters.
+        """
+        if self._log_began is None:
+            return
+        words, self._log_began = self._read_fatal_log_message(self._log_began), None
+        self.last_words, before = words, self._read_last_good()
+        if words and before == self.config.parameters:
+            # The parameters worked before, so something else broke, such as a library.
+            # Check again.
+            self._last_good_path.unlink()
+        elif words and self._takes and before is not None:
+            self._blame_changed_settings(words, before)
+            durable_file_operations.write_durably(
+                self.config, self._failed_start_path, _render_with_comment(words, self.config.parameters)
+            )
+
+    def _blame_changed_settings(self, words: str, before: tuple[tuple[str, str], ...]) -> None:
+        """Blame the failed start on the parameters that changed since the last good one."""
+        self._takes, self._failed = False, self.config.parameters
+        changed = ", ".join(sorted({name for name, _ in set(self._failed) ^ set(before)}))
+        self.refused = (f"{changed} in flightmode.toml: PostgreSQL failed to start: {words}",)
+
+    def _load_failed_start(self) -> None:
+        """Load a failed start that an earlier agent recorded,
+        if the same parameters are configured."""
+        if self._failed is not None or not self._failed_start_path.exists():
+            return
+        text, before = self._failed_start_path.read_text(), self._read_last_good()
+        if before is not None and settings.parse_conf_settings(text) == self.config.parameters:
+            self._blame_changed_settings(text.partition("\n")[0].removeprefix(_REMARK), before)
+
+    def _read_fatal_log_message(self, since: int) -> str:
+        with self.config.log.open("rb") as log:
+            size = log.seek(0, 2)
+            log.seek(max(since if since <= size else 0, size - _LAST_BYTES))
+            said = _FATAL.findall(log.read().decode(errors="replace"))
+        return next((each for each in reversed(said) if not _OF_CLIENTS.search(each)), "")
+
+    def _read_last_good(self) -> tuple[tuple[str, str], ...] | None:
+        """Return the parameters of the last good start, or None if there is no record."""
+        path = self._last_good_path
+        return settings.parse_conf_settings(path.read_text()) if path.exists() else None
+
+    # ---------------------------------------------------------------- writing
+
+    def is_outdated(self) -> bool:
+        """Whether the file differs from the configured settings, and those were not rejected."""
+        least_mb = settings.SLOT_KEEP_LEAST_MB
+        config = replace(self.config, parameters=self._add_disk_settings(self.config.parameters))
+        wanted = settings.render_conf(config, self.read_replication_settings(), least_mb, self.floors)
+        texts = (dict(settings.parse_conf_settings(text)) for text in (wanted, self._read_text()))
+        # Ignore this setting: it depends on the free disk space.
+        new, old = ({**each, "max_slot_wal_keep_size": ""} for each in texts)
+        return not self.refused and new != old
+
+    def read_replication_settings(self) -> ReplicationSettings:
+        """Read the upstream and the sync names from the file."""
+        return settings.parse_replication_settings(self._read_text(), self.config)
+
+    def write(self, changing: ReplicationSettings) -> None:
+        """Write the file with the configured parameters,
+        or with the previous ones if those failed."""
+        self.last_word.remove_overrides(self.altered)
+        durable_file_operations.reset_future_mtime(self.config.data_dir / settings.HBA)
+        config = self.config
+        if not self._takes and self.path.exists():
+            before = self._read_last_good() if self._failed == config.parameters else None
+            config = replace(config, parameters=before or self._read_parameters())
+        config = replace(config, parameters=self._add_disk_settings(config.parameters))
+        text = settings.render_conf(config, changing, slot_wal_limit_mb(config.data_dir), self.floors)
+        durable_file_operations.write_durably(config, self.path, text)
+
+    def _add_disk_settings(self, parameters: tuple[tuple[str, str], ...]) -> tuple[tuple[str, str], ...]:
+        """Add the settings that depend on this disk and its data.
+
+        The user's values override defaults.
+        """
+        data_dir = self.config.data_dir
+        fitted = {"recovery_init_sync_method": recovery_sync_method.choose_sync_method(data_dir), **dict(parameters)}
+        if logical_slots(data_dir):
+            # A server with logical slots doesn't start without it.
+            fitted["wal_level"] = "logical"
+        if fitted.get("wal_level") == "logical":
+            # Consumers can only continue on a standby if the primary keeps the catalogs for it.
+            fitted.setdefault("hot_standby_feedback", "on")
+        return tuple(fitted.items())
+
+    async def rewrite(self, change: Callable[[ReplicationSettings], ReplicationSettings]) -> None:
+        """Read, change and write the file under the lock."""
+        async with self.writing:
+            before = await run_in_thread(self.read_replication_settings)
+            await run_in_thread(self.write, change(before))
+
+    def _read_parameters(self) -> tuple[tuple[str, str], ...]:
+        """Return the parameters that the file was written with."""
+        return settings.parse_user_parameters(self._read_text(), self.config.pg_major)
+
+    def _read_text(self) -> str:
+        return self.path.read_text() if self.path.exists() else ""

@@ -1,0 +1,240 @@
+"""Has one host compile the proxy and the fence, with its distribution's Rust.
+
+The host may serve clients meanwhile.  So cargo runs in a systemd unit with the lowest priority and
+a memory limit, and the kernel kills it first if memory runs out.  The unit outlives a lost SSH
+connection, and the next run finds it.
+
+Crates run their own code while they are compiled.  So cargo runs as a user that ends with the unit,
+and can write only to its own two directories.  Root reads the result after that.
+It follows no link there.
+"""
+
+import asyncio
+import base64
+import re
+import shlex
+import tarfile
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from flightmode.errors import HostUnfit, StepFailed
+from flightmode.provision.apt_install import UPDATE, locked_apt_command
+from flightmode.provision.release.binaries_and_platforms import EXTENSION, FENCE, Binaries, HostPlatform, tar
+from flightmode.provision.release.cargo import cargo_argv, cargo_output_dir
+from flightmode.provision.release.wheels import FlightmodeRelease
+from flightmode.provision.supported_distros import NAMED, SYSTEMS, DistroRelease
+from flightmode.provision.throwaway_user import render_systemd_run
+from flightmode.remote.port import RemoteHost
+
+BUILDS = "/var/cache/flightmode-build"
+JOB_MB = 700
+"""The memory that one compiler process may need."""
+DISK_MB = 2048
+"""For the compiler's packages and its output."""
+REPORT_EVERY_S = 10.0
+_POLL_S = 1.0
+_APT_WITHIN_S = 1800.0
+_BUILD_WITHIN_S = 3 * 3600
+_TAIL = 1500
+_INSIDE = "/tmp/build"
+"""Where the unit sees its build's directory.  Only root can enter `BUILDS`."""
+_ENDED = "cargo's status: "
+
+LOOK = """. /etc/os-release
+echo "version $VERSION_ID"
+echo "machine $(uname -m)"
+python3 -c 'import sys; print("python %d.%d" % sys.version_info[:2])' 2>/dev/null
+echo "cores $(nproc)"
+awk '/^(MemAvailable|SwapFree):/ { print $1, int($2 / 1024) }' /proc/meminfo
+echo "disk $(df -PB1M /usr /var/cache | awk 'NR > 1 { print $4 }' | sort -n | head -n 1)"
+! grep -qas '^postgres: .*walsender' /proc/[0-9]*/cmdline || echo "primary yes"
+! systemctl is-active --quiet 'flightmode-build-*' || echo "compiles yes"
+"""
+"""A shell script that prints what `BuildHost` holds, and changes nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class BuildHost:
+    """A host, and what it has to offer to a compiler."""
+
+    name: str
+    kind: HostPlatform
+    cores: int
+    memory_mb: int
+    """What is available now."""
+    swap_mb: int
+    disk_mb: int
+    is_primary: bool = False
+    compiles: bool = False
+    """An earlier run has started a build here, which has taken its memory already."""
+
+    @property
+    def reason_cannot_compile(self) -> str:
+        """Why it can't compile, or nothing."""
+        if self.compiles:
+            return ""
+        if self.memory_mb + self.swap_mb < JOB_MB:
+            free_mb = self.memory_mb + self.swap_mb
+            return f"has {free_mb} MB of free memory and swap; the compiler needs {JOB_MB} MB"
+        if self.disk_mb < DISK_MB:
+            return f"has {self.disk_mb} MB free in /usr or /var; the compiler needs {DISK_MB} MB"
+        return ""
+
+    @property
+    def max_parallel_jobs(self) -> int:
+        """How many compiler processes fit into its memory."""
+        return max(1, min(self.cores, self.memory_mb // JOB_MB))
+
+
+async def inspect_build_host(name: str, remote: RemoteHost) -> BuildHost:
+    """Ask a host for its kind and its free resources.  Raises HostUnfit."""
+    answer = await remote.run(LOOK)
+    said = {key: value for key, _, value in (x.partition(" ") for x in answer.out.splitlines())}
+    try:
+        # A bare host has no Python yet, and will get its distribution's.
+        python = said.get("python") or SYSTEMS[said["version"]].python
+        kind = HostPlatform(said["version"], said["machine"], python)
+        amounts = [int(said[key]) for key in ("cores", "MemAvailable:", "SwapFree:", "disk")]
+    except (KeyError, ValueError):
+        kind = None
+    if kind is None or not kind.is_supported:
+        text = f"{name} does not answer like a supported host ({NAMED}, on x86_64 or aarch64"
+        text += ", with its own Python)"
+        raise HostUnfit(f"{text}: {' '.join((answer.out + answer.err).split())[-_TAIL:]}")
+    cores, memory_mb, swap_mb, disk_mb = amounts
+    is_primary, compiles = "primary" in said, "compiles" in said
+    return BuildHost(name, kind, cores, memory_mb, swap_mb, disk_mb, is_primary, compiles)
+
+
+async def install_compiler(builder: BuildHost, remote: RemoteHost) -> None:
+    """Install the host's own Rust.  It never removes a package for that.  Raises StepFailed."""
+    rust = SYSTEMS[builder.kind.version].rust
+    packages = " ".join((*rust, "gcc", "libc6-dev", "ca-certificates"))
+    install = f"install -q -y --no-install-recommends --no-remove {packages}"
+    await _run_or_fail(builder, remote, locked_apt_command(UPDATE, install), within_s=_APT_WITHIN_S)
+
+
+async def compile_on_host(
+    builder: BuildHost, remote: RemoteHost, release: FlightmodeRelease, tell: Callable[[str], None]
+) -> Binaries:
+    """Compile on the host, and return the result.  `tell` gets the progress.  Raises StepFailed.
+
+    After a failure the directory stays, so that the next run continues where cargo stopped.
+    """
+    home, unit = f"{BUILDS}/{release.build_id}", f"flightmode-build-{release.build_id}"
+    system = SYSTEMS[builder.kind.version]
+    script = {"build.sh": _render_build_script(system, release.profile, builder.max_parallel_jobs).encode()}
+    sources = tar({**release.source.rust_files, **script})
+    await _run_or_fail(builder, remote, _start_build_command(builder, home, unit), stdin=sources)
+    status, log = await _wait_for_build(builder, remote, home, unit, tell)
+    if status != "0":
+        raise StepFailed(_describe_build_failure(builder, status, log, home))
+    fetch = f"tar -cz -C {home}/target {EXTENSION} {FENCE} >{home}/result"
+    encoded = await _run_or_fail(builder, remote, f"{fetch} && base64 {home}/result")
+    try:
+        binaries = Binaries.from_tar(base64.b64decode(encoded))
+    except (KeyError, ValueError, tarfile.TarError):
+        raise StepFailed(f"{builder.name}'s build did not leave two plain files") from None
+    if not binaries.can_run_on(builder.kind):
+        raise StepFailed(f"{builder.name} compiled programs that do not fit {builder.kind}")
+    return binaries
+
+
+async def remove_build_dirs(builder: BuildHost, remote: RemoteHost, release: FlightmodeRelease) -> None:
+    """Remove this build's directory, and those of builds that failed days ago."""
+    old = f"find {BUILDS} -mindepth 1 -maxdepth 1 -mtime +1 -exec rm -rf {{}} +"
+    last = f"rmdir --ignore-fail-on-non-empty {BUILDS}"
+    await _run_or_fail(builder, remote, f"rm -rf {BUILDS}/{release.build_id} && {old} && {last}")
+
+
+def _render_build_script(system: DistroRelease, profile: str, jobs: int) -> str:
+    cargo, *arguments = cargo_argv(profile)
+    return f"""export CARGO_HOME="$PWD/cargo" PYO3_NO_PYTHON=1 PYO3_BUILD_EXTENSION_MODULE=1
+export CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=100 CARGO_TERM_COLOR=never
+export RUSTC=/usr/bin/rustc{system.rust_suffix}
+/usr/bin/{cargo}{system.rust_suffix} {shlex.join(arguments)} --jobs {jobs} &&
+    cp {cargo_output_dir(profile)}/{EXTENSION} {cargo_output_dir(profile)}/{FENCE} target/
+printf "\\n{_ENDED}%s\\n" $?
+"""
+
+
+def _start_build_command(builder: BuildHost, home: str, unit: str) -> str:
+    """Return a shell command that reads the sources and starts the unit, unless it runs."""
+    properties = (
+        "Nice=19",
+        "CPUWeight=1",
+        "IOSchedulingClass=idle",
+        "OOMScoreAdjust=1000",
+        "OOMPolicy=continue",
+        f"MemoryMax={builder.memory_mb}M",
+        f"RuntimeMaxSec={_BUILD_WITHIN_S}",
+        f"BindPaths={home}:{_INSIDE}",
+        f"WorkingDirectory={_INSIDE}",
+    )
+    # The user of an earlier attempt may have had another number.
+    return f"""set -e
+if {_render_is_running(unit)}; then exec cat >/dev/null; fi
+umask 022
+install -d -m 700 {BUILDS}
+mkdir -p {home}/target {home}/cargo
+cd {home}
+tar -x --warning=no-timestamp
+rm -rf log target/{EXTENSION} target/{FENCE}
+chmod -R a+rwX target cargo
+{render_systemd_run(f"{home}/log", *properties)} --unit={unit} /bin/sh build.sh"""
+
+
+def _render_is_running(unit: str) -> str:
+    """A unit that is deactivating still has processes, which could change the result."""
+    return f"systemctl is-active {unit} | grep -qxE 'active|(de)?activating'"
+
+
+async def _wait_for_build(
+    builder: BuildHost, remote: RemoteHost, home: str, unit: str, tell: Callable[[str], None]
+) -> tuple[str, str]:
+    """Wait until the unit has ended.  Return cargo's exit status, if any, and its last output."""
+    ask = f"""if {_render_is_running(unit)}; then echo running; else echo ended; fi
+tail -c 20000 {home}/log 2>/dev/null || true"""
+    began_s, due_s = time.monotonic(), 0.0
+    while True:
+        state, _, log = (await _run_or_fail(builder, remote, ask)).partition("\n")
+        if state != "running":
+            ended = re.search(rf"\n{_ENDED}(\d+)\n", log)
+            return (ended[1], log[: ended.start()]) if ended else ("", log)
+        passed_s = time.monotonic() - began_s
+        if passed_s >= due_s:
+            due_s = passed_s + REPORT_EVERY_S
+            tell(f"{passed_s:.0f} s: {_parse_cargo_progress(log)}")
+        await asyncio.sleep(_POLL_S)
+
+
+def _parse_cargo_progress(log: str) -> str:
+    counts = re.findall(r"Building \[.*?\] (\d+)/(\d+)", log)
+    return f"{' of '.join(counts[-1])} parts are compiled" if counts else "downloading Rust crates"
+
+
+def _describe_build_failure(builder: BuildHost, status: str, log: str, home: str) -> str:
+    if not status:
+        why = "the build ended without a status, as after a reboot or at its time limit"
+    elif "SIGKILL" in log or status == "137":
+        why = "the compiler was killed, probably for lack of memory: add swap, or free some memory"
+    else:
+        why = f"cargo ended with status {status}"
+    lines = (line.rstrip() for line in log.splitlines())
+    said = "\n".join(line for line in lines if line and not re.match(r"\s*\w+ \[[=> ]*\]", line))
+    return (
+        f"{builder.name} could not compile Flightmode: {why}. The cluster was not changed. "
+        f"The end of {home}/log there:\n{said[-_TAIL:]}"
+    )
+
+
+async def _run_or_fail(
+    builder: BuildHost, remote: RemoteHost, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
+) -> str:
+    done = await remote.run(command, stdin=stdin, within_s=within_s)
+    if done.status != 0:
+        said = (done.err.strip() or done.out.strip())[-_TAIL:]
+        text = f"{builder.name} could not compile Flightmode: status {done.status}: {said}"
+        raise StepFailed(text)
+    return done.out

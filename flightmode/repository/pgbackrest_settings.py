@@ -1,0 +1,124 @@
+"""Renders pgBackRest's settings.  Pure.
+
+Secrets go into the environment and never into arguments, which every user of the machine can read.
+Source: pgBackRest's configuration reference.  Only options of Debian 12's version 2.45 are used.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.model.stanza import Ancestry
+
+if TYPE_CHECKING:
+    from flightmode.config.backup import Backup
+
+PROGRAM: Final = "pgbackrest"
+
+KEY_ID: Final = "backup-key-id"
+KEY: Final = "backup-key"
+PASSPHRASE: Final = "backup-passphrase"
+SSH_KEY: Final = "backup-ssh-key"
+RENEWALS: Final = "backup-ancestry"
+"""The file with the cluster's ancestry at the last renewal of the passphrase."""
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveConfig:
+    """Everything that this package needs to know about its node."""
+
+    stanza: str
+    """The cluster's name.  It is pgBackRest's stanza, unless the data directory names another."""
+    place: "Backup"
+    secrets: Mapping[str, str] = field(repr=False)
+    """The content of the files that `required_secret_names` names."""
+    secrets_dir: Path
+    home: Path
+    """The directory for pgBackRest's locks."""
+    data_dir: Path
+    socket_dir: Path
+    port: int
+    uid: int
+    gid: int
+    pg_major: int = 15
+    renewed: Ancestry = ()
+    """The ancestry up to the stanza that began with the present passphrase, if that was renewed."""
+
+
+def with_passphrase(config: ArchiveConfig, passphrase: str) -> ArchiveConfig:
+    """Return the settings with another passphrase."""
+    return replace(config, secrets={**config.secrets, PASSPHRASE: passphrase})
+
+
+def required_secret_names(kind: BackupStorageKind) -> tuple[str, ...]:
+    """Return the files in `secrets/` whose values this kind of storage needs."""
+    return (PASSPHRASE, KEY_ID, KEY) if kind is BackupStorageKind.S3 else (PASSPHRASE,)
+
+
+def all_secret_names(kind: BackupStorageKind) -> tuple[str, ...]:
+    """Return `required_secret_names`, plus the files that pgBackRest reads itself."""
+    return (*required_secret_names(kind), *((SSH_KEY,) if kind is BackupStorageKind.SFTP else ()))
+
+
+def build_environment(config: ArchiveConfig) -> dict[str, str]:
+    """Return the settings as environment variables.  PostgreSQL could read and change a file."""
+    place = config.place
+    settings = {
+        **_storage_settings(config),
+        "repo1-path": place.path,
+        "repo1-cipher-type": "aes-256-cbc",
+        "repo1-cipher-pass": config.secrets[PASSPHRASE],
+        "repo1-bundle": "y",
+        # The highest value: only what a command names expires (backup/retention.py).
+        "repo1-retention-full": "9999999",
+        "compress-type": "zst",
+        "compress-level": "3",
+        "start-fast": "y",
+        "lock-path": str(config.home / "lock"),
+        "log-level-file": "off",
+        "log-level-console": "off",
+        "log-level-stderr": "warn",
+    }
+    server = {
+        "pg1-path": str(config.data_dir),
+        "pg1-socket-path": str(config.socket_dir),
+        "pg1-port": str(config.port),
+        "pg1-user": "postgres",
+    }
+    return {f"PGBACKREST_{name.upper().replace('-', '_')}": value for name, value in (settings | server).items()}
+
+
+def _storage_settings(config: ArchiveConfig) -> dict[str, str]:
+    place, secrets = config.place, config.secrets
+    match place.kind:
+        case BackupStorageKind.S3:
+            host, _, port = place.endpoint.partition(":")
+            found = {
+                "repo1-type": "s3",
+                "repo1-s3-bucket": place.bucket,
+                "repo1-s3-endpoint": host,
+                "repo1-s3-region": place.region,
+                "repo1-s3-uri-style": place.uri_style,
+                "repo1-s3-key": secrets[KEY_ID],
+                "repo1-s3-key-secret": secrets[KEY],
+            }
+            if port:
+                found["repo1-storage-port"] = port
+            if place.ca_file is not None:
+                found["repo1-storage-ca-file"] = str(place.ca_file)
+            return found
+        case BackupStorageKind.SFTP:
+            return {
+                "repo1-type": "sftp",
+                "repo1-sftp-host": place.host,
+                "repo1-sftp-host-port": str(place.port),
+                "repo1-sftp-host-user": place.user,
+                "repo1-sftp-host-key-hash-type": "sha256",
+                "repo1-sftp-host-key-check-type": "fingerprint",
+                "repo1-sftp-host-fingerprint": place.host_fingerprint,
+                "repo1-sftp-private-key-file": str(config.secrets_dir / SSH_KEY),
+            }
+        case _:
+            return {"repo1-type": "posix"}

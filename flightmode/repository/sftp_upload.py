@@ -1,0 +1,81 @@
+"""Writes a file to the backups' SFTP server, with the keys that pgBackRest uses."""
+
+import hashlib
+import posixpath
+import warnings
+from contextlib import suppress
+from typing import Final
+
+from cryptography.utils import CryptographyDeprecationWarning
+
+from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
+from flightmode.repository.pgbackrest_settings import SSH_KEY, ArchiveConfig
+
+with warnings.catch_warnings():
+    warnings.simplefilter("ignore", CryptographyDeprecationWarning)
+    import asyncssh
+
+_HOST_KEYS: Final = (
+    *(f"ecdsa-sha2-nistp{bits}" for bits in (256, 384, 521)),
+    *("ssh-ed25519", "rsa-sha2-512", "rsa-sha2-256", "ssh-rsa"),
+)
+"""libssh2's order.  A server has several keys, and the fingerprint is of the one that pgBackRest
+is shown."""
+
+
+class _Client(asyncssh.SSHClient):
+    def __init__(self, fingerprint: str) -> None:
+        self._fingerprint = fingerprint
+
+    def validate_host_public_key(self, host: str, addr: str, port: int, key: asyncssh.SSHKey) -> bool:
+        return hashlib.sha256(key.public_data).hexdigest() == self._fingerprint
+
+
+async def upload_file(config: ArchiveConfig, draft: str, path: str, content: bytes) -> None:
+    """Write `draft`, and rename it to `path`.  Raises ArchiveError, or one of its subclasses."""
+    place = config.place
+    try:
+        key = asyncssh.read_private_key(str(config.secrets_dir / SSH_KEY))
+    except (OSError, ValueError) as wrong:
+        raise ArchiveRefused(f"secrets/{SSH_KEY} can't be used: {wrong}") from None
+    try:
+        async with (
+            asyncssh.connect(
+                place.host,
+                place.port,
+                username=place.user,
+                client_keys=[key],
+                client_factory=lambda: _Client(place.host_fingerprint),
+                known_hosts=([], [], []),
+                server_host_key_algs=_HOST_KEYS,
+                config=None,
+                agent_path=None,
+            ) as link,
+            link.start_sftp_client() as files,
+        ):
+            await _write_and_rename(files, draft, path, content)
+    except asyncssh.HostKeyNotVerifiable:
+        text = "the key of the SFTP server does not have `host_fingerprint` of [backup]"
+        raise ArchiveRefused(text) from None
+    except (asyncssh.PermissionDenied, asyncssh.SFTPPermissionDenied) as wrong:
+        raise ArchiveRefused(f"the SFTP server refuses to write {path}: {wrong}") from None
+    except asyncssh.SFTPError as wrong:
+        raise ArchiveError(f"the SFTP server could not write {path}: {wrong}") from None
+    except (OSError, asyncssh.Error) as wrong:
+        raise ArchiveUnreachable(f"the SFTP server does not answer: {wrong}") from None
+
+
+async def _write_and_rename(files: asyncssh.SFTPClient, draft: str, path: str, content: bytes) -> None:
+    """Only OpenSSH's extensions flush a file, and rename over another."""
+    if not await files.isdir(home := posixpath.dirname(path)):
+        await files.makedirs(home, asyncssh.SFTPAttrs(permissions=0o750), exist_ok=True)
+    async with files.open(draft, "wb", asyncssh.SFTPAttrs(permissions=0o640)) as file:
+        await file.write(content)
+        with suppress(asyncssh.SFTPOpUnsupported):
+            await file.fsync()
+    try:
+        await files.posix_rename(draft, path)
+    except asyncssh.SFTPOpUnsupported:
+        with suppress(asyncssh.SFTPNoSuchFile):
+            await files.remove(path)
+        await files.rename(draft, path)

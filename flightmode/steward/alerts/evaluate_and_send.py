@@ -1,0 +1,376 @@
+"""The duty `alerts`: turns the cluster's status into alerts, and sends those that are due.
+
+One node holds the duty, and keeps the alert book in etcd.  While etcd doesn't answer, the first
+node in flightmode.toml that can deliver messages sends them.  It uses its own copy of the book, and
+asks the other nodes what they have sent, so that nothing is sent twice.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final, Protocol
+
+import structlog
+
+from flightmode.alert.ack_and_flight_records import (
+    ANSWER,
+    DUTY,
+    FLIGHT,
+    LOOKS,
+    SERVICES,
+    TEST,
+    Acknowledgement,
+    OwnerFlight,
+    ReachTest,
+)
+from flightmode.alert.acknowledgements import Counts, drop_void_acks
+from flightmode.alert.alert_book import AlertBook, add_digest_event, clamp_future_times, record_acknowledgement
+from flightmode.alert.apply_cluster_observation import ClusterObservation, apply_observation, observation_from_status
+from flightmode.alert.availability_periods import ServiceLevel
+from flightmode.alert.broken_ack_buttons import broken_button_signals
+from flightmode.alert.first_aid_signals import first_aid_signals
+from flightmode.alert.lost_slot_signals import lost_slot_signals
+from flightmode.alert.machine_signals import dependency_signals, machine_signals
+from flightmode.alert.merge_offline_alerts import (
+    OfflineBook,
+    merge_offline_book,
+    merge_peer_messages,
+    offline_report_name,
+)
+from flightmode.alert.outside_heartbeat_signals import heartbeat_signals
+from flightmode.alert.reachability_test_alarm import update_test_alerts
+from flightmode.alert.resource_limit_signals import limit_signals
+from flightmode.alert.signal import AlertSignal
+from flightmode.alert.status_signals import failover_signal, no_agent_answers_signal, shorten_delays_for_flight
+from flightmode.alert.unreachable_people import bad_address_signals, update_delivery_failures
+from flightmode.errors import FlightmodeError
+from flightmode.health.machine_load_history import MachineReadings
+from flightmode.health.outside_heartbeat_rules import HEARTBEAT_DUTY, HeartbeatPing
+from flightmode.health.preflight import DependenciesReport
+from flightmode.health.resource_shortages import find_cluster_shortages
+from flightmode.health.weekly_preflight_results import WeekReadiness
+from flightmode.model.logical_slots import SLOTS_DUTY, SlotsReport
+from flightmode.model.resource_limits import LimitsReport
+from flightmode.model.status import Status, StatusTerm
+from flightmode.pki.private_files import make_private_directory
+from flightmode.steward.alerts import hourly_preflight_checks, read_backup_reports
+from flightmode.steward.alerts.deliver import AlertDelivery
+from flightmode.steward.alerts.read_resource_limit_reports import read_limit_reports
+from flightmode.steward.duty import DutyContext
+from flightmode.steward.hooks import (
+    AlertSource,
+    drop_planned_trouble,
+)
+from flightmode.steward.offline_state_file import LocalStateFile
+from flightmode.store import codec
+from flightmode.store.first_aid_log_files import read_recorded_acts
+
+_log = structlog.get_logger("steward.alerting")
+
+_LOOK_AGAIN_S: Final = 1.0
+_SPOKE_S: Final = 120.0
+"""How long a node counts as sending.
+One round may wait for several addresses that don't answer."""
+
+
+class AlertStatusSource(Protocol):
+    """Reads the cluster's state from the nodes' APIs."""
+
+    async def status(self) -> Status | None:
+        """Return the status from this node's agent, or else from another.
+
+        None if no agent answers.
+        """
+
+    async def is_sending(self, node: str) -> bool:
+        """Whether that node answers, and its steward watches for alerts and can deliver them."""
+
+    async def fetch_alert_books(self, nodes: Collection[str]) -> Sequence[OfflineBook]:
+        """Return the alert books of those nodes that answer.  They show what was already sent."""
+
+
+@dataclass(frozen=True, slots=True)
+class _OtherReports:
+    """The reports of the other duties."""
+
+    signals: tuple[AlertSignal, ...]
+    """Those about the backups, the logical slots, the outside heartbeat and the optional parts."""
+    readings: tuple[MachineReadings, ...]
+    services: DependenciesReport | None
+    week: WeekReadiness | None
+    limits: tuple[LimitsReport, ...]
+
+
+class AlertsDuty:
+    """One node's part of the duty `alerts`."""
+
+    def __init__(
+        self,
+        me: str,
+        nodes: Sequence[str],
+        client: AlertStatusSource,
+        delivery: AlertDelivery,
+        copy: Path,
+        wall_s: Callable[[], float],
+        backups_late_s: float | None = None,
+    ) -> None:
+        """`backups_late_s` is the highest allowed age of the backups, or None without backups."""
+        self._backups_late_s = backups_late_s
+        self._me, self._nodes, self._client = me, tuple(nodes), client
+        self._delivery, self._room, self._wall_s = delivery, copy.parent, wall_s
+        self._copy, self._answer = LocalStateFile(copy), LocalStateFile(copy.with_name(ANSWER))
+        self._spoken = LocalStateFile(copy.with_name("spoken-alone.json"))
+        self._flight = LocalStateFile(copy.with_name("flight.json"))
+        self.counts: Counts = lambda *_: True
+        """Whether an acknowledgement counts.  That of a removed person does not."""
+        self.sources: Sequence[AlertSource] = ()
+        self._lands_s = 0.0
+        """When the owner's flight ends.  0 if there is no flight."""
+        self._said: Sequence[OfflineBook] = ()
+        """The other nodes' alert books, as of the last time that they were asked."""
+        self._done_s = -1e18
+        """When the last round finished sending."""
+
+    def can_deliver(self) -> bool:
+        """Whether this node can deliver messages.  If not, another node must send them."""
+        return self._delivery.can_deliver(self._wall_s())
+
+    def is_sending(self) -> bool:
+        """Whether this node has finished a round recently, and can deliver messages."""
+        return self.can_deliver() and 0 <= self._wall_s() - self._done_s < _SPOKE_S
+
+    async def work(self, context: DutyContext) -> None:
+        """Run one round with etcd, whose alert book is authoritative."""
+        book = await self._merge_offline_books(
+            await context.reports.read_report(AlertBook, DUTY) or self._load_local_book(), context
+        )
+        book = drop_void_acks(book, self.counts)
+        request = await context.reports.read_request(Acknowledgement, DUTY)
+        if request is not None:
+            book = _apply_acknowledgements(book, request, self._delivery.names, self.counts)
+        self._apply_flight(await context.reports.read_request(OwnerFlight, FLIGHT))
+        test = await context.reports.read_request(ReachTest, TEST)
+        if test is not None:
+            people, marks = self._delivery.plan.people, self._delivery.marks
+            book = update_test_alerts(book, test, people, self._wall_s(), marks)
+        for source in self.sources:
+            await source.remember_plans(context.reports)
+        await self._evaluate_and_send(book, context.reports.publish, await self._read_duty_reports(context))
+
+    def _apply_flight(self, flight: OwnerFlight | None) -> None:
+        """Apply the owner's flight.  During it, the deputy is called first, and sooner."""
+        flies = flight is not None and flight.is_flying(self._wall_s())
+        self._delivery.flies = flies
+        self._lands_s = flight.until_wall_s if flight is not None and flies else 0.0
+
+    async def _merge_offline_books(self, book: AlertBook, context: DutyContext) -> AlertBook:
+        """Merge into the book what single nodes sent while etcd did not answer."""
+        before = book
+        for node in self._nodes:
+            spoken = await context.reports.read_report(OfflineBook, offline_report_name(node))
+            book = book if spoken is None else merge_offline_book(book, spoken)
+        if book != before:
+            await context.reports.publish(book)
+        return book
+
+    async def _read_duty_reports(self, context: DutyContext) -> "_OtherReports":
+        services = await context.reports.read_report(DependenciesReport, SERVICES)
+        week = await context.reports.read_report(WeekReadiness, hourly_preflight_checks.NAME)
+        slots = lost_slot_signals(await context.reports.read_report(SlotsReport, SLOTS_DUTY))
+        pings = heartbeat_signals(await context.reports.read_report(HeartbeatPing, HEARTBEAT_DUTY), self._wall_s())
+        backups = await read_backup_reports.read_backup_signals(
+            context.reports, self._nodes, self._backups_late_s, self._wall_s
+        )
+        readings = await context.reports.read_readings()
+        limits = await read_limit_reports(context.reports, self._nodes)
+        first, last = list[AlertSignal](), list[AlertSignal]()
+        for source in self.sources:
+            (first if source.comes_first else last).extend(await source.read_signals(context.reports, self._wall_s()))
+        return _OtherReports((*backups, *first, *slots, *pings, *last), readings, services, week, limits)
+
+    async def work_without_etcd(self) -> None:
+        """Run one round without etcd."""
+        self._touch_alive_file()
+        if await self._should_send_offline():
+            flight = self._flight.read()
+            self._apply_flight(None if flight is None else codec.load_if_readable(OwnerFlight, flight))
+            await self._evaluate_and_send(
+                self._apply_offline_ack(self._load_local_book()), self._save_offline_book, None
+            )
+
+    async def _should_send_offline(self) -> bool:
+        """Whether this node is the one to send without etcd.
+
+        Also fetches what the others have sent.
+        """
+        first, _ = await asyncio.gather(self.is_preferred_sender(), self._fetch_peer_books())
+        return first
+
+    async def _fetch_peer_books(self) -> None:
+        self._said = await self._client.fetch_alert_books([each for each in self._nodes if each != self._me])
+
+    def _apply_offline_ack(self, book: AlertBook) -> AlertBook:
+        """Add an acknowledgement that was made on this node while etcd did not answer."""
+        book, said = drop_void_acks(book, self.counts), self._answer.read()
+        if said is None:
+            return book
+        self._answer.remove()
+        answer, names = codec.load_if_readable(Acknowledgement, said), self._delivery.names
+        return book if answer is None else _apply_acknowledgements(book, answer, names, self.counts)
+
+    async def _save_offline_book(self, book: AlertBook) -> None:
+        """Save the book locally, so that the other nodes learn later what happened without etcd."""
+        self._spoken.write(codec.dump(OfflineBook(self._me, self._wall_s(), book)))
+
+    async def upload_offline_book(self, context: DutyContext, put: Callable[[str, bytes], Awaitable[None]]) -> None:
+        """Upload what this node sent while etcd was down,
+        and cache what it needs for the next outage.
+
+        `put` stores a report under the given name.
+        """
+        self._touch_alive_file()
+        for source in self.sources:
+            await source.remember_plans(context.reports)
+        flight = await context.reports.read_request(OwnerFlight, FLIGHT)
+        known = None if flight is None else codec.dump(flight)
+        if known is None:
+            self._flight.remove()
+        elif known != self._flight.read():
+            self._flight.write(known)
+        book = await context.reports.read_report(AlertBook, DUTY)
+        said = self._spoken.read()
+        if said is None:
+            if book is not None and book != self._load_local_book():
+                self._write_local_book(book)
+            return
+        await put(offline_report_name(self._me), said)
+        if self._spoken.read() == said:
+            self._spoken.remove()
+
+    async def is_preferred_sender(self) -> bool:
+        """Whether no node that comes earlier in flightmode.toml can send alerts."""
+        earlier = self._nodes[: self._nodes.index(self._me)]
+        return not any(await asyncio.gather(*map(self._client.is_sending, earlier)))
+
+    async def _evaluate_and_send(
+        self, book: AlertBook, publish: Callable[[AlertBook], Awaitable[None]], reports: "_OtherReports | None"
+    ) -> None:
+        """Evaluate and send the alerts.
+
+        Repeats after a second while an alert is too new to be sent.
+
+        `reports` are those of the other duties, or None if they can't be read.
+        """
+
+        async def save(now: AlertBook) -> None:
+            self._write_local_book(now)
+            await publish(now)
+
+        week = None if reports is None else reports.week
+        while True:
+            self._touch_alive_file()
+            now = await self._update_book_from_status(clamp_future_times(book, self._wall_s()), reports)
+            if reports is None or now.has_unsent_outage:
+                now = merge_peer_messages(now, self._said)
+            if now != book:
+                await save(now)
+            book = await self._delivery.send_due_messages(now, self._wall_s, save, week)
+            troubles = update_delivery_failures(book.troubles, self._delivery.pop_delivery_outcomes(), self._me)
+            if troubles != book.troubles:
+                book = replace(book, troubles=troubles)
+                await save(book)
+            self._done_s = self._wall_s()
+            if not book.is_urgent:
+                return
+            if reports is None:
+                # An earlier node may only have been slow to answer.
+                # If so, leave the sending to it.
+                _, first = await asyncio.gather(asyncio.sleep(_LOOK_AGAIN_S), self._should_send_offline())
+                if not first:
+                    return
+            else:
+                # etcd may just have come back.  Then another node has already rung for this outage.
+                await asyncio.gather(asyncio.sleep(_LOOK_AGAIN_S), self._fetch_peer_books())
+
+    async def _update_book_from_status(self, book: AlertBook, reports: "_OtherReports | None") -> AlertBook:
+        status, wall_s = await self._client.status(), self._wall_s()
+        aid = first_aid_signals(read_recorded_acts(self._room), wall_s)
+        reported = (*aid, *(() if reports is None else reports.signals))
+        if status is None:
+            return apply_observation(
+                book,
+                ClusterObservation((no_agent_answers_signal(self._nodes), *reported), ServiceLevel.UNKNOWN),
+                wall_s,
+            )
+        unexplained = drop_planned_trouble(status, self.sources, wall_s)
+        look = observation_from_status(status, has_reports=reports is not None, unexplained=unexplained)
+        found = [*look.signals, *reported]
+        if reports is not None:
+            heard = {each.name for each in status.nodes if each.heard}
+            until_s = max(wall_s, self._lands_s)
+            found += machine_signals(reports.readings, heard, wall_s, until_s)
+            found += dependency_signals(reports.services, wall_s)
+            found += limit_signals(find_cluster_shortages(reports.limits, heard, wall_s, self._lands_s))
+            found += bad_address_signals(book.troubles, self._delivery.names)
+            found += broken_button_signals(book.broken_buttons, self._delivery.names)
+        if self._delivery.flies:
+            found = [shorten_delays_for_flight(each) for each in found]
+        book = _add_failover_notice(book, status.state, self.sources, wall_s)
+        return apply_observation(book, replace(look, signals=tuple(found)), wall_s)
+
+    def _touch_alive_file(self) -> None:
+        """Touch the file from which the API reports that this node can send alerts,
+        or remove it."""
+        sign = self._room / LOOKS
+        try:
+            if self.can_deliver():
+                make_private_directory(self._room)
+                sign.touch()
+            else:
+                sign.unlink(missing_ok=True)
+        except OSError as broken:
+            _log.warning("the other nodes can't tell whether this node is watching for alerts", why=str(broken))
+
+    def _load_local_book(self) -> AlertBook:
+        """Return this node's copy of the book, or an empty book if it has no readable one."""
+        copy = self._copy.read()
+        if copy is None:
+            return AlertBook()
+        try:
+            return codec.load(AlertBook, copy)
+        except FlightmodeError as wrong:
+            _log.warning("the copy of the alert book can't be read", why=wrong.message)
+            return AlertBook()
+
+    def _write_local_book(self, book: AlertBook) -> None:
+        self._copy.write(codec.dump(book))
+
+
+def _apply_acknowledgements(
+    book: AlertBook, answer: Acknowledgement, names: Mapping[str, str], counts: Counts
+) -> AlertBook:
+    """Apply acknowledgements to the book.
+
+    Ignores those from before the alert began or returned.
+    """
+    for each in answer.all_entries:
+        found = book.find_alert(each.alert) if counts(each.by, each.wall_s) else None
+        # A test proves that one person is reachable, so only that person can acknowledge it.
+        theirs = found is None or names.get(found.signal.person, each.by) == each.by
+        if found is not None and theirs and each.wall_s >= found.began_wall_s:
+            book = record_acknowledgement(book, found.id, each.by, each.wall_s)
+    return book
+
+
+def _add_failover_notice(
+    book: AlertBook, state: StatusTerm | None, sources: Sequence[AlertSource], wall_s: float
+) -> AlertBook:
+    """Add a notice if there was a failover since the last round.  The first round reports none."""
+    if state is None or state.term <= book.term:
+        return book
+    signal = failover_signal(state.term, state.leader, state.previous, state.reason)
+    is_planned = any(each.caused_failover(state.previous, state.term, wall_s) for each in sources)
+    if book.term and signal is not None and not is_planned:
+        book = add_digest_event(book, signal, wall_s)
+    return book.with_newest_term(state.term)

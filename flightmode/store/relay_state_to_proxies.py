@@ -1,0 +1,87 @@
+"""Relays a cluster's state and members to proxies, in the format of etcd's gateway.
+
+The nodes' API serves it.  So a proxy asks a node just as it would ask etcd, and moves on to the
+next node for the same reasons.  But it can write nothing, and read no other keys.
+"""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing
+from dataclasses import replace
+from typing import Final, Protocol
+
+from flightmode.store import etcd_messages, keys
+from flightmode.store.etcd_calls import EtcdCall, EtcdCaller
+from flightmode.store.etcd_endpoint_selection import EtcdEndpoints
+from flightmode.store.etcd_http_request import EtcdRequestFailed
+from flightmode.store.etcd_messages import EtcdHeader, Json
+from flightmode.store.etcd_watch import EtcdWatch
+from flightmode.store.port import StoreSnapshot
+
+_SHARED_S: Final = 0.002
+"""All proxies ask after a change.  Requests within this time share one read."""
+
+
+class ClusterRecords(Protocol):
+    """The cluster's agreed state and its members' records."""
+
+    async def read(self) -> bytes:
+        """Return all records from a linearizable read that starts after this call.
+
+        Raises StoreUnknown.
+        """
+
+    def watch(self, from_revision: int) -> AsyncIterator[bytes]:
+        """Yield changes from that revision on, and signs of life,
+        until the etcd member's stream ends."""
+
+
+class EtcdProxyRelay:
+    """`ClusterRecords` from etcd."""
+
+    def __init__(
+        self,
+        calls: EtcdCaller,
+        endpoints: EtcdEndpoints,
+        watch: Callable[[], EtcdWatch],
+        clock: Callable[[], float],
+        cluster: str,
+    ) -> None:
+        self._calls, self._endpoints, self._watch, self._clock = calls, endpoints, watch, clock
+        self._prefix = keys.cluster_prefix(cluster)
+        self._shown = (keys.state(cluster), keys.members_prefix(cluster))
+        self._next: asyncio.Task[bytes] | None = None
+
+    async def read(self) -> bytes:
+        if self._next is None:
+            self._next = asyncio.create_task(self._run_shared_read())
+        return await asyncio.shield(self._next)
+
+    async def _run_shared_read(self) -> bytes:
+        await asyncio.sleep(_SHARED_S)
+        self._next = None
+        call = EtcdCall("/v3/kv/range", etcd_messages.build_range_request(self._prefix), _parse_header_and_range)
+        header, snapshot = await self._calls.read(call)
+        shown = [each for each in snapshot.entries.values() if each.key.startswith(self._shown)]
+        return _encode_json_line(etcd_messages.build_range_answer(header, shown))
+
+    async def watch(self, from_revision: int) -> AsyncIterator[bytes]:
+        url = self._endpoints.urls_by_preference()[0]
+        try:
+            stream = self._watch().stream_from_member(url, self._prefix, from_revision)
+            async with aclosing(stream) as messages:
+                async for news in messages:
+                    shown = tuple(c for c in news.changes if c.key.startswith(self._shown))
+                    if shown or not news.changes:
+                        yield _encode_json_line(etcd_messages.build_watch_answer(replace(news, changes=shown)))
+        except EtcdRequestFailed:
+            self._endpoints.record_failure(url, self._clock())
+
+
+def _parse_header_and_range(answer: Json) -> tuple[EtcdHeader, StoreSnapshot]:
+    return etcd_messages.parse_header(answer), etcd_messages.parse_range_answer(answer)
+
+
+def _encode_json_line(answer: Json) -> bytes:
+    return json.dumps(answer, separators=(",", ":")).encode() + b"\n"
