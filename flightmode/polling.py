@@ -15,8 +15,9 @@ class Poll:
     """
 
     def __init__(
-        self, within_s: float, every_s: float, *, late_try: bool = True, now_s: Callable[[], float] = time.monotonic
+        self, within_s: float, every_s: float, *, late_try: bool = True, now_s: Callable[[], float] | None = None
     ) -> None:
+        now_s = now_s or time.monotonic  # Looked up now, because the simulator replaces `time`.
         self._until_s, self._every_s, self._late_try, self._now_s = now_s() + within_s, every_s, late_try, now_s
         self._has_tried = False
 

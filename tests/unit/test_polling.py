@@ -1,6 +1,7 @@
 """When the shared wait loop tries, and when it gives up."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -32,3 +33,13 @@ async def test_the_tries_begin_at_these_times(
             tries.append(sum(passed_s))
             passed_s.append(takes_s)
     assert tries == began_s
+
+
+async def test_the_deadline_follows_a_clock_that_replaces_the_module_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The simulator of the backups gives its virtual time to the restore's waits in this way."""
+    tries: list[None] = []
+    monkeypatch.setattr("flightmode.polling.time", SimpleNamespace(monotonic=lambda: 10.0 * len(tries)))
+    async for each in Poll(30, 0):
+        tries.append(each)
+        assert len(tries) <= 3
+    assert len(tries) == 3
