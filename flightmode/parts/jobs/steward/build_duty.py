@@ -1,11 +1,9 @@
 """Builds the steward's duty `jobs`."""
 
-from collections.abc import Mapping
-from typing import Any
-
 from flightmode.config import locations_of
 from flightmode.config.derived_values import api_url, jobs_of
 from flightmode.model.jobs import JOBS_DUTY
+from flightmode.model.status import Status
 from flightmode.parts.jobs.postgres.claims import JobsDatabase
 from flightmode.parts.jobs.steward.job_upkeep_duty import EVERY_S, JobsDuty
 from flightmode.pki.tls_contexts import fast_client_context
@@ -36,21 +34,20 @@ def build_job_duty(setup: StewardSetup) -> Duty:
 
     async def has_release() -> bool | None:
         client = ApiStatusClient(node, {node: api_url(config, node)}, fast_client_context(places.tls_dir))
-        return has_deployed_release(await client.ask("/status"))
+        return has_deployed_release(await client.status())
 
     room = GuardedPath(places.state_dir, "steward")
     watch = JobsDuty(jobs_of(config), database, drained, room, has_release)
     return Duty(JOBS_DUTY, DutyPlacement.LEADER, EVERY_S, watch.work)
 
 
-def has_deployed_release(status: Mapping[str, Any] | None) -> bool | None:
-    """Return whether a machine reports a release in this answer of /status.  None: it is unknown.
+def has_deployed_release(status: Status | None) -> bool | None:
+    """Return whether a machine reports a release in this status.  None: it is unknown.
 
     A cluster that `provision` has not installed lists no machines, and counts as deployed.
     """
     if status is None:
         return None
-    machines = status.get("app")
-    if not machines or any(each["release"] for each in machines):
+    if not status.app or any(each.release for each in status.app):
         return True
-    return False if any(each["known"] for each in machines) else None
+    return False if any(each.known for each in status.app) else None

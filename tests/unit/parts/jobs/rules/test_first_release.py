@@ -1,5 +1,6 @@
 """A job is not missed before the application's first release."""
 
+import json
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -8,14 +9,15 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.model.jobs import JobHistory, JobRun, JobRunState, JobsSnapshot, ScheduledJob
+from flightmode.node_client import NodeApiClient, NodeReply
 from flightmode.parts.jobs.rules.scheduling import needs_first_release
 from flightmode.parts.jobs.steward import build_duty as job_duty
 from flightmode.steward.hooks import StewardSetup
 from tests.unit.parts.jobs.rules.test_wiring import APP, JOBS
 
 JOB = ScheduledJob("mail", "* * * * *", "send")
-BARE, DEPLOYED = {"known": True, "release": None}, {"known": True, "release": "r1"}
-SILENT = {"known": False, "release": None}
+BARE = {"name": "web", "known": True, "release": None, "workers": [], "local_files": None}
+DEPLOYED, SILENT = BARE | {"release": "r1"}, BARE | {"known": False}
 
 
 @pytest.mark.parametrize(
@@ -43,6 +45,7 @@ def test_the_release_matters_only_for_a_closed_due_time_before_any_start(
         ({"app": [BARE, DEPLOYED]}, True),
         ({"app": [BARE, SILENT]}, False),
         ({"app": [SILENT]}, None),
+        ({"app": [{"name": "web"}]}, None),
     ],
 )
 async def test_the_duty_asks_its_node_for_the_releases(
@@ -50,6 +53,6 @@ async def test_the_duty_asks_its_node_for_the_releases(
 ) -> None:
     monkeypatch.setattr(job_duty, "JobsDuty", made := Mock())
     monkeypatch.setattr(job_duty, "fast_client_context", Mock())
-    monkeypatch.setattr(job_duty.ApiStatusClient, "ask", AsyncMock(return_value=status))  # type: ignore[attr-defined]
+    monkeypatch.setattr(NodeApiClient, "get", AsyncMock(return_value=NodeReply(200, json.dumps(status).encode(), "")))
     job_duty.build_job_duty(StewardSetup(parse_config(APP + JOBS, base=tmp_path), "ams", Mock(), Mock()))
     assert await made.call_args.args[-1]() is found
