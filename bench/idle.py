@@ -8,6 +8,7 @@ often a second the process was woken.  `postgres` is the postmaster with all its
 
 `--against` runs that commit's Python and this tree's in turns, one cluster at a time, and shows the
 medians.  Both use this tree's Rust and libraries.  It exits with 1 if a node has grown too much.
+Each side runs its own copy of this file, because the names in demo/ change.  So keep `--one-side` and run.json stable.
 """
 
 import asyncio
@@ -37,6 +38,7 @@ from flightmode.demo.cluster.host_names import DATABASES, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 
 ROOT = Path(__file__).resolve().parent.parent
+FOLDERS = ("flightmode", "bench")
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
 GOALS = {"agent": "1.5 %, 60 MB", "steward": "60 MB"}
 MOST_GROWTH_CPU, MOST_GROWTH_BYTES = 0.005, 30e6
@@ -100,22 +102,23 @@ def _in_turns(commit: str, rounds: int, options: list[str]) -> tuple[list[Run], 
 
 
 def _copy_both(commit: str, old: Path, new: Path) -> None:
-    packed = subprocess.run(["git", "archive", commit, "flightmode"], cwd=ROOT, stdout=subprocess.PIPE, check=False)
+    packed = subprocess.run(["git", "archive", commit, *FOLDERS], cwd=ROOT, stdout=subprocess.PIPE, check=False)
     if packed.returncode:
         raise typer.BadParameter(f"git can't read {commit}", param_hint="--against")
     old.mkdir()
     subprocess.run(["tar", "-x"], cwd=old, input=packed.stdout, check=True)
     left_out = shutil.ignore_patterns("__pycache__", "*.so")
-    shutil.copytree(ROOT / "flightmode", new / "flightmode", ignore=left_out)
+    for folder in FOLDERS:
+        shutil.copytree(ROOT / folder, new / folder, ignore=left_out)
     for side in (old, new):
         for native in (ROOT / "flightmode").glob("*.so"):
             (side / "flightmode" / native.name).symlink_to(native)
         # A process that compiles its modules keeps more memory than an installed one.
-        compileall.compile_dir(side, quiet=1)
+        compileall.compile_dir(side / "flightmode", quiet=1)
 
 
 def _run_of(side: Path, options: list[str]) -> Run:
-    argv = [sys.executable, str(ROOT / "bench/idle.py"), *options, f"--one-side={side}"]
+    argv = [sys.executable, str(side / "bench/idle.py"), *options, f"--one-side={side}"]
     env = {**os.environ, "PYTHONPATH": str(side)}
     # In a session of its own, it gets only one signal, and has time to take its cluster down.
     child = subprocess.Popen(argv, cwd=side, env=env, start_new_session=True)
