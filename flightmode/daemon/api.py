@@ -180,7 +180,6 @@ def expected_reporters(config: Config, provisioned_s: float | None = None) -> Ex
             for name, host in hosts.items()
             if site and is_covered_by_certificate(normalize_domain(host), site.domains)
         ),
-        has_cache=config.cache.memory_mb is not None,
         uses_origins=needs_replication_origins(config),
         app_machines=() if provisioned_s is None else app_machines(config),
         workers=tuple(config.app.workers),

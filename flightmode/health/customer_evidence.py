@@ -28,7 +28,6 @@ class ExpectedReporters:
     """When this node last got a release or a flightmode.toml.  None: not by `provision`."""
     entry_sites: tuple[str, ...] = ()
     """Those of `sites` that the web entry serves."""
-    has_cache: bool = False
     uses_origins: bool = False
     """Whether `proxy.replay` is on for any client."""
     app_machines: tuple[str, ...] = ()
