@@ -52,7 +52,7 @@ def test_an_idle_api_has_every_route_but_loads_neither_unused_parts_nor_the_page
     found = {each.removeprefix("flightmode.parts.") for each in loaded if each.startswith(unused)}
     assert {each for each in found if ".hooks" not in each} == {
         "entry.api",
-        "entry.api.endpoints",
+        "entry.api.endpoint_definitions",
         "jobs.api",
         "jobs.api.routes",
     }
