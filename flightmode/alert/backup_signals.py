@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.signal import CUSTOMERS_UNAFFECTED, AlertLevel, AlertSignal
 from flightmode.backup.describe_page_damage import describe_page_damage, is_page_check_pending
 from flightmode.backup.verification_schedule import describe_unreadable
 from flightmode.backup.wal_gaps import describe_reported_damage
@@ -13,7 +13,6 @@ from flightmode.model.damaged_pages import PageReport
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.status import BACKUPS_FAILING_S
 
-_NOTHING: Final = "Your customers notice nothing."
 _FIRST_S: Final = 3600.0
 """The time that the first backup of a large database may take."""
 _NAMING_S: Final = 60.0
@@ -57,7 +56,7 @@ def _storage_damage_signals(
         cause = f"A backup no longer counts: {text}."
     else:
         return ()
-    return (AlertSignal(BackupsDamaged.code, "", AlertLevel.ALARM, _NOTHING, cause, BackupsDamaged.hint),)
+    return (AlertSignal(BackupsDamaged.code, "", AlertLevel.ALARM, CUSTOMERS_UNAFFECTED, cause, BackupsDamaged.hint),)
 
 
 def _late_backup_signals(
@@ -78,7 +77,7 @@ def _late_backup_signals(
     cause = f"{cause}: {problems[0]}" if problems else f"{cause}."
     command = "flightmode backup list"
     level = AlertLevel.WARNING
-    return (AlertSignal(BackupsLate.code, "", level, _NOTHING, cause, command, after_s=after_s),)
+    return (AlertSignal(BackupsLate.code, "", level, CUSTOMERS_UNAFFECTED, cause, command, after_s=after_s),)
 
 
 def _last_good_backup_age_s(kept: BackupReport | None, wall_s: float) -> float:
@@ -94,4 +93,4 @@ def _failed_rehearsal_signals(rehearsed: RehearsalReport | None, wall_s: float) 
     ago = humanize_duration(wall_s - rehearsed.wall_s)
     cause = f"A test restore of the backups failed {ago} ago: {rehearsed.problem}"
     command = "flightmode backup rehearse"
-    return (AlertSignal(BackupsUnsound.code, "", AlertLevel.WARNING, _NOTHING, cause, command),)
+    return (AlertSignal(BackupsUnsound.code, "", AlertLevel.WARNING, CUSTOMERS_UNAFFECTED, cause, command),)

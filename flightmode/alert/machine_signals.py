@@ -3,13 +3,12 @@
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.signal import CUSTOMERS_UNAFFECTED, AlertLevel, AlertSignal
 from flightmode.errors import DiskFillsSoon, ServiceSilent, StewardSilent
 from flightmode.health.machine_load_history import MachineReadings
 from flightmode.health.preflight import DISK_SPARE_S, DependenciesReport
 from flightmode.model.format_duration import humanize_duration
 
-_NOTHING: Final = "Your customers notice nothing."
 SILENT_S: Final = 1800.0
 """A steward says how its machine is every five minutes."""
 _TREND_S: Final = 3600.0
@@ -34,7 +33,7 @@ def machine_signals(
                 "making backups, and can't alert anybody."
             )
             command = "systemctl status flightmode-steward"
-            yield AlertSignal(StewardSilent.code, each.node, AlertLevel.WARNING, _NOTHING, cause, command)
+            yield AlertSignal(StewardSilent.code, each.node, AlertLevel.WARNING, CUSTOMERS_UNAFFECTED, cause, command)
         full_s = each.disk_full_wall_s()
         if silent_s <= SILENT_S and full_s is not None and full_s < until_wall_s + DISK_SPARE_S:
             cause = (
@@ -43,7 +42,13 @@ def machine_signals(
             )
             command = "flightmode explain disk-filling-up"
             yield AlertSignal(
-                DiskFillsSoon.code, each.node, AlertLevel.WARNING, _NOTHING, cause, command, after_s=_TREND_S
+                DiskFillsSoon.code,
+                each.node,
+                AlertLevel.WARNING,
+                CUSTOMERS_UNAFFECTED,
+                cause,
+                command,
+                after_s=_TREND_S,
             )
 
 

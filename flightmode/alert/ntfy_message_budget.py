@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
-DAY_S: Final = 86400.0
+from flightmode.model.time_units import DAY_S
+
 _BURST: Final = 30
 """Half of the requests that ntfy takes at once.  The other half is for new alarms."""
 _DRAINS_S: Final = 15.0

@@ -8,6 +8,8 @@ from typing import Final
 from flightmode.errors import AgentsSilent
 from flightmode.health import finding_codes as lacks
 
+CUSTOMERS_UNAFFECTED: Final = "Your customers notice nothing."
+
 ATTENTION: Final = "Something needs your attention."
 """Replaces the claim that customers are fine, while they are hurt or that is unknown."""
 _REASSURES: Final = re.compile(r"notices? nothing|are served|not affected|unaffected|n't notice")

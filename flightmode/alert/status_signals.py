@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.alert.availability_periods import ServiceLevel
-from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.signal import CUSTOMERS_UNAFFECTED, AlertLevel, AlertSignal
 from flightmode.errors import AgentsSilent, FailoverWorked
 from flightmode.errors.notify import UpgradeGivenUp
 from flightmode.health import entry_finding_codes as entry_lacks
@@ -28,7 +28,6 @@ PERHAPS: Final = "Your customers probably can't save anything."
 """For a node that can't tell whether it is cut off, or is the last one left."""
 _NEXT: Final = "Your customers are served, but the next failure would stop them."
 _EXPIRES: Final = "Your customers are served, but a certificate expires soon."
-_NOTHING: Final = "Your customers notice nothing."
 _NO_CACHE: Final = "Your application has no cache, so your customers may get errors."
 _CACHE_FULL: Final = "Your cache is about to refuse new tasks, so your customers may get errors."
 _NO_WORK: Final = "Your customers are served, but background work may have stopped."
@@ -177,10 +176,10 @@ def _signal_from_finding(finding: StatusFinding) -> AlertSignal:
     cause, command = finding.what, finding.remedy
     if code in _WANTED:
         after_s = _WANTED_FOR_S
-        return AlertSignal(code, subject, AlertLevel.WARNING, _NOTHING, cause, command, after_s=after_s)
+        return AlertSignal(code, subject, AlertLevel.WARNING, CUSTOMERS_UNAFFECTED, cause, command, after_s=after_s)
     if code in _PROOFS_S:
         after_s = _PROOFS_S[code]
-        return AlertSignal(code, subject, AlertLevel.WARNING, _NOTHING, cause, command, after_s=after_s)
+        return AlertSignal(code, subject, AlertLevel.WARNING, CUSTOMERS_UNAFFECTED, cause, command, after_s=after_s)
     if code == CacheDown.code:
         return AlertSignal(code, subject, AlertLevel.ALARM, _NO_CACHE, cause, command, after_s=_HEALS_S)
     if code == CacheFull.code:
@@ -190,11 +189,11 @@ def _signal_from_finding(finding: StatusFinding) -> AlertSignal:
         after_s = 3 * TAKE_OVER_S if code == WorkerNowhere.code else 1.5 * _HEALS_S
         return AlertSignal(code, subject, AlertLevel.ALARM, _NO_WORK, cause, command, after_s=after_s)
     if code == entry_lacks.Drained.code:
-        customers = _NEXT if finding.level == "alarm" else _NOTHING
+        customers = _NEXT if finding.level == "alarm" else CUSTOMERS_UNAFFECTED
         signal = AlertSignal(code, subject, AlertLevel.WARNING, customers, cause, command, after_s=PLANNED_S)
         return replace(signal, alarm_after_s=PLANNED_S + _ALARM_S)
     if finding.level != "alarm":
-        return AlertSignal(code, subject, AlertLevel.WARNING, _NOTHING, cause, command, after_s=_HEALS_S)
+        return AlertSignal(code, subject, AlertLevel.WARNING, CUSTOMERS_UNAFFECTED, cause, command, after_s=_HEALS_S)
     return AlertSignal(
         code,
         subject,

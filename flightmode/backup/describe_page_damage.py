@@ -6,6 +6,7 @@ from typing import Final
 from flightmode.model.backup_archive import BackupReport
 from flightmode.model.damaged_pages import PageReport
 from flightmode.model.format_duration import humanize_duration
+from flightmode.model.plural import join_first_names
 
 _STALE_S: Final = 3600.0
 """An older report is from a node that is gone.  It neither raises the alarm nor clears a copy."""
@@ -72,8 +73,7 @@ def _describe_all_nodes(hit: Sequence[PageReport], pages: Sequence[PageReport], 
 def _describe_node_damage(report: PageReport, wall_s: float, *, too: bool) -> str:
     names = sorted({each.name for each in report.damaged})
     if names:
-        more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-        what = ", ".join(names[:_NAMED]) + more
+        what = join_first_names(names, _NAMED)
         return f"The copy on {report.node} is damaged{' too' if too else ''}: {what}"
     assert report.failed_wall_s is not None
     ago = humanize_duration(max(wall_s - report.failed_wall_s, 0.0))

@@ -17,6 +17,7 @@ import structlog
 from flightmode.config import Config
 from flightmode.config.database_owner_rules import database_owner, password_file_name
 from flightmode.errors import FlightmodeError
+from flightmode.model.api_and_ssh_address import LOOPBACK_BY_WILDCARD
 from flightmode.model.app_report import LEASES, AppReport, WorkerState
 from flightmode.model.database_url import database_url
 from flightmode.model.jobs import DATABASE
@@ -25,7 +26,6 @@ from flightmode.parts.app.workers.lease_deadline_file import LeaseFile
 from flightmode.parts.app.workers.lease_keeper import LeaseKeeper
 from flightmode.parts.app.workers.local_app_state import AppWatcher
 from flightmode.pki import read_secret
-from flightmode.proxy.probe_primary_when_idle import ANYWHERE
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 
 _log = structlog.get_logger("proxy.workers")
@@ -98,7 +98,7 @@ class LocalWorkers:
         config = self._get_config()
         owner, proxy = database_owner(config, config.app.database), config.proxy
         return database_url(
-            host=ANYWHERE.get(proxy.host, proxy.host),
+            host=LOOPBACK_BY_WILDCARD.get(proxy.host, proxy.host),
             port=proxy.port,
             user=owner,
             password=read_secret(self._places.secrets_dir, password_file_name(owner)),

@@ -9,11 +9,11 @@ from flightmode.config.derive_entry_site import site_of
 from flightmode.config.proxy import Proxy
 from flightmode.config.schema import APP
 from flightmode.errors import ProxySettingsWrong
+from flightmode.model.api_and_ssh_address import LOOPBACK_BY_WILDCARD
 from flightmode.model.drill_database_name import DATABASE
 from flightmode.parts.drills.proxy.probe_row_writer import DrillWriter
 from flightmode.parts.drills.proxy.site_visitor import SiteVisitor
 from flightmode.pki import read_secret
-from flightmode.proxy.probe_primary_when_idle import ANYWHERE
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 
 
@@ -30,7 +30,7 @@ def writer_address(listening: Proxy, config: Config) -> dict[str, object]:
         return {"host": str(listening.socket_dir), "port": listening.port}
     if listening.proxy_protocol:
         raise ProxySettingsWrong("with `proxy_protocol`, a drill needs `socket_dir` in [proxy]")
-    return {"host": ANYWHERE.get(listening.host, listening.host), "port": listening.port}
+    return {"host": LOOPBACK_BY_WILDCARD.get(listening.host, listening.host), "port": listening.port}
 
 
 async def build_drill_writer(

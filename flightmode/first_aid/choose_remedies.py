@@ -10,6 +10,7 @@ from flightmode.model.format_duration import humanize_duration
 from flightmode.model.plural import format_count
 from flightmode.model.postgres_activity import CLIENT, PostgresActivity, PostgresSession, VacuumHorizon
 from flightmode.model.printable import escape_unprintable
+from flightmode.model.time_units import HOUR_S
 
 _MANY: Final = 3
 """A small site has no more workers than this."""
@@ -21,10 +22,9 @@ _AT_ONCE: Final = 5
 _WORTH: Final = 50_000_000
 """A vacuum must win this many IDs.  PostgreSQL warns when 40 million are left."""
 _TOOLS: Final = ("flightmode ", "pgBackRest", "pg_dump", "pg_restore", "pg_basebackup", "pg_rewind", "pg_repack")
-_HOUR_S: Final = 3600.0
-_SIGNALS: Final = ((10, _HOUR_S), (30, 24 * _HOUR_S))
-_VACUUMS: Final = ((1, 600.0), (6, 24 * _HOUR_S))
-_COMPLAINTS: Final = ((1, 6 * _HOUR_S),)
+_SIGNALS: Final = ((10, HOUR_S), (30, 24 * HOUR_S))
+_VACUUMS: Final = ((1, 600.0), (6, 24 * HOUR_S))
+_COMPLAINTS: Final = ((1, 6 * HOUR_S),)
 """Each limit is a number of acts, and the period in which they count."""
 
 

@@ -5,7 +5,8 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Final
 
-HOUR_S: Final = 3600.0
+from flightmode.model.time_units import HOUR_S
+
 _DAY_HOURS: Final = 24
 HOURS: Final = 7 * _DAY_HOURS
 TREND_HOURS: Final = 6

@@ -10,12 +10,12 @@ from flightmode.model.format_duration import humanize_duration
 from flightmode.model.member import NO_FENCE, MemberRecord, NodeKind
 from flightmode.model.plural import format_count
 from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.time_units import DAY_S
 
 _SCARCE = 0.2
 _NEARLY_FULL = 0.1
 _CERTIFICATE_DAYS = 30
 _CLOCK_S = 5.0
-_DAY_S = 86400.0
 
 
 def check_agents_report(facts: HealthFacts) -> Iterator[Finding]:
@@ -107,7 +107,7 @@ def check_certificate_expiry(facts: HealthFacts) -> Iterator[Finding]:
     for _, member in facts.reporting_nodes():
         if member.certificate_ends_wall_s is None:
             continue
-        days = (member.certificate_ends_wall_s - facts.wall_s) / _DAY_S
+        days = (member.certificate_ends_wall_s - facts.wall_s) / DAY_S
         if days <= _CERTIFICATE_DAYS:
             text = f"the certificates of {member.name} expire in {format_count(max(days, 0), 'day')}"
             yield lacks.CertificateEnds.build_finding(text, member.name)

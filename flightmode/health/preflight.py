@@ -10,13 +10,13 @@ from typing import Final
 
 from flightmode.health import outside_heartbeat_rules
 from flightmode.health.hooks import PartReadiness
-from flightmode.health.machine_load_history import HOUR_S, TREND_HOURS, MachineReadings
+from flightmode.health.machine_load_history import TREND_HOURS, MachineReadings
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.describe_pending_updates import REMEDY, describe_pending_update
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.plural import format_count
+from flightmode.model.time_units import DAY_S, HOUR_S
 
-DAY_S: Final = 86400.0
 CALM_S: Final = DAY_S
 RESTORABLE_S: Final = 120.0
 REHEARSED_S: Final = 8 * DAY_S

@@ -7,7 +7,7 @@ from flightmode.health import finding_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.model.failover_readiness_results import CHOSEN_PER_MACHINE
-from flightmode.model.plural import format_count
+from flightmode.model.plural import format_count, join_first_names
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import JobKind
 
@@ -110,8 +110,7 @@ def check_settings_match(facts: HealthFacts) -> Iterator[Finding]:
         names = sorted(differing - (CHOSEN_PER_MACHINE - altered))
         if not names:
             continue
-        more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-        text = f"{standby.name} and {primary.name} differ in {', '.join(names[:_NAMED])}{more}"
+        text = f"{standby.name} and {primary.name} differ in {join_first_names(names, _NAMED)}"
         is_unknown = None in (ours.altered, theirs.altered) or "others" in names
         if is_unknown or altered & differing:
             text += (

@@ -12,6 +12,8 @@ TLS_DIRECTORY: Final = Path("/etc/flightmode/tls")
 SSH_USER: Final = "root"
 SSH_PORT: Final = 22
 
+LOOPBACK_BY_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "::": "::1", "*": "127.0.0.1"}
+
 
 STALE_S: Final = 5.0
 """A status older than this is stale, so other nodes are preferred. An agent updates its status

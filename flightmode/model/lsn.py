@@ -1,6 +1,10 @@
 """Positions in the write-ahead log (Postgres manual, 8.20 pg_lsn type)."""
 
+from typing import Final
+
 from flightmode.errors import PostgresError
+
+WAL_PAGE_BYTES: Final = 8192
 
 
 class Lsn(int):

@@ -73,7 +73,7 @@ def add_person(cluster_dir: ClusterDir, key: str, person: Person, addresses: Seq
             raise AddressWrong(f"{text}: give each address with its own --address")
         build_channel(address)
     changed = set_person_table(read_config_text(cluster_dir.path), key, person)
-    parse_config(changed, base=cluster_dir.path.absolute().parent, name=str(cluster_dir.path))
+    parse_config(changed, base=cluster_dir.home, name=str(cluster_dir.path))
     secrets, before = _secrets_dir(cluster_dir), cluster_dir.config.people.get(key, Person())
     if person.deputy and not before.deputy:
         # Start with an empty list, so that no file from an earlier time as deputy counts again.
@@ -91,7 +91,7 @@ def hand_over_to_deputy(cluster_dir: ClusterDir, key: str) -> tuple[Path, str]:
     Their earlier files stay valid.  Raises FileMissing if the cluster's CAs are not here.
     """
     given, admitted = (
-        issue_deputy_certificate(cluster_dir.path.absolute().parent, key),
+        issue_deputy_certificate(cluster_dir.home, key),
         read_admissions(_secrets_dir(cluster_dir)),
     )
     # A deputy from release 0.1 has no entry.  One would shut out the file that they already use.
@@ -106,11 +106,11 @@ def hand_over_to_deputy(cluster_dir: ClusterDir, key: str) -> tuple[Path, str]:
 
 
 def _secrets_dir(cluster_dir: ClusterDir) -> Path:
-    return cluster_dir.path.absolute().parent / "secrets"
+    return cluster_dir.home / "secrets"
 
 
 def _certificate_path(cluster_dir: ClusterDir, key: str) -> Path:
-    return cluster_dir.path.absolute().parent / "people" / f"{key}.p12"
+    return cluster_dir.home / "people" / f"{key}.p12"
 
 
 def render_deputy_guide(cluster_dir: ClusterDir, name: str, path: Path, password: str) -> str:

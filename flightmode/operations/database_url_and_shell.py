@@ -46,7 +46,7 @@ def database_url(cluster_dir: ClusterDir, machine: str | None, database: str, *,
     if socket and config.proxy.socket_dir is None:
         raise RequestWrong("the proxy has no Unix socket: set proxy.socket_dir", hint=edit)
     host = str(config.proxy.socket_dir) if socket else None
-    return build_database_url(config, cluster_dir.path.absolute().parent, database, host=host)
+    return build_database_url(config, cluster_dir.home, database, host=host)
 
 
 async def open_psql_on_primary(cluster_dir: ClusterDir, database: str, role: str, arguments: Sequence[str]) -> int:

@@ -84,7 +84,7 @@ async def run_preflight_checks(
 
 def _has_secret(cluster_dir: ClusterDir, name: str) -> bool:
     """Whether this machine has that secret.  Not if its secrets can't be read."""
-    return os.path.exists(cluster_dir.path.absolute().parent / "secrets" / name)
+    return os.path.exists(cluster_dir.home / "secrets" / name)
 
 
 def _app_certificate_expiries(cluster_dir: ClusterDir) -> dict[str, float]:
@@ -92,7 +92,7 @@ def _app_certificate_expiries(cluster_dir: ClusterDir) -> dict[str, float]:
 
     Only the operator's directory knows that.
     """
-    apps = cluster_dir.path.absolute().parent / "apps"
+    apps = cluster_dir.home / "apps"
     paths = {name: apps / name / "tls" / "client.crt" for name in cluster_dir.config.provision.apps}
     return {name: expiry_wall_s(path) for name, path in paths.items() if path.exists()}
 

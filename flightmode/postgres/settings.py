@@ -53,7 +53,7 @@ _LAST_OF_OURS: Final = f"host all {REPLICATION},{REWIND}"
 _COMMANDS_OF_RECOVERY: Final = ("restore_command", "archive_cleanup_command", "recovery_end_command")
 _LAST_WITH_FILES: Final = 14
 _NO_FILE: Final = "/nonexistent/flightmode"
-_TARGETS: Final = tuple(f"recovery_target{kind}" for kind in ("", "_lsn", "_name", "_time", "_xid"))
+RECOVERY_TARGETS: Final = tuple(f"recovery_target{kind}" for kind in ("", "_lsn", "_name", "_time", "_xid"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +209,7 @@ def _managed_settings(config: PostgresConfig, slot_keep_mb: int) -> dict[str, st
         "restart_after_crash": "off",
         "recovery_target_timeline": "latest",
         # An earlier restore may have left a recovery target, and a standby would stop there.
-        **dict.fromkeys(_TARGETS, ""),
+        **dict.fromkeys(RECOVERY_TARGETS, ""),
         "recovery_min_apply_delay": "0",
         # Override what an adopted server has in its own postgresql.conf.
         **dict.fromkeys(_COMMANDS_OF_RECOVERY, ""),

@@ -12,10 +12,10 @@ from flightmode.provision.apt_install import install_command
 from flightmode.provision.desired_state import TOML, HostRole
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.wheels import build_release
+from flightmode.provision.systemd_units import PROGRAM
 from flightmode.remote.port import RemoteHost
 from flightmode.remote.ssh import SshHost, SshLogin
 
-PROGRAM = "/opt/flightmode/current/bin/flightmode"
 _TAIL = 1200
 
 

@@ -1,18 +1,16 @@
 """The passwords with which applications log in, as the operator's directory has them."""
 
 from pathlib import Path
-from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.database_owner_rules import app_login_roles, database_owner, password_file_name
 from flightmode.config.schema import APP
+from flightmode.model.api_and_ssh_address import LOOPBACK_BY_WILDCARD
 from flightmode.model.database_url import database_url
 from flightmode.pki import create_missing_secrets, read_secret
 from flightmode.pki.password_change_log import CHANGES, read_password_changes, record_password_change
 from flightmode.pki.passwords import BOTH, read_old_and_new_password
 from flightmode.pki.private_files import make_private_directory
-
-_ANYWHERE: Final = {"0.0.0.0": "127.0.0.1", "::": "::1", "*": "127.0.0.1"}
 
 
 def read_or_create_password(home: Path, role: str) -> str:
@@ -41,7 +39,7 @@ def login_password_files(config: Config, home: Path) -> dict[str, bytes]:
 
 def proxy_host(config: Config) -> str:
     """Return the address at which a machine reaches its own proxy."""
-    return _ANYWHERE.get(config.proxy.host, config.proxy.host)
+    return LOOPBACK_BY_WILDCARD.get(config.proxy.host, config.proxy.host)
 
 
 def build_database_url(config: Config, home: Path, database: str, *, host: str | None = None) -> str:

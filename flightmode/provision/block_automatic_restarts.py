@@ -13,13 +13,20 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.machine.pending_update_queries import REFRESHING, REPLACED_FILE, STALE
-from flightmode.provision.desired_state import ETC, PUBLIC, DesiredFile, DesiredHost, HostBundle, HostRole, Ownership
+from flightmode.provision.desired_state import (
+    ETC,
+    PUBLIC,
+    ROOT_OWNED,
+    DesiredFile,
+    DesiredHost,
+    HostBundle,
+    HostRole,
+)
 
 # Both programs read their files in order, and the last one wins.
 NEEDRESTART: Final = "/etc/needrestart/conf.d/zz-flightmode.conf"
 APT: Final = "/etc/apt/apt.conf.d/zz-flightmode"
 AFTER_APT: Final = f"{ETC}/after-apt"
-_ROOT_S: Final = Ownership(0o755, "root:root")
 
 # With `override_rc`, needrestart would still offer these restarts, and print their commands.
 _NEEDRESTART = r"""# Made by `flightmode provision`.
@@ -56,10 +63,10 @@ def add_auto_update_guards(_config: Config, host: DesiredHost, _bundle: HostBund
     apt = _APT + (_POSTGRES_WAITS if host.role is HostRole.DATABASE else "")
     files = (
         DesiredFile(NEEDRESTART, _NEEDRESTART.encode(), PUBLIC),
-        DesiredFile(AFTER_APT, render_post_apt_hook(host.units).encode(), _ROOT_S),
+        DesiredFile(AFTER_APT, render_post_apt_hook(host.units).encode(), ROOT_OWNED),
         DesiredFile(APT, apt.encode(), PUBLIC),
     )
-    directories = {**host.directories, os.path.dirname(NEEDRESTART): _ROOT_S}
+    directories = {**host.directories, os.path.dirname(NEEDRESTART): ROOT_OWNED}
     return replace(host, directories=directories, files=(*host.files, *files))
 
 

@@ -240,7 +240,7 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
     if database:
         files.append(DesiredFile(LOGROTATE, render_logrotate_config(config, name).encode(), PUBLIC))
         files.append(DesiredFile(LOGROTATE_TIMES, _HOURLY.encode(), PUBLIC))
-        directories[os.path.dirname(LOGROTATE_TIMES)] = Ownership(0o755, "root:root")
+        directories[os.path.dirname(LOGROTATE_TIMES)] = ROOT_OWNED
         packages += [f"postgresql-{config.cluster.postgres_major}", "logrotate"]
         packages += [] if config.backup.kind is None else [PROGRAM]
         masked.append("postgresql.service")
@@ -272,13 +272,13 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
 
 def _node_directories(user: str) -> dict[str, Ownership]:
     return {
-        ETC: Ownership(0o755, "root:root"),
+        ETC: ROOT_OWNED,
         f"{ETC}/tls": Ownership(0o700, f"{user}:{user}"),
         f"{ETC}/secrets": Ownership(0o700, f"{user}:{user}"),
         f"{ETC}/etcd-tls": Ownership(0o700, f"{OWN_USER}:{OWN_USER}"),
         STATE: Ownership(0o755, f"{user}:{user}"),
         f"{STATE}-etcd": Ownership(0o700, f"{OWN_USER}:{OWN_USER}"),
-        ETCD_DROP_INS: Ownership(0o755, "root:root"),
+        ETCD_DROP_INS: ROOT_OWNED,
     }
 
 
@@ -312,7 +312,7 @@ def _build_app_host(config: Config, name: str, bundle: HostBundle) -> DesiredHos
     units = _proxy_units(config, proxy_unit(config, OWN_USER))
     files = [*unit_files(units), *_bundle_files(bundle, own, (PROXY,))]
     directories = {
-        ETC: Ownership(0o755, "root:root"),
+        ETC: ROOT_OWNED,
         f"{ETC}/tls": Ownership(0o700, f"{OWN_USER}:{OWN_USER}"),
         f"{ETC}/secrets": Ownership(0o700, f"{OWN_USER}:{OWN_USER}"),
     }
@@ -344,6 +344,7 @@ def list_unwanted_files(host: DesiredHost) -> tuple[str, ...]:
     return tuple(path for path in paths if path not in kept)
 
 
+ROOT_OWNED = Ownership(0o755, "root:root")
 PUBLIC = Ownership(0o644, "root:root")
 _HOURLY = """# Made by `flightmode provision`: in a day Postgres' log may fill the disk.
 [Timer]

@@ -18,6 +18,7 @@ import structlog
 
 from flightmode.config import Config
 from flightmode.config.proxy import Proxy
+from flightmode.model.api_and_ssh_address import LOOPBACK_BY_WILDCARD
 from flightmode.model.proxy_traffic import EVERY_S, NO_ROOM, IdleProbeResult, ProxySample
 
 _log = structlog.get_logger("proxy.probe")
@@ -36,7 +37,6 @@ _OF_ONE_DATABASE: Final = ("0A", "22", "3D", "3F", "42")
 
 _SSL_REQUEST: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"
 """The proxy answers it with one byte.  systemd alone would accept the connection, and be silent."""
-ANYWHERE: Final = {"0.0.0.0": "127.0.0.1", "::": "::1", "*": "127.0.0.1"}
 
 Login = tuple[str, str]
 """A database and a user."""
@@ -86,7 +86,7 @@ async def probe_own_port(proxy: Proxy) -> str | None:
     """
     if proxy.proxy_protocol:
         return None
-    host = ANYWHERE.get(proxy.host, proxy.host)
+    host = LOOPBACK_BY_WILDCARD.get(proxy.host, proxy.host)
     try:
         async with asyncio.timeout(_WITHIN_S):
             reader, writer = await asyncio.open_connection(host, proxy.port)

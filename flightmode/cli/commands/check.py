@@ -48,7 +48,7 @@ def check(
 
 def _check_entry_files(cluster_dir: ClusterDir) -> list[NodeCheckResult]:
     """Check the files that [entry] needs.  Only the directory that `init` made has them."""
-    home = cluster_dir.path.absolute().parent
+    home = cluster_dir.home
     if not (cluster_dir.config.entry.domains and (home / "nodes").is_dir()):
         return []
     # Imported here, because a cluster without an entry needs none of this.
@@ -64,7 +64,7 @@ def _check_entry_files(cluster_dir: ClusterDir) -> list[NodeCheckResult]:
 
 def _check_app_secrets(cluster_dir: ClusterDir, *, of_staging: bool) -> list[NodeCheckResult]:
     """Check a file of the application's secrets.  Only the directory that `init` made has them."""
-    home, app = cluster_dir.path.absolute().parent, cluster_dir.config.app
+    home, app = cluster_dir.home, cluster_dir.config.app
     path = app.staging.secrets_file if of_staging else app.secrets_file
     if path is None or not (home / "nodes").is_dir():
         return []
@@ -82,7 +82,7 @@ def _check_app_secrets(cluster_dir: ClusterDir, *, of_staging: bool) -> list[Nod
 
 def _check_project(cluster_dir: ClusterDir) -> list[NodeCheckResult]:
     """Check the last commit of `app.project`.  A node has no project."""
-    home, project = cluster_dir.path.absolute().parent, cluster_dir.config.app.project
+    home, project = cluster_dir.home, cluster_dir.config.app.project
     if project is None or not (home / "nodes").is_dir():
         return []
     # Imported here, because a cluster without an application needs none of this.

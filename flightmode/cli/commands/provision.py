@@ -121,7 +121,7 @@ def provision(
 def _warn_about_project(cluster_dir: ClusterDir, report: Report) -> None:
     """Say at once what `check` knows.  The machines must be repairable without the project."""
     try:
-        warnings = check_app(cluster_dir.config, cluster_dir.path.absolute().parent)
+        warnings = check_app(cluster_dir.config, cluster_dir.home)
     except ProjectUnfit as unfit:
         warnings = [f"`flightmode deploy` will fail with {unfit.code}: {unfit.message}"]
     except (AppSecretsWrong, FileUnsafe):

@@ -10,7 +10,7 @@ from flightmode.provision.detect_stale_local_passwords import refuse_outdated_di
 async def is_directory_current(cluster_dir: ClusterDir) -> bool:
     """Return False if no node can tell.  Raises DirectoryOutdated."""
     try:
-        known = read_password_changes(cluster_dir.path.absolute().parent / "secrets")
+        known = read_password_changes(cluster_dir.home / "secrets")
         async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
             answers, _ = await cluster.get_from_all("/passwords")
     except FlightmodeError:

@@ -19,7 +19,7 @@ _ETCD_DEADLINE_S = 5.0
 def ssh_login_of(cluster_dir: ClusterDir) -> SshLogin:
     """Return the SSH login that flightmode.toml configures."""
     settings = cluster_dir.config.provision
-    known = cluster_dir.path.absolute().parent / "known_hosts"
+    known = cluster_dir.home / "known_hosts"
     return SshLogin(settings.ssh_user, settings.ssh_port, settings.ssh_key, known)
 
 

@@ -19,7 +19,7 @@ def create_authorities(cluster_dir: ClusterDir, record: RenewalRecord) -> None:
     """Replace each CA of the record once.  May be repeated until a machine has been changed."""
     if not record.authorities:
         return
-    home = cluster_dir.path.absolute().parent
+    home = cluster_dir.home
     # Some verifiers find the issuer by its name, so each CA needs another one.
     stamp = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(record.began_wall_s))
     for folder, old in sorted(record.authorities.items()):

@@ -62,9 +62,9 @@ def rebuild_cluster_dir(cluster_dir: ClusterDir, node: str, directory: Path) -> 
         _save_client_cas(places.tls_dir, directory)
         write_public(directory / _TOML, cluster_dir.path.read_bytes())
         made = load_cluster_dir(directory / _TOML)
-        _save_entry_files(made, cluster_dir.path.absolute().parent / "entry")
+        _save_entry_files(made, cluster_dir.home / "entry")
         for part in load_all_hooks(CredentialHooks):
-            part.recover_files(made.config, made.path.absolute().parent, cluster_dir.path.absolute().parent)
+            part.recover_files(made.config, made.home, cluster_dir.home)
         _save_named_files(made, cluster_dir, node)
         issue_certificates(made)
         _borrow_node_certificate(places.tls_dir, directory / "operator")
@@ -104,7 +104,7 @@ def _save_entry_files(made: ClusterDir, entry: Path) -> None:
 
     A page outside of the directory was not lost with it.
     """
-    home, page = made.path.absolute().parent, made.config.entry.maintenance_page
+    home, page = made.home, made.config.entry.maintenance_page
     kept = {
         entry / CERTIFICATE: home / "secrets" / CERTIFICATE_SECRET,
         entry / SECRET: home / "secrets" / SECRET,
@@ -121,10 +121,10 @@ def _save_entry_files(made: ClusterDir, entry: Path) -> None:
 
 def _save_named_files(made: ClusterDir, cluster_dir: ClusterDir, node: str) -> None:
     """Save the files that flightmode.toml names in the directory, as far as this node has them."""
-    home = made.path.absolute().parent
+    home = made.home
     for each in read_named_files(cluster_dir.config, cluster_dir.path.absolute(), node):
         target = home / each.written
-        content = _read_proxy_secret(Path(each.source), cluster_dir.path.absolute().parent) or each.content
+        content = _read_proxy_secret(Path(each.source), cluster_dir.home) or each.content
         if content is not None and target.resolve().is_relative_to(home.resolve()):
             # A copy of this node's own key would later pass for that of every machine.
             is_the_node_s = Path(each.source).parent == cluster_dir.node_locations(node).tls_dir

@@ -142,7 +142,7 @@ async def _renew_at_once(cluster_dir: ClusterDir, access: ClusterAccess, *, wait
 
 def issue_certificates(cluster_dir: ClusterDir) -> None:
     """Issue new keys and certificates in the operator's directory.  Raises BundleMissing."""
-    home = cluster_dir.path.absolute().parent
+    home = cluster_dir.home
     if not (home / "ca" / "ca.key").exists():
         raise BundleMissing(f"{home}/ca/ca.key is missing: certificates can't be issued without it")
     authority, apps = (CertificateAuthority.load(home / "ca"), app_certificates.load_or_create_apps_ca(home))

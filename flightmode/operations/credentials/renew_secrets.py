@@ -13,7 +13,6 @@ import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
@@ -94,10 +93,10 @@ class SecretRenewal:
 
     def __post_init__(self) -> None:
         """Raises FileMissing, FileUnsafe, and what `load_host_bundle` raises."""
-        found = load_record(self._cluster_dir)
+        found = load_record(self.cluster_dir.home)
         if found is None:
-            CertificateAuthority.load(self._cluster_dir / "ca")
-        self.is_resumed, self.record = found is not None, found or begin_record(self._cluster_dir)
+            CertificateAuthority.load(self.cluster_dir.home / "ca")
+        self.is_resumed, self.record = found is not None, found or begin_record(self.cluster_dir.home)
 
     @property
     def start_time_text(self) -> str:
@@ -132,7 +131,7 @@ class SecretRenewal:
             text = f"the cluster is not healthy: {'; '.join(lacking)}"
             raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(cluster_dir.path)}")
         for role in app_login_roles(cluster_dir.config):
-            if read_old_and_new_password(self._cluster_dir / "secrets", password_file_name(role)) is not None:
+            if read_old_and_new_password(self.cluster_dir.home / "secrets", password_file_name(role)) is not None:
                 text = f"the change of the password of {role} is not finished. Finish it first"
                 hint = f"flightmode passwords finish {role} --config {shell_quote(cluster_dir.path)}"
                 raise PasswordChangeOpen(text, hint=hint)
@@ -151,8 +150,8 @@ class SecretRenewal:
         else:
             await self.check_ready()
             # That check has created the secrets that the directory lacked.
-            self.record = begin_record(self._cluster_dir)
-            self.record.save(self._cluster_dir)
+            self.record = begin_record(self.cluster_dir.home)
+            self.record.save(self.cluster_dir.home)
         left, is_open = self.list_not_renewed(), self._must_wait_for_clients
         for step in self.list_steps():
             self.report(step.title)
@@ -168,7 +167,7 @@ class SecretRenewal:
                 self._record_step_done(step.name)
         await self._check_old_secrets_fail()
         if not is_open:
-            (self._cluster_dir / RENEWAL_RECORD).unlink()
+            (self.cluster_dir.home / RENEWAL_RECORD).unlink()
         return left
 
     def _list_all_steps(self) -> Iterator[RenewalStep]:
@@ -223,9 +222,9 @@ class SecretRenewal:
         issue_certificates(self.cluster_dir)
         for name in _KEYS:
             old = self.record.old.get(name)
-            if old is not None and read_secret(self._cluster_dir / "secrets", name) == old:
+            if old is not None and read_secret(self.cluster_dir.home / "secrets", name) == old:
                 new = self.record.cache_secret if name == cache.SECRET else generate_secret()
-                write_secret(self._cluster_dir, name, f"{new}\n")
+                write_secret(self.cluster_dir.home, name, f"{new}\n")
         for change in self._list_password_changes():
             await change.write_new()
 
@@ -238,7 +237,7 @@ class SecretRenewal:
             plans = await plan_all_hosts(self.cluster_dir.config, hosts, remotes, None, fence_too=True)
             return [replace(each, app=AppWork.NOTHING) for each in plans]
 
-        forget_old_authorities(self._cluster_dir)
+        forget_old_authorities(self.cluster_dir.home)
         await self._do_once("roles", self._renew_role_passwords)
         if not self._must_wait_for_clients:
             await self._do_once(_FORGET, self._forget_old_passwords)
@@ -257,7 +256,7 @@ class SecretRenewal:
     async def _forget_old_passwords(self) -> None:
         if cache.SECRET in self.record.old:
             # An empty file replaces the machines' copies.  A missing one would leave them.
-            write_secret(self._cluster_dir, cache.SECRET + BOTH, "")
+            write_secret(self.cluster_dir.home, cache.SECRET + BOTH, "")
         for change in self._list_password_changes():
             await change.forget_old()
 
@@ -273,7 +272,7 @@ class SecretRenewal:
 
     def _record_step_done(self, name: str) -> None:
         self.record.done.append(name)
-        self.record.save(self._cluster_dir)
+        self.record.save(self.cluster_dir.home)
 
     async def _check_old_secrets_fail(self) -> None:
         self.report("check that the old secrets are refused")
@@ -318,10 +317,6 @@ class SecretRenewal:
     def _renew_command(self, options: str = "") -> str:
         return f"flightmode secrets renew{options} --config {shell_quote(self.cluster_dir.path)}"
 
-    @property
-    def _cluster_dir(self) -> Path:
-        return self.cluster_dir.path.absolute().parent
-
 
 def _skip_unit_restart(host: DesiredHost, unit: str, *endings: str) -> DesiredHost:
     """Let the files whose paths have these endings change without a restart of `unit`."""
@@ -350,7 +345,7 @@ def _is_app_the_only_client(config: Config) -> bool:
 
 def list_manual_secrets(cluster_dir: ClusterDir) -> list[SecretKind]:
     """Return the secrets in this directory that only the operator can renew."""
-    home, app = cluster_dir.path.absolute().parent, cluster_dir.config.app
+    home, app = cluster_dir.home, cluster_dir.config.app
 
     def is_here(secret: SecretKind) -> bool:
         if secret is APP_SECRETS:

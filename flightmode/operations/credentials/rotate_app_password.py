@@ -214,7 +214,7 @@ class PasswordChange:
 
     @property
     def _secrets_dir(self) -> Path:
-        return self.cluster_dir.path.absolute().parent / "secrets"
+        return self.cluster_dir.home / "secrets"
 
     @property
     def _secret_name(self) -> str:

@@ -4,7 +4,6 @@ import json
 import shlex
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 from flightmode.errors import StepFailed, shell_quote
@@ -39,7 +38,7 @@ class PassphraseChange:
 
     async def run(self) -> None:
         """Change it.  May be repeated.  Raises StepFailed, and what `ClusterAccess.roll_out` raises."""
-        cluster_dir, new, secrets = self.cluster_dir, self.record.passphrase, self._cluster_dir / "secrets"
+        cluster_dir, new, secrets = self.cluster_dir, self.record.passphrase, self.cluster_dir.home / "secrets"
         if read_secret(secrets, PASSPHRASE) != new:
             for name, node in cluster_dir.config.nodes.items():
                 if node.kind is NodeKind.DATABASE:
@@ -47,8 +46,8 @@ class PassphraseChange:
             began = {"passphrase": new, "began_wall_s": self.record.began_wall_s}
             ancestry = await self._run_worker_on_node(await self._find_primary(), step="prepare", **began)
             self._parse_new_stanza(ancestry)
-            write_secret(self._cluster_dir, RENEWALS, ancestry)
-            write_secret(self._cluster_dir, PASSPHRASE, f"{new}\n")
+            write_secret(self.cluster_dir.home, RENEWALS, ancestry)
+            write_secret(self.cluster_dir.home, PASSPHRASE, f"{new}\n")
         text = f"{secrets / PASSPHRASE} is new. Replace the copy that you keep elsewhere now: "
         self.report(Caution(f"{text}the old passphrase opens no newer backup."))
         planner = partial(plan_all_hosts, cluster_dir.config, release=None)
@@ -83,7 +82,3 @@ class PassphraseChange:
         if f"No module named {WORKER}" in why:
             why = "its release is too old for that. Run `flightmode upgrade` first"
         raise StepFailed(f"{node}: {why}")
-
-    @property
-    def _cluster_dir(self) -> Path:
-        return self.cluster_dir.path.absolute().parent

@@ -81,7 +81,7 @@ def _build_password_files(host: DesiredHost, fresh: Mapping[str, str], changes: 
 
 
 def _save_passwords_locally(cluster_dir: ClusterDir, fresh: Mapping[str, str]) -> None:
-    home = cluster_dir.path.absolute().parent
+    home = cluster_dir.home
     rooms = (home, *(home / "nodes" / name for name in _database_nodes(cluster_dir)))
     for room in rooms:
         for name, text in fresh.items():

@@ -126,7 +126,7 @@ class OldSecretChecks:
 
     def list_trials(self, source: str, target: str) -> Iterator[SecretTrial]:
         """Yield what the node `source` tries at the node `target`."""
-        home, node = self.cluster_dir.path.absolute().parent, self.cluster_dir.config.nodes[target]
+        home, node = self.cluster_dir.home, self.cluster_dir.config.nodes[target]
         authority, tls = CertificateAuthority.load(home / "ca"), home / "nodes" / source / "tls"
         trusted = (authority.pem + app_certificates.load_or_create_apps_ca(home).pem).decode()
         own = (tls / "node.crt").read_text() + (tls / "node.key").read_text()
@@ -152,7 +152,7 @@ class OldSecretChecks:
             yield from part.list_trials(self, source, target, trusted)
 
     def _read_secret(self, name: str) -> str:
-        return read_secret(self.cluster_dir.path.absolute().parent / "secrets", name)
+        return read_secret(self.cluster_dir.home / "secrets", name)
 
 
 def _render_http_get(path: str, token: str = "") -> str:

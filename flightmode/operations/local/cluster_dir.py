@@ -23,6 +23,11 @@ class ClusterDir:
     config: Config
     path: Path
 
+    @property
+    def home(self) -> Path:
+        """The directory that holds flightmode.toml, as an absolute path."""
+        return self.path.absolute().parent
+
     def resolve_node(self, named: str | None) -> str:
         """Return the named node, or else the node that this machine is.  Raises NodeUnnamed."""
         if named is not None:

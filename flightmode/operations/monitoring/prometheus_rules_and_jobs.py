@@ -19,7 +19,7 @@ def render_alert_rules() -> str:
 
 def _save_metrics_token(cluster_dir: ClusterDir, tls_dir: Path) -> Path:
     """Write the metrics token to a file in `tls_dir`.  Raises FlightmodeError."""
-    secrets_dir = cluster_dir.path.absolute().parent / "secrets"
+    secrets_dir = cluster_dir.home / "secrets"
     if not secrets_dir.exists():
         secrets_dir = cluster_dir.node_locations(min(cluster_dir.config.nodes)).secrets_dir
     path, token = (tls_dir / METRICS_TOKEN, derive_metrics_token(read_secret(secrets_dir, HEARTBEAT_KEY)))

@@ -44,7 +44,7 @@ async def check_move_target(
 
 def _build_desired_hosts(then: ClusterDir, text: str, names: list[str]) -> list[DesiredHost]:
     """A host's files come from the text of flightmode.toml, and from the directory around it."""
-    home = then.path.absolute().parent
+    home = then.home
     with tempfile.NamedTemporaryFile(dir=home, prefix=".move-", suffix=".toml") as draft:
         Path(draft.name).write_text(text)
         hosts = [load_desired_host(ClusterDir(then.config, Path(draft.name)), name) for name in names]

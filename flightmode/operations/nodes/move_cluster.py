@@ -26,7 +26,7 @@ async def move_cluster(
     and what a node replacement raises.
     """
     # It will replace flightmode.toml, so its relative paths start there.
-    target = parse_config(text, base=cluster_dir.path.absolute().parent, name=name)
+    target = parse_config(text, base=cluster_dir.home, name=name)
     if target.cluster.name != cluster_dir.config.cluster.name:
         wrong = f"{name} belongs to another cluster, {target.cluster.name}"
         raise RequestWrong(wrong, hint="flightmode move --help")

@@ -436,7 +436,7 @@ def issue_node_credentials(new: ClusterDir, name: str) -> None:
 
     Always reissues, because an earlier run may have used another address.
     """
-    home = new.path.absolute().parent
+    home = new.home
     node, tls = new.config.nodes[name], home / "nodes" / name / "tls"
     CertificateAuthority.load(home / "ca").issue_node(name, [node.host]).save(tls, "node")
     copy_secrets_to_node_dir(home, name, node.kind)

@@ -50,7 +50,7 @@ async def close_etcd_to_apps(cluster_dir: ClusterDir, *, wait_s: float, report: 
 
 def list_apps_with_etcd_access(cluster_dir: ClusterDir) -> list[str]:
     """The applications that can write to etcd, if this directory can issue other certificates."""
-    home = cluster_dir.path.absolute().parent
+    home = cluster_dir.home
     if not (home / "ca" / "ca.key").exists():
         return []
     return [name for name in cluster_dir.config.provision.apps if app_certificates.has_etcd_access(home, name)]
@@ -62,7 +62,7 @@ async def reissue_app_certificates(cluster_dir: ClusterDir, look: Look, report: 
 
     The certificates are only in the operator's directory so far.
     """
-    home = cluster_dir.path.absolute().parent
+    home = cluster_dir.home
     anew = []
     for name in list_apps_with_etcd_access(cluster_dir):
         lacking = await look(name)

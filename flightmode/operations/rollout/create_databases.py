@@ -158,7 +158,7 @@ async def inspect_databases(cluster_dir: ClusterDir, servers: Servers, primary: 
 def _plan_changes(
     cluster_dir: ClusterDir, found: DatabaseInventory, *, after_rollout: bool = False
 ) -> list[DatabaseChange]:
-    config, home = cluster_dir.config, cluster_dir.path.absolute().parent
+    config, home = cluster_dir.config, cluster_dir.home
     if missing := list_missing_extensions(config, found, after_rollout=after_rollout):
         text = "\n".join([*missing, "Every database node needs the files, or it can't take over."])
         raise ExtensionMissing(text, hint=f"flightmode provision --config {shell_quote(cluster_dir.path)}")
@@ -168,7 +168,7 @@ def _plan_changes(
 
 
 def _report_differences(cluster_dir: ClusterDir, found: DatabaseInventory, report: Report) -> None:
-    secrets = cluster_dir.path.absolute().parent / "secrets"
+    secrets = cluster_dir.home / "secrets"
     passwords = {
         role: read_valid_passwords(secrets, password_file_name(role)) for role in app_login_roles(cluster_dir.config)
     }

@@ -227,7 +227,7 @@ async def execute_plans(
 
 def _require_backup_passphrase(cluster_dir: ClusterDir) -> None:
     """Raise BundleMissing if the backups' passphrase is missing.  A new one would open nothing."""
-    path = cluster_dir.path.absolute().parent / "secrets" / PASSPHRASE
+    path = cluster_dir.home / "secrets" / PASSPHRASE
     if not path.exists():
         text = f"{path} is missing: restore it from the copy that you kept elsewhere"
         raise BundleMissing(text, hint=f"ls -l {path.parent}")

@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path
 
 from flightmode.config.derived_values import list_database_nodes
 from flightmode.model.signing_keys import ORDER_KEY, OrderKeys
@@ -33,7 +32,7 @@ Connect = Callable[[ClusterDir, Sequence[DesiredHost]], AbstractAsyncContextMana
 
 async def sign_records_again(cluster_dir: ClusterDir) -> None:
     """Sign etcd's records with the directory's first key.  Raises HostUnreachable, StoreError."""
-    read_keys = partial(read_order_keys, cluster_dir.path.absolute().parent / "secrets")
+    read_keys = partial(read_order_keys, cluster_dir.home / "secrets")
     async with tunnel_to_etcd(cluster_dir, list_database_nodes(cluster_dir.config)) as store:
         await SignedStore(store, cluster_dir.config.cluster.name, read_keys).sign_all_again()
 
@@ -52,7 +51,7 @@ class OrderKeyChange:
 
         The caller has verified that every process runs this release.
         """
-        before = read_order_keys(self._cluster_dir / "secrets")
+        before = read_order_keys(self.cluster_dir.home / "secrets")
         if not (before.keys and before.accepts_unsigned):
             return 0
         # If this directory is an older copy, whatever is unsigned now is the witness's.
@@ -64,10 +63,10 @@ class OrderKeyChange:
 
     async def renew_key(self) -> None:
         """All nodes accept the new key, then they sign with it, and then they drop the old ones."""
-        before, new = read_or_create_order_keys(self._cluster_dir), generate_secret()
+        before, new = read_or_create_order_keys(self.cluster_dir.home), generate_secret()
         if before.accepts_unsigned and await self._any_node_refuses_unsigned(before):
             before = replace(before, accepts_unsigned=False)
-        record_password_change(self._cluster_dir / "secrets", ORDER_KEY)
+        record_password_change(self.cluster_dir.home / "secrets", ORDER_KEY)
         await self._install_key_file(replace(before, keys=(*before.keys, new)), with_changes=True)
         await self._install_key_file(replace(before, keys=(new, *before.keys)))
         await self.sign_again(self.cluster_dir)
@@ -82,8 +81,8 @@ class OrderKeyChange:
     async def _install_key_file(self, keys: OrderKeys, *, with_changes: bool = False) -> int:
         """Write this file, here and on the database nodes, and perhaps the list of changes."""
         cluster_dir, config = self.cluster_dir, self.cluster_dir.config
-        copies = self._cluster_dir.glob(f"nodes/*/secrets/{ORDER_KEY}")
-        for path in (*copies, self._cluster_dir / "secrets" / ORDER_KEY):
+        copies = self.cluster_dir.home.glob(f"nodes/*/secrets/{ORDER_KEY}")
+        for path in (*copies, self.cluster_dir.home / "secrets" / ORDER_KEY):
             write_private(path, keys.render_file())
         paths = (PATH, f"{ETC}/secrets/{CHANGES}") if with_changes else (PATH,)
         hosts, writes = self._list_hosts_with_files(paths), partial(_step_writes_any_path, paths)
@@ -98,10 +97,6 @@ class OrderKeyChange:
         config, toml = self.cluster_dir.config, self.cluster_dir.path.absolute()
         hosts = (build_desired_host(config, x, load_host_bundle(config, toml, x)) for x in self.cluster_dir.machines)
         return [host for host in hosts if any(each.path in paths for each in host.files)]
-
-    @property
-    def _cluster_dir(self) -> Path:
-        return self.cluster_dir.path.absolute().parent
 
 
 def _step_writes_any_path(paths: Sequence[str], step: ProvisionStep) -> bool:

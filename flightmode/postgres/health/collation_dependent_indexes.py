@@ -9,6 +9,7 @@ Source: PostgreSQL's manual, "ALTER COLLATION", Notes.
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from flightmode.model.plural import join_first_names
 from flightmode.model.printable import escape_unprintable
 
 _NAMED: Final = 3
@@ -38,5 +39,4 @@ PostgreSQL records no version for C.UTF-8, although the C library decides its up
 def format_index_names(indexes: Mapping[str, Iterable[str]]) -> str:
     """Name a few of each database's indexes, because the text goes to etcd every second."""
     found = [f"{name} ({where})" for where, names in sorted(indexes.items()) for name in names]
-    more = f" and {len(found) - _NAMED} more" if len(found) > _NAMED else ""
-    return escape_unprintable(", ".join(found[:_NAMED])) + more
+    return escape_unprintable(join_first_names(found, _NAMED))

@@ -13,6 +13,8 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from flightmode.model.plural import join_first_names
+
 _ALL: Final = 0x1FBF
 """LC_ALL_MASK of glibc."""
 _NAMED: Final = 3
@@ -53,9 +55,7 @@ def describe_changed_collations(databases: Iterable[tuple[str, str, str]]) -> tu
 
 def _format_database_names(databases: list[str]) -> str:
     """Name only a few databases: there may be thousands, and the text goes to etcd every second."""
-    named, more = databases[:_NAMED], len(databases) - _NAMED
-    rest = f" and {more} more" if more > 0 else ""
-    return f"the database{'s' if len(databases) > 1 else ''} {', '.join(named)}{rest}"
+    return f"the database{'s' if len(databases) > 1 else ''} {join_first_names(databases, _NAMED)}"
 
 
 def _locale_exists(locale: str) -> bool:

@@ -6,6 +6,7 @@ from itertools import groupby
 from typing import Final
 
 from flightmode.errors import ServerRefusedConnection
+from flightmode.model.plural import join_first_names
 from flightmode.model.printable import escape_unprintable
 from flightmode.model.resource_limits import (
     LimitDeadline,
@@ -88,10 +89,6 @@ One whose last partition ended days ago is an archive.
 """
 
 
-def _format_first_names(names: Sequence[str]) -> str:
-    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
-
-
 class DatabaseLimits:
     """Looks at one database again and again.  It reads the schema only when that has changed."""
 
@@ -142,7 +139,7 @@ class DatabaseLimits:
             for oid, table, ends_s, width_s in await query_rows(link, _PARTITIONS)
         )
         tables = [escape_unprintable(name) for (name,) in await query_rows(link, _VACUUM_OFF) if name]
-        text = f"Autovacuum is off for {_format_first_names(tables)} {self._where}."
+        text = f"Autovacuum is off for {join_first_names(tables, most=3)} {self._where}."
         off = (LimitHazard(LimitKind.VACUUM_OFF, self._object_key(0), text, self._oid),) if tables else ()
         return LimitMeasurements(deadlines=deadlines, hazards=off)
 
@@ -151,11 +148,11 @@ class DatabaseLimits:
         keys = [each.unread_key for each in self._counters if each.unread_key and not each.cycles]
         expected = {each.name for each in keys if each.runs_code or each.is_guarded}
         if others := {each.name for each in keys} - expected:
-            names = escape_unprintable(_format_first_names(sorted(others)))
+            names = escape_unprintable(join_first_names(sorted(others), most=3))
             text = f"{self._where}: no reader may compare these keys with their sequences: {names}"
             yield UncheckedKeys(text, self._oid)
         if expected:
-            names = escape_unprintable(_format_first_names(sorted(expected)))
+            names = escape_unprintable(join_first_names(sorted(expected), most=3))
             text = f"whether a sequence is behind {names} {self._where}"
             yield UncheckedKeys(text, self._oid, is_expected=True)
 

@@ -18,9 +18,9 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import non_utf8_names
 from flightmode.postgres.sql.connection import Connection
 from flightmode.postgres.sql.function_owners_query import build_code_owner_query
+from flightmode.postgres.sql.queries import NO_TIMEOUTS
 from flightmode.postgres.sql.temporary_role import log_in_like_owner, run_statement
 
-_PATIENT: Final = "SET lock_timeout = 0; SET statement_timeout = 0"
 _BEGIN: Final = "BEGIN; SET LOCAL statement_timeout = '15min'; SET LOCAL constraint_exclusion = off"
 _DECLARE: Final = b"""
 SELECT pg_catalog.set_config('flightmode.path', pg_catalog.current_setting('search_path'), true);
@@ -204,7 +204,7 @@ async def plan_index_checks(new: PostgresConfig) -> list[UpgradeProbe]:
 
 async def _plan_database_probes(config: PostgresConfig, database: str, query: str) -> list[UpgradeProbe]:
     async with open_short_session(config, database) as link:
-        await run_statement(link, _PATIENT)
+        await run_statement(link, NO_TIMEOUTS)
         exposed = {relation for (relation,) in await run_statement(link, _EXPOSED)}
         query = query.replace("$exposed", ",".join(map(str, exposed)))
         rows = await run_statement(link, query)

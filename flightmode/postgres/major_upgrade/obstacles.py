@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from flightmode.model.plural import join_first_names
 from flightmode.model.upgrade_disk_state import UpgradeObstacle
 
 _OLDEST: Final = 15
@@ -169,8 +170,7 @@ def list_obstacles(facts: MajorUpgradeFacts) -> Iterator[UpgradeObstacle]:
     for name, texts in _TEXTS.items():
         if found := getattr(facts, name):
             problem, remedy = (each.format(major=facts.major) for each in texts)
-            more = f" and {len(found) - _SHOWN} more" if len(found) > _SHOWN else ""
-            yield UpgradeObstacle(name, f"{problem}: {', '.join(found[:_SHOWN])}{more}", remedy)
+            yield UpgradeObstacle(name, f"{problem}: {join_first_names(found, _SHOWN)}", remedy)
     needed = _COPIES * facts.catalog_bytes + _SPARE_BYTES
     if facts.free_bytes < needed:
         problem = f"the upgrade needs {needed >> 20} MB, but {facts.free_bytes >> 20} MB are free"

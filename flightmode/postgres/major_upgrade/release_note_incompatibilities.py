@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from flightmode.model.plural import join_first_names
 from flightmode.model.upgrade_disk_state import LEFT
 from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade.compatibility_probes import PATHLESS
@@ -154,5 +155,4 @@ async def list_warnings(old: PostgresConfig, major: int) -> list[str]:
 
 def join_names(names: Sequence[str]) -> str:
     """List the first names, and count the rest."""
-    more = f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else ""
-    return ", ".join(names[:_SHOWN]) + more
+    return join_first_names(names, _SHOWN)

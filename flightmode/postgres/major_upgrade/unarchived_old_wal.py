@@ -5,14 +5,13 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.lsn import Lsn
+from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn
 from flightmode.model.stanza import StanzaUpgrade
 from flightmode.model.timeline import TimelineHistory, history_file_name, parse_history_file
 from flightmode.postgres.major_upgrade.workspace import UpgradeWorkspace, find_data_dir_major, old_wal_dir
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 
-_PAGE: Final = 8192
 _PAGE_HEADER: Final = 24
 _SEGMENT_HEADER: Final = 40
 
@@ -21,7 +20,7 @@ def last_record_end(upgrade: StanzaUpgrade) -> Lsn:
     """Return where the last record before the old version's shutdown checkpoint ends.  Pure."""
     if upgrade.end % upgrade.segment_bytes == _SEGMENT_HEADER:
         return Lsn(upgrade.end - _SEGMENT_HEADER)
-    return Lsn(upgrade.end - _PAGE_HEADER if upgrade.end % _PAGE == _PAGE_HEADER else upgrade.end)
+    return Lsn(upgrade.end - _PAGE_HEADER if upgrade.end % WAL_PAGE_BYTES == _PAGE_HEADER else upgrade.end)
 
 
 class OldWal:

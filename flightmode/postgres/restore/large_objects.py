@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from flightmode.model.plural import join_first_names
 from flightmode.postgres.restore.unprivileged_session import Restorer
 from flightmode.postgres.sql.row_transfer_session import DataSession, quote_literal
 
@@ -59,8 +60,7 @@ class LargeObjects:
 
 def format_first_oids(numbers: Collection[int]) -> str:
     """List the first few numbers."""
-    more = f" and {len(numbers) - _SHOWN} more" if len(numbers) > _SHOWN else ""
-    return ", ".join(map(str, sorted(numbers)[:_SHOWN])) + more
+    return join_first_names([str(each) for each in sorted(numbers)], _SHOWN)
 
 
 def _format_oid_array(numbers: Iterable[int]) -> str:

@@ -7,6 +7,7 @@ from typing import Final
 from flightmode.errors import MomentUnreachable
 from flightmode.model.backup_archive import RecoveryTarget
 from flightmode.postgres.restore.serve_restore_command import COMMAND
+from flightmode.postgres.settings import RECOVERY_TARGETS
 
 READABLE_LOG: Final = {
     "logging_collector": "off",
@@ -17,7 +18,6 @@ READABLE_LOG: Final = {
 }
 """Makes the server write the log that this module reads, whatever the user has set."""
 
-_TARGETS: Final = tuple(f"recovery_target{kind}" for kind in ("", "_lsn", "_name", "_time", "_xid"))
 _RAN_OUT: Final = re.compile(
     "recovery ended before configured recovery target was reached"
     "|WAL ends before (end of online backup|consistent recovery point)"
@@ -42,7 +42,7 @@ def recovery_settings(target: RecoveryTarget) -> dict[str, str]:
     goal = _target_settings(target)
     # An adopted server may still name the target of an old restore.  PostgreSQL refuses to clear
     # one target after another is set, so the order matters.
-    return found | {name: "" for name in _TARGETS if name not in goal} | goal
+    return found | {name: "" for name in RECOVERY_TARGETS if name not in goal} | goal
 
 
 def _target_settings(target: RecoveryTarget) -> dict[str, str]:

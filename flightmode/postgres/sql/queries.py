@@ -174,6 +174,7 @@ SELECT slot_name, active, wal_status FROM pg_replication_slots
 WHERE slot_type = 'physical' AND NOT temporary
 """
 CREATE_SLOT: Final = "SELECT pg_create_physical_replication_slot(%s, true)"
+ADVANCE_SLOT: Final = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
 DROP_SLOT: Final = "SELECT pg_drop_replication_slot(%s)"
 FORGET_SLOTS: Final = """
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
@@ -270,3 +271,5 @@ ORDER BY 1
 STATEMENTS_END: Final = "SET statement_timeout = '4s'"
 STATEMENTS_LAST: Final = "SET statement_timeout = 0"
 """A timeout is needed because a user's transaction may lock one of our roles in pg_authid."""
+
+NO_TIMEOUTS: Final = "SET lock_timeout = 0; SET statement_timeout = 0"

@@ -17,6 +17,7 @@ from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.settings import STAND_IN, SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.connection import Connection, fetch_rows, no_event_trigger_options
 from flightmode.postgres.sql.login import connect_with_raw_names
+from flightmode.postgres.sql.queries import NO_TIMEOUTS
 from flightmode.postgres.sql.row_transfer_session import DataSession, describe_error, quote_literal
 
 REMARK: Final = "a temporary role of Flightmode"
@@ -24,7 +25,6 @@ _OPTIONS: Final = (
     " -c role=none -c statement_timeout=0 -c synchronous_commit=on "
     "-c client_connection_check_interval=1s -c client_encoding="
 )
-_WAITS: Final = "SET lock_timeout = 0; SET statement_timeout = 0"
 _IS_OURS: Final = f"""
 SELECT shobj_description(oid, 'pg_authid') IS NOT DISTINCT FROM '{REMARK}' FROM pg_roles
 WHERE rolname = '{{}}'
@@ -75,7 +75,7 @@ class TemporaryRole:
         await superuser.query(_END.format(name))
         for database in await superuser.query_column(_USED_IN.format(name)):
             async with open_short_session(self.config, os.fsdecode(database)) as other:
-                await DataSession(other).query(_WAITS, f"DROP OWNED BY {name}")
+                await DataSession(other).query(NO_TIMEOUTS, f"DROP OWNED BY {name}")
         await superuser.query(f"DROP OWNED BY {name}; DROP ROLE {name}")
 
 
@@ -120,7 +120,7 @@ async def log_in_like_owner(config: PostgresConfig, database: str, owner: int) -
             else:
                 await own.query(f"SET ROLE {quoted}")
             await own.adopt_settings(settings)
-            await own.query(_WAITS, "SET synchronous_commit = local")
+            await own.query(NO_TIMEOUTS, "SET synchronous_commit = local")
             yield own.link
         finally:
             await own.link.close()
@@ -140,9 +140,9 @@ async def _reserve_role(config: PostgresConfig, database: str | None) -> AsyncIt
     """Wait until no other process uses the role, and drop it at the end."""
     async with open_short_session(config) as home, open_short_session(config, database) as there:
         try:
-            await DataSession(home).query(_WAITS, _ONE_AT_A_TIME)
+            await DataSession(home).query(NO_TIMEOUTS, _ONE_AT_A_TIME)
             role = TemporaryRole(config, STAND_IN, DataSession(there))
-            await role.superuser.query(_WAITS)
+            await role.superuser.query(NO_TIMEOUTS)
             encoding = await role.superuser.query_value("SHOW server_encoding")
             await role.superuser.set_settings({"client_encoding": encoding})
             try:

@@ -23,7 +23,7 @@ import structlog
 
 from flightmode.errors import ArchiveError, PostgresError
 from flightmode.model.backup_archive import StoredFile, WalSegment
-from flightmode.model.lsn import Lsn
+from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn
 from flightmode.polling import Poll
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.datadir import preserve_wal_across_rewind as segments
@@ -46,7 +46,6 @@ _BESIDE_S: Final = 2.0
 """How much earlier a segment may be stored than the one before it."""
 _NAME: Final = re.compile(r"[0-9A-F]{24}|[0-9A-F]{8}\.history")
 _WHOLE_NAME: Final = 24
-_PAGE: Final = 8192
 _PIECE: Final = 1 << 20
 _HEADER: Final = struct.Struct("=HHIQ")
 """The header of a WAL page.  The last field is the page's own address (XLogPageHeaderData)."""
@@ -273,10 +272,10 @@ def _valid_wal_bytes(cut: Path, begin: Lsn, replayed: Lsn) -> int:
     end = 0
     with cut.open("rb") as file:
         while True:
-            file.seek(end + _PAGE)
-            if _page_lsn(file.read(_HEADER.size)) != begin + end + _PAGE:
+            file.seek(end + WAL_PAGE_BYTES)
+            if _page_lsn(file.read(_HEADER.size)) != begin + end + WAL_PAGE_BYTES:
                 break
-            end += _PAGE
+            end += WAL_PAGE_BYTES
     return max(end, replayed - begin)
 
 

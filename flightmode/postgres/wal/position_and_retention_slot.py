@@ -12,6 +12,7 @@ from flightmode.model.timeline import TimelineHistory, history_file_name
 from flightmode.postgres.datadir import timeline_history as history
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
+from flightmode.postgres.sql.queries import ADVANCE_SLOT, CREATE_SLOT, DROP_SLOT, RECOVERS
 
 HOLD: Final = "archive_hold"
 """The slot that keeps WAL until it is archived.  Its name must not look like a node's slot."""
@@ -39,11 +40,7 @@ SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()::text END,
 """
 _MARK: Final = "SELECT pg_logical_emit_message(true, 'flightmode', 'restore')"
 _SWITCH: Final = "SELECT pg_walfile_name(pg_switch_wal())"
-_IS_STANDBY: Final = "SELECT pg_is_in_recovery()"
 _HELD: Final = "SELECT restart_lsn::text, wal_status FROM pg_replication_slots WHERE slot_name = %s"
-_CREATE: Final = "SELECT pg_create_physical_replication_slot(%s, true)"
-_DROP: Final = "SELECT pg_drop_replication_slot(%s)"
-_ADVANCE: Final = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +90,7 @@ class LocalWal:
     async def read_wal_position(self) -> WalWritePosition | None:
         """Return the primary's WAL position, or None on a standby."""
         async with local_connection(self._config) as link:
-            if (await fetch_rows(link, _IS_STANDBY, within_s=_ANSWER_S))[0][0]:
+            if (await fetch_rows(link, RECOVERS, within_s=_ANSWER_S))[0][0]:
                 return None
             (row,) = await fetch_rows(link, _LOOK, within_s=_ANSWER_S)
         system, position, timeline, size, settled, controlled, checkpoint_s, started_s = row
@@ -121,18 +118,18 @@ class LocalWal:
         async with local_connection(self._config) as link:
             rows = await fetch_rows(link, _HELD, (self._slot,), within_s=_ANSWER_S)
             if rows and rows[0][1] == "lost":
-                await fetch_rows(link, _DROP, (self._slot,), within_s=_ANSWER_S)
+                await fetch_rows(link, DROP_SLOT, (self._slot,), within_s=_ANSWER_S)
             if not rows or rows[0][1] == "lost":
-                await fetch_rows(link, _CREATE, (self._slot,), within_s=_ANSWER_S)
+                await fetch_rows(link, CREATE_SLOT, (self._slot,), within_s=_ANSWER_S)
                 rows = await fetch_rows(link, _HELD, (self._slot,), within_s=_ANSWER_S)
             if rows[0][0] is not None and Lsn.parse(rows[0][0]) < since:
-                await fetch_rows(link, _ADVANCE, (self._slot, str(since)), within_s=_ANSWER_S)
+                await fetch_rows(link, ADVANCE_SLOT, (self._slot, str(since)), within_s=_ANSWER_S)
 
     async def release_wal(self) -> None:
         """Drop the slot, because backups are no longer configured."""
         async with local_connection(self._config) as link:
             if await fetch_rows(link, _HELD, (self._slot,), within_s=_ANSWER_S):
-                await fetch_rows(link, _DROP, (self._slot,), within_s=_ANSWER_S)
+                await fetch_rows(link, DROP_SLOT, (self._slot,), within_s=_ANSWER_S)
 
     async def finish_segment(self) -> str:
         """Commit a marker and switch to a new segment.  Return the name of the finished one."""

@@ -9,9 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.lsn import Lsn
+from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn
 
-_PAGE: Final = 8192
 _HEADER: Final = struct.Struct("=HHIQI")
 """A page's magic number, flags, timeline, address, and the length left of a continued record."""
 _LENGTH: Final = struct.Struct("=I")
@@ -36,13 +35,13 @@ class WalTail:
     def is_next_record_cut_off(self, position: Lsn) -> bool:
         """Whether the next record after `position` is cut off by the end of the WAL."""
         offset = position - self.address
-        if not 0 <= offset < _PAGE:
+        if not 0 <= offset < WAL_PAGE_BYTES:
             return False
         offset = max(offset, _page_header_bytes(self.page))
         (length,) = _LENGTH.unpack_from(self.page, offset)
         # A damaged length can look the same.  But then the next record points back to this one.
         is_last = _POINTER.pack(self.address + offset) not in self.page[offset + _RECORD_BYTES :]
-        return bool(offset + length > _PAGE) and is_last
+        return bool(offset + length > WAL_PAGE_BYTES) and is_last
 
 
 def find_wal_tail(segment: Path, before: WalTail | None) -> WalTail | None:
@@ -53,11 +52,11 @@ def find_wal_tail(segment: Path, before: WalTail | None) -> WalTail | None:
         end = Lsn(begin + size)
         if before is not None and end <= before.end:
             return before
-        for offset in range(size - _PAGE, -1, -_PAGE):
+        for offset in range(size - WAL_PAGE_BYTES, -1, -WAL_PAGE_BYTES):
             file.seek(offset)
-            page = file.read(_PAGE)
+            page = file.read(WAL_PAGE_BYTES)
             _, flags, _, _, left = _HEADER.unpack_from(page)
-            if not (flags & _CONTINUES and left > _PAGE - _page_header_bytes(page)):
+            if not (flags & _CONTINUES and left > WAL_PAGE_BYTES - _page_header_bytes(page)):
                 return WalTail(Lsn(begin + offset), page, end)
     return None if before is None else WalTail(before.address, before.page, end)
 

@@ -32,6 +32,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.postgres.settings import MONITOR, SUPERUSER, PostgresConfig, member_slot_name, peer_conninfo
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
 from flightmode.postgres.sql.login import connect
+from flightmode.postgres.sql.queries import ADVANCE_SLOT, DROP_SLOT
 from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 
@@ -57,7 +58,6 @@ _KEEPS: Final = """
 SELECT catalog_xmin::text::bigint FROM pg_replication_slots WHERE slot_name = %s
 """
 _SEGMENT: Final = "SELECT pg_size_bytes(current_setting('wal_segment_size'))::bigint"
-_ADVANCE: Final = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
 _MAKE: Final = "SELECT pg_create_logical_replication_slot(%s, %s)"
 _COPY: Final = "SELECT pg_copy_logical_replication_slot(%s, %s)"
 """The copy lacks the option two_phase, so only `bring` can copy a slot that has it."""
@@ -70,7 +70,6 @@ _GONE: Final = (
     "a logical slot did not survive the failover, because its consumer would have missed changes: "
     "create the slot again, and let the consumer copy its tables again"
 )
-_DROP: Final = "SELECT pg_drop_replication_slot(%s)"
 _DATABASES: Final = "SELECT datname::text FROM pg_database WHERE oid = ANY(%s) ORDER BY datname"
 _SNAPSHOT: Final = "SELECT pg_log_standby_snapshot()"
 """A standby that creates a slot waits for such a snapshot record."""
@@ -107,7 +106,7 @@ class LogicalSlots:
                 await fetch_rows(link, _SNAPSHOT, within_s=_ANSWER_S)
             named = {pending_slot_name(name) for name in found.slots}
             for name in (name for name, copy in found.pending.items() if not copy.active):
-                await fetch_rows(link, _DROP, (name,), within_s=_ANSWER_S)
+                await fetch_rows(link, DROP_SLOT, (name,), within_s=_ANSWER_S)
                 if name not in named:
                     _log.error(_GONE, slot=name.removeprefix(PENDING).rpartition("_")[0])
         await run_in_thread(self._known.write, dict.fromkeys(found.slots))
@@ -155,7 +154,7 @@ class LogicalSlots:
             missing = {pending_slot_name(n): each for n, each in theirs.slots.items() if n not in fit}
             unfit += [copy for name, copy in mine.pending.items() if not may_stay_pending(copy, missing.get(name))]
             for copy in (copy for copy in unfit if not copy.active):
-                await fetch_rows(link, _DROP, (copy.name,), within_s=_ANSWER_S)
+                await fetch_rows(link, DROP_SLOT, (copy.name,), within_s=_ANSWER_S)
                 _log.info("dropped a copy of a logical slot", slot=copy.name)
             await run_in_thread(self._known.write_caught_up_slots, fit)
             return await _query_slots(link) if unfit else mine
@@ -184,7 +183,7 @@ class LogicalSlots:
     async def _advance_slot(self, here: LogicalSlot, there: LogicalSlot) -> None:
         if here.confirmed < there.confirmed:
             async with local_connection(self._config, database=there.database) as link:
-                await fetch_rows(link, _ADVANCE, (there.name, str(there.confirmed)), within_s=_DECODE_S)
+                await fetch_rows(link, ADVANCE_SLOT, (there.name, str(there.confirmed)), within_s=_DECODE_S)
 
     def _can_create(self, there: LogicalSlot, theirs: _ServerSlots) -> bool:
         able = self._config.pg_major >= _MAKES_SINCE and there.name not in theirs.two_phase
@@ -205,7 +204,7 @@ class LogicalSlots:
             known[there.name] = None
             await run_in_thread(self._known.write, known)
             await fetch_rows(link, _COPY, (pending.name, there.name), within_s=_ANSWER_S)
-            await fetch_rows(link, _DROP, (pending.name,), within_s=_ANSWER_S)
+            await fetch_rows(link, DROP_SLOT, (pending.name,), within_s=_ANSWER_S)
         await self._advance_slot(pending, there)
 
     async def _list_failover_ready(

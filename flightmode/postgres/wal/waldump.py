@@ -13,7 +13,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 
-_ENVIRONMENT: Final = {"LC_ALL": "C", "TZ": "UTC"}
+WALDUMP_ENVIRONMENT: Final = {"LC_ALL": "C", "TZ": "UTC"}
 _ENDED: Final = re.compile(r"lsn: (\S+), prev \S+ desc: (?:COMMIT|ABORT)(?:_PREPARED \d+:)? ([\d-]+ [\d:.]+) UTC")
 
 
@@ -36,7 +36,9 @@ class SegmentReader:
         config = self._config
         argv = (str(config.bin_dir / "pg_waldump"), "--rmgr=Transaction", str(segment))
         try:
-            ended = await process.run_program(argv, _ENVIRONMENT, user=process.ProgramUser(config.uid, config.gid))
+            ended = await process.run_program(
+                argv, WALDUMP_ENVIRONMENT, user=process.ProgramUser(config.uid, config.gid)
+            )
         except OSError as error:
             raise PostgresCommandFailed(f"{argv[0]}: {error.strerror}") from None
         await asyncio.to_thread(segment.unlink)

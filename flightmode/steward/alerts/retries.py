@@ -3,8 +3,8 @@
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.alert.ntfy_message_budget import DAY_S
 from flightmode.errors import NotDelivered
+from flightmode.model.time_units import DAY_S
 
 _REFUSED_S: Final = 60.0
 """The wait after the first refusal of a message.  It doubles with each further one."""

@@ -5,8 +5,9 @@ from dataclasses import replace
 from flightmode.alert.machine_signals import SILENT_S, dependency_signals, machine_signals
 from flightmode.alert.signal import AlertLevel
 from flightmode.errors import DiskFillsSoon, ServiceSilent, StewardSilent
-from flightmode.health.machine_load_history import HOUR_S, HourlyPeak, MachineReadings, add_load_sample
-from flightmode.health.preflight import DAY_S, DependenciesReport, DependencyState
+from flightmode.health.machine_load_history import HourlyPeak, MachineReadings, add_load_sample
+from flightmode.health.preflight import DependenciesReport, DependencyState
+from flightmode.model.time_units import DAY_S, HOUR_S
 
 NOW = 100 * DAY_S
 

@@ -4,9 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.health.machine_load_history import HOUR_S, HourlyPeak, MachineReadings, add_load_sample
+from flightmode.health.machine_load_history import HourlyPeak, MachineReadings, add_load_sample
 from flightmode.health.preflight import (
-    DAY_S,
     BackupFacts,
     DependencyState,
     ExpiringToken,
@@ -16,6 +15,7 @@ from flightmode.health.preflight import (
     run_flight_checks,
 )
 from flightmode.health.secret_access_advice import advise_on_secret_access
+from flightmode.model.time_units import DAY_S, HOUR_S
 
 NOW = 100 * DAY_S
 GIB = 1 << 30

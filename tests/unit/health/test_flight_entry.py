@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.health.preflight import DAY_S, FlightCheck
+from flightmode.health.preflight import FlightCheck
 from flightmode.model.entry import (
     DnsProviderTrial,
     EntryRequests,
@@ -15,6 +15,7 @@ from flightmode.model.entry import (
     SiteCertificate,
 )
 from flightmode.model.floating_address import FloatingRecord, FloatingSettings
+from flightmode.model.time_units import DAY_S
 from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, run_entry_checks
 from tests.unit.parts.entry.rules.overviews import NODES, ONE, SITE, TWO, WELL, heard, ledger, report
 

@@ -105,8 +105,8 @@ class Deployer:
         """Warn of edits that `provision` has not installed.  They must not hold up a rollback."""
         config = self.cluster_dir.config
         try:
-            variables = build_app_environment(config, self.cluster_dir.path.absolute().parent)
-            known = read_password_changes(self.cluster_dir.path.absolute().parent / "secrets")
+            variables = build_app_environment(config, self.cluster_dir.home)
+            known = read_password_changes(self.cluster_dir.home / "secrets")
             for each in machines.present:
                 last = (await machines.remotes[each.name].run(LAST_CHANGE)).out.strip()
                 refuse_outdated_directory(each.name, last, known)

@@ -72,15 +72,11 @@ class StagingDeploy:
 
     @property
     def password_file(self) -> Path:
-        return self._cluster_dir / "secrets" / SECRET
+        return self.cluster_dir.home / "secrets" / SECRET
 
     @property
     def _domain(self) -> str:
         return normalize_domain(self.cluster_dir.config.app.staging.domain)
-
-    @property
-    def _cluster_dir(self) -> Path:
-        return self.cluster_dir.path.absolute().parent
 
     def refuse_without_site(self) -> None:
         """Raise RequestWrong if flightmode.toml describes no staging site."""
@@ -106,7 +102,7 @@ class StagingDeploy:
         self._warn_of_shared_secrets()
         copy = await find_copy(self.cluster_dir, self.connect)
         self.report(f"using the staging copy on {copy.node}")
-        variables = build_staging_environment(config, self._cluster_dir, copy.url)
+        variables = build_staging_environment(config, self.cluster_dir.home, copy.url)
         at = config.nodes[copy.node].host, copy.staged.proxy_port
         site = select_staging_site(self.cluster_dir)
         async with connect_machines(site, self.connect, self.report) as machines:
@@ -128,9 +124,9 @@ class StagingDeploy:
         return DeployResult((name,), packed.release, previous, restarted, rollout.has_migrated)
 
     def _warn_of_shared_secrets(self) -> None:
-        ours = read_staging_secrets(self.cluster_dir.config, self._cluster_dir)
+        ours = read_staging_secrets(self.cluster_dir.config, self.cluster_dir.home)
         try:
-            theirs = read_app_secrets(self.cluster_dir.config, self._cluster_dir)
+            theirs = read_app_secrets(self.cluster_dir.config, self.cluster_dir.home)
         except FlightmodeError as failure:
             self.report(f"The secrets were not compared with production's: {failure.message}")
             return

@@ -11,6 +11,7 @@ from flightmode.parts.app.provision.units import RUN_SCRIPT, SLICE, render_app_u
 from flightmode.provision.desired_state import (
     PROXY,
     PUBLIC,
+    ROOT_OWNED,
     UNITS,
     DesiredFile,
     DesiredHost,
@@ -18,8 +19,6 @@ from flightmode.provision.desired_state import (
     HostRole,
     Ownership,
 )
-
-_ROOT_S = Ownership(0o755, "root:root")
 
 
 def add_environment(config: Config, home: Path, machine: str, bundle: HostBundle) -> HostBundle:
@@ -42,10 +41,10 @@ def add_app(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHos
         packages=tuple(dict.fromkeys((*host.packages, "dbus", *config.app.packages))),
         directories={
             **host.directories,
-            **dict.fromkeys((app_paths.DIRECTORY, app_paths.ROOT, app_paths.RELEASES), _ROOT_S),
+            **dict.fromkeys((app_paths.DIRECTORY, app_paths.ROOT, app_paths.RELEASES), ROOT_OWNED),
             app_paths.HOME: Ownership(0o700, f"{app_paths.USER}:{app_paths.USER}"),
         },
-        files=(*host.files, limits, DesiredFile(app_paths.RUN, RUN_SCRIPT.encode(), _ROOT_S)),
+        files=(*host.files, limits, DesiredFile(app_paths.RUN, RUN_SCRIPT.encode(), ROOT_OWNED)),
         app_files=(
             DesiredFile(
                 app_paths.ENVIRONMENT, render_environment_file(bundle.environment), Ownership(0o600, "root:root")

@@ -12,6 +12,7 @@ from flightmode.model.app_paths import STAGING
 from flightmode.parts.app.provision import staging_site_isolation
 from flightmode.provision.desired_state import (
     PUBLIC,
+    ROOT_OWNED,
     UNITS,
     DesiredFile,
     DesiredHost,
@@ -19,8 +20,6 @@ from flightmode.provision.desired_state import (
     Ownership,
     unit_files,
 )
-
-_OF_ROOT: Final = Ownership(0o755, "root:root")
 
 LIST_UNITS: Final = f"ls {UNITS} | sed -n '/^{STAGING.prefix}-.*[.]service$/p'"
 """Prints the site's units.  Those of the staging copy have no dash after the prefix."""
@@ -63,7 +62,7 @@ def add_staging_site(config: Config, host: DesiredHost, _: HostBundle) -> Desire
         packages=tuple(dict.fromkeys((*host.packages, *cache))),
         directories={
             **host.directories,
-            **dict.fromkeys((STAGING.directory, STAGING.root, STAGING.releases_dir), _OF_ROOT),
+            **dict.fromkeys((STAGING.directory, STAGING.root, STAGING.releases_dir), ROOT_OWNED),
             STAGING.home: Ownership(0o700, f"{STAGING.user}:{STAGING.user}"),
         },
         files=(*host.files, *files),

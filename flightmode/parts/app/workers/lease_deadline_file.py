@@ -5,7 +5,6 @@ lease.  The second line is the proxy's own memory.  It must be in /run, so that 
 """
 
 import asyncio
-import fcntl
 import json
 import os
 from collections.abc import Iterator
@@ -14,6 +13,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from flightmode.model.worker_lease import LeaseMemory, LeaseRow
+from flightmode.process.file_lock import try_lock_file
 
 
 class LeaseFile:
@@ -27,12 +27,7 @@ class LeaseFile:
         """Yield whether this process has the file.  Two proxies run during a takeover."""
         lock = os.open(f"{self._path}.lock", os.O_WRONLY | os.O_CREAT, 0o600)
         try:
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                is_ours = True
-            except BlockingIOError:
-                is_ours = False
-            yield is_ours
+            yield try_lock_file(lock)
         finally:
             os.close(lock)
 

@@ -26,7 +26,7 @@ _CERTIFICATE: Final = f"{cache.DIRECTORY}/tls/peer.pem"
 
 def _write_old_and_new(run: SecretRenewal) -> None:
     if cache.SECRET in run.record.old:
-        home = run.cluster_dir.path.absolute().parent
+        home = run.cluster_dir.home
         accepted = dict.fromkeys((*credentials.list_accepted_secrets(home), run.record.cache_secret))
         write_secret(home, cache.SECRET + BOTH, "".join(f"{x}\n" for x in accepted))
 
@@ -41,7 +41,7 @@ async def _renew_proxies(run: SecretRenewal) -> None:
 
 
 def _list_trials(checks: OldSecretChecks, source: str, target: str, trusted: str) -> Iterator[SecretTrial]:
-    config, home = checks.cluster_dir.config, checks.cluster_dir.path.absolute().parent
+    config, home = checks.cluster_dir.config, checks.cluster_dir.home
     found, node, tls = cache_of(config), config.nodes[target], credentials.cache_tls_dir(home, source)
     if found is None or not checks.with_cache:
         return

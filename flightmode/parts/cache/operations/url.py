@@ -22,4 +22,4 @@ def cache_url_for(cluster_dir: ClusterDir, machine: str | None, *, of_database: 
     if machine not in (None, *clients):
         text = f"{machine} has no address for the cache. These have one: {', '.join(clients)}"
         raise RequestWrong(text, hint=hint)
-    return build_url(cluster_dir.config, cluster_dir.path.absolute().parent)
+    return build_url(cluster_dir.config, cluster_dir.home)

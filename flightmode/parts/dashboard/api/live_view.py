@@ -12,9 +12,9 @@ from flightmode.api.routes.resource_limits_report import build_limits_answer
 from flightmode.api.server.auth import KNOWN, OWNER, OWNER_OR_DEPUTY, CallerKind
 from flightmode.api.state.response_cache import KEPT_S
 from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
-from flightmode.health.preflight import DAY_S
 from flightmode.health.preflight_facts import FlightExpectations, build_flight_facts
 from flightmode.model.first_aid import Remedy
+from flightmode.model.time_units import DAY_S
 from flightmode.parts.dashboard.api import diagram_layout
 from flightmode.parts.dashboard.api.cached_source import CachedSource
 from flightmode.parts.dashboard.api.diagram_machines import collect_machines

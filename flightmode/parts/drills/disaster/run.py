@@ -95,7 +95,7 @@ def plan_disaster_drill(
         raise RequestWrong(text, hint="flightmode drill disaster --help") from None
     claim_and_release_spares.raise_if_problems(find_address_conflicts(config, copy))
     assert config.backup.kind is not None
-    home = production.path.absolute().parent / "secrets"
+    home = production.home / "secrets"
     paths = {name: home / name for name in all_secret_names(config.backup.kind)}
     paths |= {} if passphrase is None else {PASSPHRASE: passphrase}
     secrets = {name: read_private_text(at) for name, at in paths.items()}

@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FaultRefused
+from flightmode.model.time_units import DAY_S
+from flightmode.process.file_lock import try_lock_file
 
-_DAY_S: Final = 86400.0
 _KEPT: Final = 1000
 """The ids in each file.  At the daily limit, this is almost three months."""
 BUSY: Final = "another drill's fault is still on there"
@@ -44,7 +45,7 @@ class FaultLedger:
             with self._hold_lock("ledger"):
                 is_new = not self.has_drill(drill_id)
                 if is_new:
-                    if why := (self._check_daily_limit() if _try_lock(lock.fileno()) else BUSY):
+                    if why := (self._check_daily_limit() if try_lock_file(lock.fileno()) else BUSY):
                         raise FaultRefused(why)
                     self._append_drill_id("made", drill_id)
             yield is_new
@@ -59,7 +60,7 @@ class FaultLedger:
 
     def _check_daily_limit(self) -> str:
         # A clock that was set back neither frees the limit, nor blocks drills for ever.
-        today = sum(abs(self._wall_s() - each) < _DAY_S for each in self._read_drill_ids("made").values())
+        today = sum(abs(self._wall_s() - each) < DAY_S for each in self._read_drill_ids("made").values())
         text = f"it has made {today} faults in the last 24 hours, which is the limit"
         return text if today >= self._most else ""
 
@@ -68,7 +69,7 @@ class FaultLedger:
         with (self._directory / f"{name}.lock").open("w") as lock:
             if waits:
                 fcntl.flock(lock, fcntl.LOCK_EX)
-            yield waits or _try_lock(lock.fileno())
+            yield waits or try_lock_file(lock.fileno())
 
     def _read_drill_ids(self, name: str) -> dict[str, float]:
         path = self._directory / f"{name}.json"
@@ -93,11 +94,3 @@ class FaultLedger:
             os.fsync(directory)
         finally:
             os.close(directory)
-
-
-def _try_lock(descriptor: int) -> bool:
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Final
 
 from flightmode.health.hooks import PartReadiness
-from flightmode.health.preflight import DAY_S, FlightCheck
+from flightmode.health.preflight import FlightCheck
 from flightmode.model.drill import (
     DrillKind,
     DrillResultHistory,
@@ -16,6 +16,7 @@ from flightmode.model.drill import (
     DrillWindow,
 )
 from flightmode.model.format_duration import humanize_duration
+from flightmode.model.time_units import DAY_S
 from flightmode.parts.drills.rules.alert_suppression import is_drilled_failover
 
 OLD_S: Final = 90 * DAY_S

@@ -1,7 +1,6 @@
 """Keeps the last plan that HAProxy has accepted, with its files and its haproxy.cfg."""
 
 import asyncio
-import fcntl
 import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
@@ -13,6 +12,7 @@ from flightmode.model.haproxy import HaproxyPlan
 from flightmode.parts.entry.haproxy.validate import PROGRAM, validate_config
 from flightmode.parts.entry.rules.haproxy_config import render_haproxy_config
 from flightmode.pki.private_files import make_private_directory, write_private
+from flightmode.process.file_lock import try_lock_file
 from flightmode.store import codec
 
 
@@ -30,7 +30,7 @@ class EntryStateDir:
         make_private_directory(self._path)
         handle = os.open(self._path, os.O_RDONLY)
         try:
-            while not _try_lock(handle):  # noqa: ASYNC110 - another process holds it
+            while not try_lock_file(handle):  # noqa: ASYNC110 - another process holds it
                 await asyncio.sleep(0.05)
             yield
         finally:
@@ -101,11 +101,3 @@ class EntryStateDir:
             os.fsync(handle)
         finally:
             os.close(handle)
-
-
-def _try_lock(handle: int) -> bool:
-    try:
-        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True

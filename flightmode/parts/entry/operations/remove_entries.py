@@ -62,7 +62,7 @@ async def remove_entries(rollout: Rollout) -> int:
             plan = plan_entry_removal(host)
             await run_plans([plan], remotes, NOTHING_NEW, report)
         steps += len(plan.steps)
-        shutil.rmtree(entry_tls_dir(cluster_dir.path.absolute().parent, host.name).parent, ignore_errors=True)
+        shutil.rmtree(entry_tls_dir(cluster_dir.home, host.name).parent, ignore_errors=True)
     if hosts and site is None:
         report(Caution("The web entry is removed. Its DNS records stay as they are."))
     return steps

@@ -10,14 +10,14 @@ from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
 from flightmode.model.entry import is_covered_by_certificate
 from flightmode.model.format_duration import humanize_duration
+from flightmode.model.time_units import DAY_S
 from flightmode.parts.entry.rules.overview_queries import has_fresh_records
 from flightmode.parts.entry.rules.site_facts import FOLLOWS_S, SiteFacts, site_facts_of
 
-_DAY_S: Final = 86400.0
-_WARN_S: Final = 30 * _DAY_S
-_OWN_WARN_S: Final = 21 * _DAY_S
+_WARN_S: Final = 30 * DAY_S
+_OWN_WARN_S: Final = 21 * DAY_S
 """Later than the 30 days at which other tools renew a certificate."""
-_ALARM_S: Final = 7 * _DAY_S
+_ALARM_S: Final = 7 * DAY_S
 _RETRY_S: Final = 3600.0
 """How long a renewal may fail or be late.  The authority has short outages."""
 _FIRST_S: Final = 600.0

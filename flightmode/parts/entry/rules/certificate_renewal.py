@@ -20,9 +20,8 @@ from flightmode.model.entry import (
     is_covered_by_certificate,
     is_wildcard,
 )
+from flightmode.model.time_units import DAY_S, HOUR_S
 
-HOUR_S: Final = 3600.0
-DAY_S: Final = 24 * HOUR_S
 WEEK_S: Final = 7 * DAY_S
 CERTIFICATES_A_WEEK: Final = 5
 """Let's Encrypt's limit for one set of names.  The last one is kept for a site that has none."""

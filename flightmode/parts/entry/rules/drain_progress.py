@@ -12,7 +12,11 @@ from flightmode.model.entry_overview import EntryOverview
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.plural import format_count
 from flightmode.parts.entry.rules.address_health import health_by_address
-from flightmode.parts.entry.rules.floating_drain_progress import explain_remaining_traffic, explain_unserved_address
+from flightmode.parts.entry.rules.floating_drain_progress import (
+    append_reason,
+    explain_remaining_traffic,
+    explain_unserved_address,
+)
 from flightmode.parts.entry.rules.overview_queries import (
     EntriesByLiveness,
     cache_time_left_s,
@@ -155,7 +159,7 @@ def list_readiness_waits(seen: EntryOverview) -> list[PendingCondition]:
         if report.in_maintenance and seen.wishes.maintenance is None:
             waits.append(PendingCondition("orders", name, f"{name} still shows the maintenance page"))
         if lack := _describe_missing_cert(seen, name, report):
-            waits.append(PendingCondition("certificate", name, _append_reason(lack, seen.certificate.problem)))
+            waits.append(PendingCondition("certificate", name, append_reason(lack, seen.certificate.problem)))
     # What concerns the whole site was found once for each machine.
     return list({each.text: each for each in waits}.values())
 
@@ -191,7 +195,7 @@ def _waits_for_revision(seen: EntryOverview, entries: EntriesByLiveness, revisio
         yield PendingCondition("entry", name, why)
     for name, report in entries.living.items():
         if report.obeys < revision:
-            text = _append_reason(f"the entry on {name} has not followed yet", report.problem)
+            text = append_reason(f"the entry on {name} has not followed yet", report.problem)
             yield PendingCondition("orders", name, text)
 
 
@@ -203,7 +207,7 @@ def _waits_for_routing(name: str, report: EntryReport, machine: str) -> Iterator
         yield PendingCondition("orders", name, f"the entry on {name} does not send to {machine} yet")
     elif not app.is_up:
         text = f"the application on {machine} fails the health check of {name}"
-        yield PendingCondition("application", machine, _append_reason(text, app.evidence))
+        yield PendingCondition("application", machine, append_reason(text, app.evidence))
 
 
 def _waits_for_dns_removal(seen: EntryOverview, machine: str) -> Iterator[PendingCondition]:
@@ -216,7 +220,7 @@ def _waits_for_dns_removal(seen: EntryOverview, machine: str) -> Iterator[Pendin
         if holding:
             is_last = any(each.kind == "A" and len(each.values) == 1 for each in holding)
             why = seen.dns.problem or ("the last address is never removed" if is_last else "")
-            yield PendingCondition("dns", machine, _append_reason(f"{address} is still in DNS", why))
+            yield PendingCondition("dns", machine, append_reason(f"{address} is still in DNS", why))
 
 
 def _waits_for_ttl_expiry(seen: EntryOverview, machine: str, seen_out_s: float) -> Iterator[PendingCondition]:
@@ -239,7 +243,7 @@ def _waits_for_dns_addition(seen: EntryOverview, machine: str) -> Iterator[Pendi
             return
         if not published:
             why = seen.dns.problem or health[address].failure_description
-            yield PendingCondition("dns", machine, _append_reason(f"{address} is not in DNS yet", why))
+            yield PendingCondition("dns", machine, append_reason(f"{address} is not in DNS yet", why))
 
 
 def _is_routing_managed(seen: EntryOverview) -> bool:
@@ -249,12 +253,8 @@ def _is_routing_managed(seen: EntryOverview) -> bool:
 
 def _unknown_dns_wait(seen: EntryOverview, machine: str) -> PendingCondition:
     text = f"no node knows whether {machine} is in DNS"
-    return PendingCondition("dns", machine, _append_reason(text, seen.dns.problem))
+    return PendingCondition("dns", machine, append_reason(text, seen.dns.problem))
 
 
 def _describe_down_entries(entries: EntriesByLiveness) -> list[str]:
     return [f"The entry on {name} is down. It follows when it is back." for name in entries.down]
-
-
-def _append_reason(text: str, reason: str) -> str:
-    return f"{text}: {reason}" if reason else text

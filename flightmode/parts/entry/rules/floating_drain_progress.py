@@ -23,7 +23,7 @@ def explain_remaining_traffic(seen: EntryOverview, machine: str) -> str:
         report = classify_entries(seen).living.get(machine)
         if report is None or report.announces is False:
             return ""
-        return _append_reason(f"{machine} has not withdrawn {floating.address} yet", report.hook_problem)
+        return append_reason(f"{machine} has not withdrawn {floating.address} yet", report.hook_problem)
     if floating_address_holder(seen) == machine:
         return f"{floating.address} is still on {machine}: it only moves to a healthy entry"
     return _explain_missing_holder(seen)
@@ -35,7 +35,7 @@ def explain_unserved_address(seen: EntryOverview, machine: str) -> str:
     assert floating is not None
     address, report = floating.address, classify_entries(seen).living.get(machine)
     if floating.is_anycast and report is not None and not report.announces:
-        return _append_reason(f"{machine} does not announce {address} yet", report.hook_problem)
+        return append_reason(f"{machine} does not announce {address} yet", report.hook_problem)
     if not floating.is_anycast and floating_address_holder(seen) != machine:
         return _explain_missing_holder(seen)
     if why := explain_dead_address(seen.site, seen.probes, machine, 0.0):
@@ -49,8 +49,9 @@ def _explain_missing_holder(seen: EntryOverview) -> str:
     if floating_address_holder(seen):
         return ""
     where = seen.floating.wanted or "a healthy entry"
-    return _append_reason(f"{seen.site.floating.address} is not on {where} yet", seen.floating.problem)
+    return append_reason(f"{seen.site.floating.address} is not on {where} yet", seen.floating.problem)
 
 
-def _append_reason(text: str, reason: str) -> str:
+def append_reason(text: str, reason: str) -> str:
+    """Add the reason to the text, if there is one."""
     return f"{text}: {reason}" if reason else text

@@ -13,6 +13,7 @@ import structlog
 
 from flightmode.errors import AcmeError, DnsError, DutyLost, OrderFailed
 from flightmode.model.entry import CertificateSubject, DnsDutyState, SiteCertificate
+from flightmode.model.time_units import DAY_S, HOUR_S
 from flightmode.parts.entry.acme.port import AcmeAuthority
 from flightmode.parts.entry.rules import certificate_renewal
 from flightmode.parts.entry.steward.dns_challenge import DnsChallenge
@@ -29,9 +30,9 @@ EVERY_S: Final = 1.0
 LASTS_S: Final = 60.0
 READ_EVERY_S: Final = 600.0
 """The longest time between two reads of etcd."""
-ASK_EVERY_S: Final = 6 * certificate_renewal.HOUR_S
+ASK_EVERY_S: Final = 6 * HOUR_S
 """How often the authority is asked for its time and its advice, unless it says otherwise."""
-_ASK_RANGE_S: Final = (60.0, certificate_renewal.DAY_S)
+_ASK_RANGE_S: Final = (60.0, DAY_S)
 _ASK_AGAIN_RANGE_S: Final = (10.0, 900.0)
 """After a failure, the pause doubles within this range."""
 _RECHECK_S: Final = 60.0
@@ -115,7 +116,7 @@ class CertificateDuty:
         except AcmeError as failure:
             self._silence = failure.message
             self._ask_again_s = _clamp(2 * self._ask_again_s, _ASK_AGAIN_RANGE_S)
-            pause_s = _clamp(failure.retry_after_s, (self._ask_again_s, certificate_renewal.DAY_S))
+            pause_s = _clamp(failure.retry_after_s, (self._ask_again_s, DAY_S))
             self._ask_s = self._clocks.now_s() + pause_s
             _log.warning("no advice from the certificate authority", why=failure.message)
             return stored

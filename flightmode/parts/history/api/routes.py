@@ -16,6 +16,7 @@ from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS
 from flightmode.errors import RecordUnavailable, RequestWrong
 from flightmode.model import history_record
 from flightmode.model.history_record import HistoryPage, HistorySeries, RecorderStatus, SamplesPage, UptimePage
+from flightmode.model.time_units import HOUR_S
 from flightmode.parts.history.api.state_change_buffer import ChangeTracker
 from flightmode.parts.history.recorder.reader import MOST_POINTS, RecordReader
 from flightmode.store import codec
@@ -25,7 +26,6 @@ T = TypeVar("T")
 _MOST_WAITING: Final = 32
 LAST_S: Final = 1e11
 """Later than any real time, and earlier than a time in milliseconds."""
-_HOUR_S: Final = 3600.0
 
 
 class RecordAnswer(RootModel[HistoryPage]):
@@ -158,7 +158,7 @@ class RecordRoutes:
     def _parse_period(self, request: Request) -> tuple[float, float]:
         wall_s = 0.0 if self._reader is None else self._reader.wall_s()
         to_s = parse_query_number(request, "to", wall_s, 0, LAST_S)
-        from_s = parse_query_number(request, "from", max(to_s - _HOUR_S, 0.0), 0, LAST_S)
+        from_s = parse_query_number(request, "from", max(to_s - HOUR_S, 0.0), 0, LAST_S)
         if from_s > to_s:
             raise RequestWrong("from must not be later than to")
         return from_s, to_s

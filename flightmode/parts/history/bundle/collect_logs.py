@@ -65,7 +65,7 @@ async def collect_from_machine(cluster_dir: ClusterDir, name: str, from_s: float
 
 def _is_local_demo_host(cluster_dir: ClusterDir, name: str) -> bool:
     """Whether it is a host of a demo, which has a directory of its own beside the toml."""
-    home = cluster_dir.path.absolute().parent / name
+    home = cluster_dir.home / name
     return cluster_dir.node_locations(name).state_dir.parent.resolve() == home.resolve() and home.is_dir()
 
 

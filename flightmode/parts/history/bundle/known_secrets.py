@@ -31,7 +31,7 @@ _PEM: Final = re.compile(r"-----(?:BEGIN|END) [A-Z ]+-----")
 
 def read_local_secrets(cluster_dir: ClusterDir) -> set[str]:
     """Return the values in the operator's directory.  Raises BundleUnsafe if one can't be read."""
-    config, home = cluster_dir.config, cluster_dir.path.absolute().parent
+    config, home = cluster_dir.config, cluster_dir.home
     named = (config.app.secrets_file, config.app.staging.secrets_file)
     found = set[str]()
     try:

@@ -37,6 +37,6 @@ def open_status_bucket(cluster_dir: ClusterDir) -> StatusBucket:
     if not cluster_dir.config.status_page.bucket:
         text = f"{cluster_dir.path} has no bucket in [status_page]"
         raise RequestWrong(text, hint=f"sensible-editor {shell_quote(cluster_dir.path)}")
-    secrets_dir = cluster_dir.path.absolute().parent / "secrets"
+    secrets_dir = cluster_dir.home / "secrets"
     read_access_key(secrets_dir, read_secret)
     return StatusBucket(cluster_dir.config.status_page, secrets_dir, read_secret)

@@ -22,6 +22,7 @@ from flightmode.parts.imports.postgres.temporary_target_database import ImportRe
 from flightmode.pki import write_private
 from flightmode.polling import Poll
 from flightmode.postgres.settings import PostgresConfig
+from flightmode.process.file_lock import try_lock_file
 
 _STOP_S: Final = 120.0
 _POLL_S: Final = 0.2
@@ -37,10 +38,8 @@ class ImportLock:
     def hold(self, database: str | None) -> Iterator[None]:
         """Hold the lock.  Raises ImportOpen."""
         with self._path.open("a") as file:
-            try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                raise ImportOpen("another import is running on the primary") from None
+            if not try_lock_file(file.fileno()):
+                raise ImportOpen("another import is running on the primary")
             file.truncate(0)
             print(json.dumps([os.getpid(), database]), file=file, flush=True)
             try:

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
+from flightmode.model.plural import join_first_names
 from flightmode.parts.imports.postgres.search_path_dependents import CodeDefinition
 from flightmode.parts.imports.postgres.source_address_and_provider import OTHER, PostgresProvider
 
@@ -13,8 +14,7 @@ _SHOWN: Final = 8
 def format_name_list(names: Iterable[object]) -> str:
     """Join the first few names, and count the rest."""
     every = [str(each) for each in names]
-    more = f" and {len(every) - _SHOWN} more" if len(every) > _SHOWN else ""
-    return ", ".join(every[:_SHOWN]) + more
+    return join_first_names(every, _SHOWN)
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from psycopg.conninfo import make_conninfo
 
 from flightmode.config.derived_values import list_database_nodes
 from flightmode.errors import FlightmodeError, HostRefused, PostgresError, RequestWrong, error_from_code
+from flightmode.model.api_and_ssh_address import bracket_ipv6
 from flightmode.model.staging_copy_record import StagingCopyRecord
 from flightmode.operations.backups.parse_time import format_utc
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
@@ -176,10 +177,9 @@ def _build_connection_url(host: str, port: int, password: str, database: str, ow
     `channel_binding` makes the server prove that it knows the password,
     which rules out a man in the middle.
     """
-    where = f"[{host}]" if ":" in host else host
     who = f"{quote(os.fsencode(owner), safe='')}:{quote(password, safe='')}"
     path = quote(os.fsencode(database), safe="")
-    return f"postgresql://{who}@{where}:{port}/{path}?sslmode=require&channel_binding=require"
+    return f"postgresql://{who}@{bracket_ipv6(host)}:{port}/{path}?sslmode=require&channel_binding=require"
 
 
 Here = Callable[[str], StagingCopyManager]

@@ -13,11 +13,11 @@ from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.settings import STAND_IN, PostgresConfig
 from flightmode.postgres.sql.connection import Connection
 from flightmode.postgres.sql.non_utf8_names import list_databases
+from flightmode.postgres.sql.queries import NO_TIMEOUTS
 from flightmode.postgres.sql.temporary_role import run_statement
 
 _POLL_S: Final = 0.02
 _HERE: Final = "SELECT oid FROM pg_database WHERE datname = current_database()"
-_PATIENT: Final = "SET lock_timeout = 0; SET statement_timeout = 0"
 _READERS: Final = "_to_xml|ts_stat|ts_rewrite|lo_get|lo_open|crosstab|connectby|xpath_table"
 """These compiled functions read what their argument names."""
 _SUSPECTS: Final = rf"""
@@ -77,7 +77,7 @@ async def list_untrusted_code(config: PostgresConfig) -> dict[int, list[Untruste
     found = {}
     for database in await list_databases(config, templates=True):
         async with open_short_session(config, database) as link:
-            await run_statement(link, f"{_PATIENT}; SELECT pg_stat_reset()")
+            await run_statement(link, f"{NO_TIMEOUTS}; SELECT pg_stat_reset()")
             ((oid,),) = await run_statement(link, _HERE)
             found[oid] = [UntrustedCode(*row) for row in await run_statement(link, _SUSPECTS)]
     return found
@@ -85,7 +85,7 @@ async def list_untrusted_code(config: PostgresConfig) -> dict[int, list[Untruste
 
 async def wait_for_call_stats(link: Connection) -> None:
     """A session reports its counts when it ends, and psql does not wait for that."""
-    await run_statement(link, _PATIENT)
+    await run_statement(link, NO_TIMEOUTS)
     while await run_statement(link, _STILL_THERE):  # noqa: ASYNC110
         await asyncio.sleep(_POLL_S)
 

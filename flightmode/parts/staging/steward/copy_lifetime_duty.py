@@ -5,7 +5,6 @@ deletes it, so an unfinished copy without a lock was abandoned.
 """
 
 import asyncio
-import fcntl
 import os
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -19,6 +18,7 @@ from flightmode.errors import RequestOpen
 from flightmode.model.staging_copy_record import StagingCopyRecord
 from flightmode.pki.private_files import write_private
 from flightmode.polling import Poll
+from flightmode.process.file_lock import try_lock_file
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
@@ -85,7 +85,7 @@ class StagingRecordFile:
         try:
             self._set_owner(self._lock)
             async for _ in Poll(patience_s, _POLL_S):
-                if _try_lock(number):
+                if try_lock_file(number):
                     break
             else:
                 text = "a staging copy is being created or deleted on that node"
@@ -93,14 +93,6 @@ class StagingRecordFile:
             yield
         finally:
             os.close(number)
-
-
-def _try_lock(number: int) -> bool:
-    try:
-        fcntl.flock(number, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
 
 
 async def discard_copy(remove: Callable[[], Awaitable[None]], book: StagingRecordFile) -> None:

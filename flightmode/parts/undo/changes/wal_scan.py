@@ -16,9 +16,9 @@ from flightmode.parts.undo.changes.wal_record import WalRecord, read_wal_record
 from flightmode.parts.undo.changes.waldump_parser import MANAGERS, CommittedTransaction, TransactionTally, last_lsn
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
+from flightmode.postgres.wal.waldump import WALDUMP_ENVIRONMENT
 
 _BATCH_BYTES: Final = 64 << 20
-_ENVIRONMENT: Final = {"LC_ALL": "C", "TZ": "UTC"}
 
 Provide = Callable[[int, Path], Awaitable[str | None]]
 """Writes the segment with a number to a file.  Returns None, or why it can't be had."""
@@ -142,7 +142,7 @@ class WalScan:
         argv = (str(config.bin_dir / "pg_waldump"), *where, *(f"--rmgr={m}" for m in MANAGERS))
         user = process.ProgramUser(config.uid, config.gid)
         try:
-            ended = await process.stream_program(argv, _ENVIRONMENT, take, user=user)
+            ended = await process.stream_program(argv, WALDUMP_ENVIRONMENT, take, user=user)
         except OSError as error:
             raise PostgresCommandFailed(f"{argv[0]}: {error}") from None
         return None if ended.status == 0 else ended.complaint.strip()

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
@@ -34,7 +34,7 @@ from tests.unit.config.test_entry_edit import TEXT
 from tests.unit.provision.test_plan import BUNDLE
 
 CONFIG = parse_config(f'{TEXT}[app]\ncommand = "serve"\n')
-HERE = cast(ClusterDir, SimpleNamespace(config=CONFIG, path=Path("/c/flightmode.toml")))
+HERE = ClusterDir(CONFIG, Path("/c/flightmode.toml"))
 RESTART, RELEASE, REMOVE = AppWork.RESTART, AppWork.RELEASE, AppWork.REMOVE
 NAMES = {
     unit_change_commands.BEGIN: "save",

@@ -16,8 +16,9 @@ from flightmode.model.entry import (
     SiteCertificate,
     strip_wildcard,
 )
+from flightmode.model.time_units import DAY_S, HOUR_S
 from flightmode.parts.entry.acme.port import RenewalAdvice
-from flightmode.parts.entry.rules.certificate_renewal import DAY_S, HOUR_S, WEEK_S, IssuedCertificate, build_subject
+from flightmode.parts.entry.rules.certificate_renewal import WEEK_S, IssuedCertificate, build_subject
 from flightmode.parts.entry.steward.certificate_duty import CertificateDuty
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.steward.loop import StewardClocks

@@ -7,7 +7,8 @@ import pytest
 
 from flightmode.errors import DnsError, DnsRefused
 from flightmode.model.entry import CertificateSubject, ChallengeRecord, DnsDutyState, DnsRecordSet, EntrySite, OpenOrder
-from flightmode.parts.entry.rules.certificate_renewal import HOUR_S, IssuedCertificate, build_subject
+from flightmode.model.time_units import HOUR_S
+from flightmode.parts.entry.rules.certificate_renewal import IssuedCertificate, build_subject
 from flightmode.parts.entry.steward.certificate_duty import CertificateDuty
 from flightmode.parts.entry.steward.dns_challenge import DnsChallenge
 from flightmode.parts.entry.store.records import EntryRecords

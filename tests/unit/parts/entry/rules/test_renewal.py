@@ -13,10 +13,9 @@ from flightmode.model.entry import (
     OpenOrder,
     SiteCertificate,
 )
+from flightmode.model.time_units import DAY_S, HOUR_S
 from flightmode.parts.entry.rules import certificate_renewal
 from flightmode.parts.entry.rules.certificate_renewal import (
-    DAY_S,
-    HOUR_S,
     WEEK_S,
     IssuedCertificate,
     RenewalBackoff,
