@@ -44,7 +44,7 @@ _HOG = "import os; who = os.getppid()\nwhile os.getppid() == who: sum(range(100_
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class CalmOptions:
     """What to run."""
 
     minutes: float
@@ -92,7 +92,7 @@ def main(
         lab: Lab = NamespaceLab(hosts) if namespaces else LoopbackLab(hosts)
         if distance is not None:
             lab = far.distant_lab(hosts, distance, congestion, logs)
-        seen = asyncio.run(_watch(lab, Wish(minutes, clients, hogs, backups, timeline)))
+        seen = asyncio.run(_watch(lab, CalmOptions(minutes, clients, hogs, backups, timeline)))
     print(f"{minutes:g} minutes, {clients} clients, {hogs} hogs, {distance or 'no distance'}")
     _report(seen)
     sys.exit(0 if seen.verdict.is_consistent and not seen.failovers and not seen.errors else 1)
@@ -115,23 +115,23 @@ def _report(seen: Watched) -> None:
     print(f"errors behind the proxy: {len(seen.errors)}", *sorted({*seen.errors}), sep="\n  ")
 
 
-async def _watch(lab: Lab, wish: Wish) -> Watched:
+async def _watch(lab: Lab, options: CalmOptions) -> Watched:
     clock = SystemClock()
     async with (
         lab,
-        DemoCluster(lab, POSTGRES, backups=wish.backups and far.backups_in(lab)) as cluster,
+        DemoCluster(lab, POSTGRES, backups=options.backups and far.backups_in(lab)) as cluster,
     ):
         if isinstance(lab, ChaosLab):
             for name in NODES:
                 await asyncio.to_thread(lab.disks.put_under, name, cluster.directory / name)
         await cluster.start()
         await cluster.make_database()
-        async with _clients(cluster, wish.clients, clock) as workload:
+        async with _clients(cluster, options.clients, clock) as workload:
             await workload.create_tables()
             workload.start()
-            await _each_has_written(workload, wish.clients)
+            await _each_has_written(workload, options.clients)
             began_s = clock.now_s()
-            states = await _beside_hogs(cluster, wish)
+            states = await _beside_hogs(cluster, options)
             ended_s = clock.now_s()
             await workload.stop()
             imbalance = await workload.read_imbalance()
@@ -139,7 +139,7 @@ async def _watch(lab: Lab, wish: Wish) -> Watched:
         written = [each for each in _written(workload) if began_s < each.ended_s < ended_s]
         moments = sorted((began_s, *(each.ended_s for each in written), ended_s))
         gaps = [WriteGap(a, b) for a, b in pairwise(moments)]
-        if wish.timeline:
+        if options.timeline:
             print(failover_timeline.around(cluster, max(gaps, key=lambda g: g.length_s), clock))
     faults = workload.faults if isinstance(workload, ProxiedWorkload) else []
     errors = [f"{each.sqlstate or 'connection lost'}: {each.message}" for each in faults]
@@ -165,9 +165,9 @@ async def _each_has_written(workload: ProxiedWorkload | DirectWorkload, clients:
             await asyncio.sleep(_LOOK_S)
 
 
-async def _beside_hogs(cluster: DemoCluster, wish: Wish) -> list[ClusterState]:
-    until_s = time.monotonic() + wish.minutes * 60
-    busy = [await _hog() for _ in range(wish.hogs)]
+async def _beside_hogs(cluster: DemoCluster, options: CalmOptions) -> list[ClusterState]:
+    until_s = time.monotonic() + options.minutes * 60
+    busy = [await _hog() for _ in range(options.hogs)]
     try:
         return await _states(cluster, until_s)
     finally:

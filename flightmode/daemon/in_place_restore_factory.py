@@ -31,7 +31,7 @@ _SERVES_S = PAUSE_S + 300.0
 _POLL_S = 0.2
 
 
-class _RestoreRequests:
+class _ApiRestoreRequests:
     """Sends the requests of an in-place restore to the nodes' API."""
 
     def __init__(self, cluster: ClusterClient, me: str) -> None:
@@ -77,7 +77,7 @@ async def restore_cluster_in_place(
         going = InPlaceRestore(
             terms=RestoreTerms(me, cluster_dir.config.cluster.name, policy.database_nodes, store),
             restoring=restoring,
-            asks=_RestoreRequests(cluster, me),
+            asks=_ApiRestoreRequests(cluster, me),
             stop=stop,
             report=report,
         )

@@ -61,7 +61,7 @@ class HistoryEventKind(StrEnum):
     ALERT_ACKNOWLEDGED = "alert_acknowledged"
     """By `who`."""
     ALERT_RESOLVED = "alert_resolved"
-    DEED = "deed"
+    AUDIT_ENTRY = "deed"
     """`who` did `text`.  `code` is its first word, like `switchover`."""
     DEPLOY = "deploy"
     """`code` is `deploy` or `rollback`, `id` the release, `level` `began`, `done` or `failed`."""

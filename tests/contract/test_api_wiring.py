@@ -183,7 +183,7 @@ async def test_the_agent_s_decisions_reach_the_steward_and_its_record_is_served(
 ) -> None:
     config, deed = (
         alone(tmp_path, monkeypatch),
-        HistoryEvent(WALL_S, HistoryEventKind.DEED, "jo paused"),
+        HistoryEvent(WALL_S, HistoryEventKind.AUDIT_ENTRY, "jo paused"),
     )
     tls = client_context(tmp_path / "tls", "node")
     with closing(RecordWriter(locations_of(config, "ams").state_dir / FILE)) as writer:

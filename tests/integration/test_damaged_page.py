@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.api.routes.backups import BackupWish, build_backups_answer, request_backup
+from flightmode.api.routes.backups import BackupBody, build_backups_answer, request_backup
 from flightmode.cli.output import render_backup_status
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
@@ -66,7 +66,7 @@ class Leader:
 
     async def back_up(self, *, full: bool = True) -> dict[str, Any]:
         """Do what `flightmode backup now` does."""
-        asked = await request_backup(self.store, "main", BackupWish(full=full), "operator")
+        asked = await request_backup(self.store, "main", BackupBody(full=full), "operator")
 
         async def ended() -> bool:
             return bool((await self.look())["wish"] == asked.id)

@@ -27,7 +27,7 @@ _BETWEEN_S: Final = 6 * 3600.0
 so at most one hour in six is paused."""
 
 
-class DeedStatus(ApiAnswer):
+class AuditEntryAnswer(ApiAnswer):
     """Something that a person did."""
 
     who: str = Field(
@@ -54,7 +54,7 @@ async def append_audit_entry(store: Store, cluster: str, audit_entry: AuditEntry
         )
 
 
-async def read_audit_entries(store: Store, cluster: str) -> tuple[DeedStatus, ...]:
+async def read_audit_entries(store: Store, cluster: str) -> tuple[AuditEntryAnswer, ...]:
     """Return the log, oldest first.  Raises StoreUnknown.
 
     It includes the acknowledgements that no steward has copied from the alert book yet.
@@ -62,7 +62,7 @@ async def read_audit_entries(store: Store, cluster: str) -> tuple[DeedStatus, ..
     key = keys.duty_report(cluster, DUTY)
     book = codec.load_from_snapshot(AlertBook, await store.read(key), key) or AlertBook()
     found = (await read_audit_log(store, cluster)).deeds.add_missing_entries(list_ack_audit_entries(book))
-    return tuple(DeedStatus(who=e.who, what=e.what, wall_s=e.wall_s) for e in found.deeds)
+    return tuple(AuditEntryAnswer(who=e.who, what=e.what, wall_s=e.wall_s) for e in found.deeds)
 
 
 def check_deputy_may_pause(log: AuditLogRecord, for_s: float, wall_s: float, owner: str) -> None:

@@ -29,7 +29,7 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store, StoreSnapshot
 
 
-class BackupWish(BaseModel):
+class BackupBody(BaseModel):
     """Make a backup now, regardless of the schedule."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
@@ -223,7 +223,7 @@ def _build_backup_status(backup: BaseBackup) -> BackupStatus:
     )
 
 
-async def request_backup(store: Store, cluster: str, request: BackupWish, caller: str) -> BackupAccepted:
+async def request_backup(store: Store, cluster: str, request: BackupBody, caller: str) -> BackupAccepted:
     """Request a backup, replacing any earlier request.  Raises StoreUnknown."""
     kind = BackupKind.FULL if request.full else BackupKind.INCREMENTAL
     asked = BackupRequest(uuid.uuid4().hex, kind, caller)

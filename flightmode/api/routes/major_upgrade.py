@@ -23,7 +23,7 @@ from flightmode.model.major_upgrade import PATH
 from flightmode.store.port import Store
 
 
-class MajorUpgradeWish(bodies.StrictBody):
+class MajorUpgradeBody(bodies.StrictBody):
     """Upgrade PostgreSQL to a newer major version."""
 
     major: int = Field(ge=15, le=99, description="The new major.")
@@ -49,7 +49,7 @@ _REQUEST_UPGRADE: Final = POST(
         409: "A flight is on, a drill is running, or another upgrade was just requested.",
     },
     bodies.Accepted,
-    MajorUpgradeWish,
+    MajorUpgradeBody,
 )
 
 
@@ -73,7 +73,7 @@ class MajorUpgradeRoutes:
 
     async def request_upgrade(self, request: HttpRequest) -> Response:
         caller, kind = caller_of(request).name, RequestKind.MAJOR_UPGRADE
-        body, wall_s = await bodies.parse_body(request, MajorUpgradeWish), self.agent.wall_s()
+        body, wall_s = await bodies.parse_body(request, MajorUpgradeBody), self.agent.wall_s()
         flight = await read_latest_flight(self.store, self.cluster)
         if flight is not None and flight.is_flying(wall_s):
             raise RequestOpen("a flight is on, so the owner could not help", hint="flightmode land")

@@ -11,8 +11,8 @@ from flightmode.api.routes import alerts, audit_log, bodies
 from flightmode.api.routes.ack_page import AckLinkRoutes
 from flightmode.api.routes.backups import (
     BackupAccepted,
+    BackupBody,
     Backups,
-    BackupWish,
     RehearsalBody,
     build_backups_answer,
     request_backup,
@@ -40,7 +40,7 @@ _START_BACKUP: Final = POST(
     "Make a backup now.",
     {202: "Accepted. When it ends, `GET /backups` shows its id as `wish`.", **BAD_REQUEST},
     BackupAccepted,
-    BackupWish,
+    BackupBody,
     admits=OWNER,
 )
 _START_REHEARSAL: Final = POST(
@@ -169,7 +169,7 @@ class StewardRoutes:
 
     async def start_backup(self, request: Request) -> Response:
         caller = caller_of(request).name
-        body = await bodies.parse_body(request, BackupWish)
+        body = await bodies.parse_body(request, BackupBody)
         accepted = await request_backup(self.store, self.cluster, body, caller)
         return JSONResponse(accepted.model_dump(), 202)
 

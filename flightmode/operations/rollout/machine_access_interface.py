@@ -94,7 +94,7 @@ class ClusterAccess(Protocol):
         """
 
 
-class _NetworkAccess:
+class _NetworkClusterAccess:
     """Implements `ClusterAccess` with the nodes' APIs and SSH."""
 
     async def fetch_status(self, cluster_dir: ClusterDir) -> Status:
@@ -171,4 +171,4 @@ class _NetworkAccess:
         return await rolling.update_all(primary_last=primary_last)
 
 
-NETWORK: Final[ClusterAccess] = _NetworkAccess()
+NETWORK: Final[ClusterAccess] = _NetworkClusterAccess()

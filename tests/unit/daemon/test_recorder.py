@@ -53,6 +53,6 @@ async def test_a_node_s_facts_reach_its_record(
         recording.cancel()
         await asyncio.wait({recording})
     assert [each.wall_s for each in found if each.code == "machine"] == [WALL_S - 100]
-    assert HistoryEventKind.DEED in {each.kind for each in found}
+    assert HistoryEventKind.AUDIT_ENTRY in {each.kind for each in found}
     assert {each.args[0] for each in nodes.fetch_latest_sample.await_args_list} == peers
     nodes.close.assert_awaited_once()

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.api.routes.backups import BackupWish, build_backups_answer, request_backup
+from flightmode.api.routes.backups import BackupBody, build_backups_answer, request_backup
 from flightmode.errors import ArchiveUnreachable, StoreUnknown
 from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
@@ -288,7 +288,7 @@ class Stage:
 
     async def backs_up(self, *, full: bool = True) -> None:
         store = MemoryStore(self.world.cluster)
-        asked = await request_backup(store, "main", BackupWish(full=full), "ada")
+        asked = await request_backup(store, "main", BackupBody(full=full), "ada")
         await self.stored(4)
         assert (await self.kept()).wish == asked.id
 

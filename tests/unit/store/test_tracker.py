@@ -12,15 +12,15 @@ from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.views import FRA, STANDBY, SYNC, member, request
 
 CLUSTER = "main"
-WISH = request(RequestKind.SWITCHOVER)
+SWITCHOVER_REQUEST = request(RequestKind.SWITCHOVER)
 GOOD = {
     keys.state(CLUSTER): codec.dump(SYNC),
     keys.member(CLUSTER, "fra"): codec.dump(member(FRA, STANDBY)),
-    keys.request(CLUSTER, "switchover"): codec.dump(WISH),
+    keys.request(CLUSTER, "switchover"): codec.dump(SWITCHOVER_REQUEST),
 }
 OF_A_NEWER_VERSION = {
     keys.member(CLUSTER, "ber"): codec.dump(member(FRA, STANDBY)).replace(b"standby", b"asleep"),
-    keys.request(CLUSTER, "dance"): codec.dump(WISH).replace(b"switchover", b"dance"),
+    keys.request(CLUSTER, "dance"): codec.dump(SWITCHOVER_REQUEST).replace(b"switchover", b"dance"),
     keys.requests_prefix(CLUSTER) + "junk": b"\x00",
 }
 
@@ -42,7 +42,7 @@ def test_members_and_requests_that_cannot_be_read_are_passed_over_and_told() -> 
     assert view.reachable
     assert view.state == SYNC
     assert [seen.member.name for seen in view.members] == ["fra"]
-    assert view.requests == (WISH,)
+    assert view.requests == (SWITCHOVER_REQUEST,)
     assert view.unreadable == ("members/ber", "requests/dance", "requests/junk")
 
 

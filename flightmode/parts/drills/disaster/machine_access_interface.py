@@ -55,7 +55,7 @@ class DisasterDrillAccess(Protocol):
         """Add the result to production's record.  Raises a FlightmodeError, or TimeoutError."""
 
 
-class _NetworkAccess:
+class _NetworkDrillAccess:
     def connect_to_hosts(
         self, copy: ClusterDir, hosts: Sequence[DesiredHost]
     ) -> AbstractAsyncContextManager[Mapping[str, RemoteHost]]:
@@ -88,4 +88,4 @@ class _NetworkAccess:
             await cluster.post(DISASTER_PATH, codec.to_data(result))
 
 
-NETWORK: Final[DisasterDrillAccess] = _NetworkAccess()
+NETWORK: Final[DisasterDrillAccess] = _NetworkDrillAccess()

@@ -67,7 +67,7 @@ class TrialBody(bodies.StrictBody):
     """An empty object."""
 
 
-class WishAccepted(ApiAnswer):
+class EntryRequestAccepted(ApiAnswer):
     """The request was recorded."""
 
     revision: int = Field(description="The revision of the wishes that include it.")
@@ -76,7 +76,7 @@ class WishAccepted(ApiAnswer):
 
 def _build_post_endpoint(path: str, name: str, summary: str, body: type[BaseModel], refusal: str = "") -> Endpoint:
     answers = _RECORDED | ({409: refusal} if refusal else {})
-    return POST(path, name, summary, answers, WishAccepted, body)
+    return POST(path, name, summary, answers, EntryRequestAccepted, body)
 
 
 GET_OVERVIEW: Final = GET(

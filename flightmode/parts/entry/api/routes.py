@@ -24,10 +24,10 @@ from flightmode.parts.entry.api.endpoint_definitions import (
     DrainBody,
     EntryAnswer,
     EntryReportBody,
+    EntryRequestAccepted,
     MaintenanceBody,
     TrialBody,
     UndrainBody,
-    WishAccepted,
 )
 from flightmode.parts.entry.api.metrics import collect_entry_metrics
 from flightmode.parts.entry.api.report_cache import EntryReportCache
@@ -121,7 +121,7 @@ class EntryRoutes:
                     continue
                 revision = done.revision
                 await self.entries.try_to_refresh()
-            accepted = WishAccepted(revision=revision, trial=after.trial)
+            accepted = EntryRequestAccepted(revision=revision, trial=after.trial)
             return JSONResponse(accepted.model_dump(), 202)
         raise StoreUnknown("others keep changing the drains or the audit log: nothing was changed")
 

@@ -40,7 +40,7 @@ async def drain_machine(
     """Drain a machine, and return when it was seen quiet.  May be repeated.
 
     Raises DrainRefused, with nothing changed, if no other application would serve customers.
-    Raises EntryUnfinished at the time limit; the drain then stays.  Raises WishChanged, NoEntry,
+    Raises EntryUnfinished at the time limit; the drain then stays.  Raises EntryRequestChanged, NoEntry,
     RequestWrong.
     """
     before = await fetch_overview(cluster)
@@ -65,7 +65,7 @@ async def undrain_machine(
 ) -> EntryChangeResult:
     """End a drain, and return when the machine was seen to get customers.  May be repeated.
 
-    Raises EntryUnfinished at the time limit; the drain has ended all the same.  Raises WishChanged,
+    Raises EntryUnfinished at the time limit; the drain has ended all the same.  Raises EntryRequestChanged,
     NoEntry, RequestWrong.
     """
     before = await fetch_overview(cluster)
@@ -101,7 +101,7 @@ async def set_maintenance(
 ) -> EntryChangeResult:
     """Turn maintenance on or off, and return when all living entries were seen to follow.
 
-    Raises EntryUnfinished at the time limit; the wish then stays.  Raises WishChanged, NoEntry.
+    Raises EntryUnfinished at the time limit; the request then stays.  Raises EntryRequestChanged, NoEntry.
     """
     before = await fetch_overview(cluster)
     revision = (await post_request(cluster, MAINTENANCE_PATH, {"on": on}))["revision"]

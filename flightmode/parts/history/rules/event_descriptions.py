@@ -50,7 +50,7 @@ _SIMPLE: Final[Mapping[str, tuple[str, TimelineTone]]] = {
     HistoryEventKind.ALERT_SENT: ("The alert reached {who}.", TimelineTone.PLAIN),
     HistoryEventKind.ALERT_ACKNOWLEDGED: ("{who} acknowledged the alert.", TimelineTone.PLAIN),
     HistoryEventKind.ALERT_RESOLVED: ("The alert {code} was resolved.", TimelineTone.GOOD),
-    HistoryEventKind.DEED: ("{who} asked for: {text}.", TimelineTone.PLAIN),
+    HistoryEventKind.AUDIT_ENTRY: ("{who} asked for: {text}.", TimelineTone.PLAIN),
     HistoryEventKind.DEPLOY: ("The {code} of release {id}: {level}.", TimelineTone.PLAIN),
     HistoryEventKind.DRILL: ("The drill {code} began{on}.", TimelineTone.PLAIN),
     HistoryEventKind.DRILL_ENDED: ("The drill {code} ended: {level}.", TimelineTone.PLAIN),

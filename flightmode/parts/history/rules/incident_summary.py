@@ -118,7 +118,7 @@ def _describe_requests(merged: MergedRecord, events: Sequence[HistoryEvent]) -> 
     A command asks under the operator's name too, so the record can't tell that a person did it.
     """
     deploys = [each.event for each in merged.facts if each.event.kind == HistoryEventKind.DEPLOY]
-    for entry in (each for each in events if each.kind == HistoryEventKind.DEED):
+    for entry in (each for each in events if each.kind == HistoryEventKind.AUDIT_ENTRY):
         before = [each for each in deploys if 0 <= entry.wall_s - each.wall_s <= _DEPLOY_S]
         if entry.code in ("drain", "undrain") and before and before[-1].level == "began":
             yield f"A {before[-1].code} ran meanwhile."

@@ -35,7 +35,7 @@ BEFORE_S: Final = 900.0
 _AROUND_S: Final = 5.0
 _REPEATS_S: Final = 60.0
 _OFF_S: Final = 0.25
-_SHOWN_BEFORE: Final = (HistoryEventKind.DEPLOY, HistoryEventKind.DEED, HistoryEventKind.CLOCK_STEP)
+_SHOWN_BEFORE: Final = (HistoryEventKind.DEPLOY, HistoryEventKind.AUDIT_ENTRY, HistoryEventKind.CLOCK_STEP)
 _REPEAT: Final = (HistoryEventKind.DECISION, HistoryEventKind.POSTGRES_ERROR, HistoryEventKind.CLIENT_ERROR)
 _CUSTOMERS: Final = {
     CustomerVerdict.STOPPED: ("Writes stopped.", TimelineTone.BAD),

@@ -82,7 +82,7 @@ def _audit_events(log: AuditLogRecord) -> Iterator[HistoryEvent]:
     for entry in log.deeds:
         text, code = cut_before_quotation(entry.what), entry.what.partition(" ")[0]
         key = f"deed:{entry.who}:{code}:{entry.wall_s:.3f}"
-        yield HistoryEvent(entry.wall_s, HistoryEventKind.DEED, text, code=code, key=key, who=entry.who)
+        yield HistoryEvent(entry.wall_s, HistoryEventKind.AUDIT_ENTRY, text, code=code, key=key, who=entry.who)
 
 
 def _drill_events(drills: DrillsRecord) -> Iterator[HistoryEvent]:

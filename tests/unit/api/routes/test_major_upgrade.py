@@ -25,7 +25,7 @@ from tests.unit.api.test_app import Api, Face
 from tests.unit.asgi import call
 from tests.unit.views import NOW_S, STATE, WALL_S, member, seen, store, view
 
-WISH = {"major": 18, "within_s": 25}
+UPGRADE_BODY = {"major": 18, "within_s": 25}
 HELD = MajorUpgradeRecord(
     "u1",
     "operator",
@@ -57,7 +57,7 @@ def alerts(seen_by: View) -> set[str]:
 
 async def test_the_request_carries_the_major_and_the_limit() -> None:
     api = Api()
-    assert (await api.post(PATH, WISH)).status == 202
+    assert (await api.post(PATH, UPGRADE_BODY)).status == 202
     ((_, request),) = await api.requests()
     assert (request.major, request.within_s) == (18, 25.0)
 
@@ -66,7 +66,7 @@ async def test_a_flight_refuses() -> None:
     api = Api()
     flight = codec.dump(OwnerFlight(WALL_S - 5, WALL_S + 5, "operator"))
     await api.store.commit((), (Put(keys.duty_request("main", FLIGHT), flight),))
-    assert ((await api.post(PATH, WISH)).status, await api.requests()) == (409, [])
+    assert ((await api.post(PATH, UPGRADE_BODY)).status, await api.requests()) == (409, [])
 
 
 async def test_a_drill_refuses() -> None:
@@ -74,7 +74,7 @@ async def test_a_drill_refuses() -> None:
     key = (await DrillRecords(api.store, "main").read()).key
     drills = drill.DrillsRecord(drill.DrillRequest("d", (drill.DrillKind.PRIMARY,), "operator", WALL_S, WALL_S + 9))
     await api.store.commit((), (Put(key, codec.dump(drills)),))
-    assert ((await api.post(PATH, WISH)).status, await api.requests()) == (409, [])
+    assert ((await api.post(PATH, UPGRADE_BODY)).status, await api.requests()) == (409, [])
 
 
 @pytest.mark.parametrize(

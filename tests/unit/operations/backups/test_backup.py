@@ -8,7 +8,7 @@ from typing import Any, cast
 
 import pytest
 
-from flightmode.api.routes.backups import BackupWish, build_backups_answer, request_backup, request_rehearsal
+from flightmode.api.routes.backups import BackupBody, build_backups_answer, request_backup, request_rehearsal
 from flightmode.errors import ArchiveError, NodeUnreachable, ProgramMissing, RequestUnfinished
 from flightmode.model.backup_archive import BACKUP_DUTY, REHEARSAL_DUTY, BackupKind, RepositoryContents
 from flightmode.operations.backups.list_and_request import WaitClock
@@ -48,9 +48,9 @@ class Person:
         store = MemoryStore(self.stage.world.cluster)
         if path == "/backups/rehearsal":
             return NodeResponse("ams", 202, (await request_rehearsal(store, "main", "ada")).model_dump())
-        accepted = await request_backup(store, "main", BackupWish(**body), "ada")
+        accepted = await request_backup(store, "main", BackupBody(**body), "ada")
         if self.rival:
-            await request_backup(store, "main", BackupWish(full=False), "bob")
+            await request_backup(store, "main", BackupBody(full=False), "bob")
         return NodeResponse("ams", 202, accepted.model_dump())
 
     async def get_best(self, *_: object) -> NodeResponse:

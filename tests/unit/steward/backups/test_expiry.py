@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.api.routes.backups import BackupWish, request_backup
+from flightmode.api.routes.backups import BackupBody, request_backup
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.cli.commands import backup as command
 from flightmode.cli.output import out, render_backup_status
@@ -80,7 +80,7 @@ async def test_a_backup_counts_only_when_its_wal_is_stored(stage: Stage) -> None
             await super().back_up(kind, spread_s)
 
     stage.restart(Refusing)
-    asked = await request_backup(MemoryStore(stage.world.cluster), "main", BackupWish(full=True), "")
+    asked = await request_backup(MemoryStore(stage.world.cluster), "main", BackupBody(full=True), "")
     await stage.stored(5)
     found = await stage.answer()
     assert (labels(stage)[:-1], [each["label"] for each in found["backups"]]) == (before, before)
@@ -206,7 +206,7 @@ async def test_a_new_backup_is_proven_in_rounds_of_one_second(stage: Stage) -> N
         Duty("backups", DutyPlacement.LEADER, 5.0, back_up.work, urgent=back_up.is_awaiting_proof),
     )
     await stage.stored(2)
-    wish = BackupWish(full=False)
+    wish = BackupBody(full=False)
     asked = await request_backup(MemoryStore(stage.world.cluster), "main", wish, "ada")
     await stage.stored()
     assert (await stage.kept()).wish is None

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.api.routes.backups import BackupWish, request_backup
+from flightmode.api.routes.backups import BackupBody, request_backup
 from flightmode.backup.schedule import BackupSchedule, spread_checkpoint_wait_s
 from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, ArchiveGap, BackupKind
 from flightmode.model.lsn import Lsn
@@ -76,7 +76,7 @@ async def test_a_planned_backup_takes_its_time_until_a_person_asks(stage: Stage,
         await looks(stage.steward)
     assert await server.is_backup_waiting()
     assert server.fast == 1, "that of the first backup"
-    await request_backup(MemoryStore(stage.world.cluster), "main", BackupWish(full=False), "ada")
+    await request_backup(MemoryStore(stage.world.cluster), "main", BackupBody(full=False), "ada")
     async with asyncio.timeout(WAIT_S):
         await stage.stored(4)
     assert stage.repository.spreads_s == [None, 600.0, None]

@@ -317,7 +317,7 @@ async def test_alerts_deeds_drills_and_deploys_are_recorded_once(node: Node) -> 
             HistoryEventKind.ALERT_ACKNOWLEDGED,
             HistoryEventKind.ALERT_RESOLVED,
         ),
-        *(HistoryEventKind.DEED, HistoryEventKind.DRILL, HistoryEventKind.DRILL_ENDED),
+        *(HistoryEventKind.AUDIT_ENTRY, HistoryEventKind.DRILL, HistoryEventKind.DRILL_ENDED),
     ]
     assert [each.text for each in of(found, HistoryEventKind.DEPLOY)] == ["the rollback to r1 is done"]
     assert SECRET.encode() not in node.stored()

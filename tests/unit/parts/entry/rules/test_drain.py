@@ -26,13 +26,13 @@ from flightmode.parts.entry.rules.drain_progress import (
 from flightmode.parts.entry.rules.overview_queries import longest_ttl_s, merge_overviews
 from tests.unit.parts.entry.rules.overviews import DOMAIN, ONE, REVISION, SITE, TWO, WELL, heard, ledger, probes, report
 
-WISH, APP_ONLY = MachineDrain("web1"), MachineDrain("web1", app_only=True)
+WHOLE_MACHINE, APP_ONLY = MachineDrain("web1"), MachineDrain("web1", app_only=True)
 IDLE = AppState("web1", is_up=True, is_drained=True)
 OWN, OTHER = report("web1", IDLE), report("web2", IDLE)
 QUIET = replace(
     WELL,
     entries=heard(OWN, OTHER),
-    wishes=EntryRequests((WISH,)),
+    wishes=EntryRequests((WHOLE_MACHINE,)),
     dns=ledger(TWO, removed_ago_s=60),
 )
 DEAD, DEAD_TWO = (
@@ -72,13 +72,13 @@ FLOATS = replace(SITE, ttl_s=None, floating=FloatingSettings("203.0.113.9", "het
     ],
 )
 def test_a_drain_waits_for_whatever_was_not_seen(change: dict[str, Any], left: str) -> None:
-    waits = list_drain_waits(replace(QUIET, **change), WISH, REVISION)
+    waits = list_drain_waits(replace(QUIET, **change), WHOLE_MACHINE, REVISION)
     assert [left in each.text for each in waits] == ([True] if left else [])
 
 
 def test_old_records_prove_nothing() -> None:
     seen = replace(QUIET, records_ago_s=31, entries=heard(OWN), probes=probes(DEAD_TWO))
-    assert [each.topic for each in list_drain_waits(seen, WISH, REVISION)] == [
+    assert [each.topic for each in list_drain_waits(seen, WHOLE_MACHINE, REVISION)] == [
         "etcd",
         "entry",
         "dns",
@@ -86,7 +86,7 @@ def test_old_records_prove_nothing() -> None:
 
 
 def test_without_a_recorded_removal_the_ttl_counts_from_the_first_look() -> None:
-    assert not list_drain_waits(replace(QUIET, dns=ledger(TWO)), WISH, REVISION, seen_out_s=60)
+    assert not list_drain_waits(replace(QUIET, dns=ledger(TWO)), WHOLE_MACHINE, REVISION, seen_out_s=60)
 
 
 def test_the_ttl_only_begins_when_the_name_servers_have_the_change() -> None:
@@ -96,19 +96,19 @@ def test_the_ttl_only_begins_when_the_name_servers_have_the_change() -> None:
         replace(seen, site=replace(SITE, publish_s=40)),
         replace(seen, trials=(measured,)),
     ):
-        assert [each.topic for each in list_drain_waits(slow, WISH, REVISION, 99)] == ["ttl"]
-        assert not list_drain_waits(slow, WISH, REVISION, 100)
+        assert [each.topic for each in list_drain_waits(slow, WHOLE_MACHINE, REVISION, 99)] == ["ttl"]
+        assert not list_drain_waits(slow, WHOLE_MACHINE, REVISION, 100)
 
 
 def test_a_drain_that_leaves_the_address_says_that_customers_still_come() -> None:
     busy = replace(OWN, under_way=3, requests=9)
     seen = replace(QUIET, dns=ledger(ONE, TWO), entries=heard(busy, OTHER))
     unmanaged = replace(seen, site=replace(SITE, ttl_s=None))
-    assert list_drain_waits(seen, APP_ONLY, REVISION) == list_drain_waits(unmanaged, WISH, REVISION) == []
+    assert list_drain_waits(seen, APP_ONLY, REVISION) == list_drain_waits(unmanaged, WHOLE_MACHINE, REVISION) == []
     assert "Customers still connect" in list_drain_caveats(seen, APP_ONLY)[0]
-    assert "does not manage your DNS" in list_drain_caveats(unmanaged, WISH)[0]
-    assert "ignore the TTL" in list_drain_caveats(seen, WISH)[0]
-    assert list_drain_caveats(QUIET, WISH) == []
+    assert "does not manage your DNS" in list_drain_caveats(unmanaged, WHOLE_MACHINE)[0]
+    assert "ignore the TTL" in list_drain_caveats(seen, WHOLE_MACHINE)[0]
+    assert list_drain_caveats(QUIET, WHOLE_MACHINE) == []
 
 
 @pytest.mark.parametrize(
@@ -144,7 +144,7 @@ def test_maintenance_waits_for_each_living_entry_and_names_a_dead_one() -> None:
     [
         ({}, ""),
         ({"wishes_revision": REVISION + 1}, ""),
-        ({"wishes": EntryRequests((WISH,))}, "web1 is drained"),
+        ({"wishes": EntryRequests((WHOLE_MACHINE,))}, "web1 is drained"),
         ({"wishes": EntryRequests(maintenance=MaintenanceMode())}, "maintenance is on"),
         ({"probes": probes(DEAD)}, "fails: refused"),
         ({"dns": ledger(ONE)}, f"{TWO} is not in DNS"),
@@ -171,5 +171,5 @@ def test_the_nodes_answers_give_the_newest_records_and_each_newest_report() -> N
 
 def test_a_drain_waits_for_a_ttl_that_was_long_until_just_now() -> None:
     seen = replace(QUIET, dns=replace(QUIET.dns, cached_until_wall_s=QUIET.wall_s + 3000))
-    assert [each.topic for each in list_drain_waits(seen, WISH, REVISION, 600.0)] == ["ttl"]
+    assert [each.topic for each in list_drain_waits(seen, WHOLE_MACHINE, REVISION, 600.0)] == ["ttl"]
     assert longest_ttl_s(seen) == 3000

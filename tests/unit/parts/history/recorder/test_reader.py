@@ -43,11 +43,11 @@ async def get(reader: RecordReader, path: str, query: str) -> Reply:
 
 
 async def test_the_pages_have_each_event_of_the_period_once(tmp_path: Path) -> None:
-    events = [HistoryEvent(T0 - at, HistoryEventKind.DEED) for at in range(PAGE_ROWS + 10)]
+    events = [HistoryEvent(T0 - at, HistoryEventKind.AUDIT_ENTRY) for at in range(PAGE_ROWS + 10)]
     counts = [TrafficCount(T0, T0, "proxy", "web", "1", 5, failed) for failed in (0, 1)]
     reader = reader_of(
         tmp_path,
-        RecordBatch(events=[*events, HistoryEvent(T0 + 1, HistoryEventKind.DEED)], counts=counts),
+        RecordBatch(events=[*events, HistoryEvent(T0 + 1, HistoryEventKind.AUDIT_ENTRY)], counts=counts),
     )
     first = codec.from_data(HistoryPage, (await get(reader, "/record", f"to={T0}")).json)
     reply = await get(reader, "/record", f"to={T0}&after={first.after}")

@@ -48,7 +48,7 @@ def days(count: int) -> RecordBatch:
         [
             TERM,
             HistoryEvent(T0, HistoryEventKind.PAUSE),
-            *(HistoryEvent(each, HistoryEventKind.DEED) for each in starts),
+            *(HistoryEvent(each, HistoryEventKind.AUDIT_ENTRY) for each in starts),
         ],
         [VerdictSpan(each, each + 10, CustomerVerdict.SERVED) for each in starts],
         [TrafficCount(each, each, "proxy", "web", "1", failed=1) for each in starts],
@@ -175,7 +175,7 @@ def test_a_rescue_keeps_the_newest_rows_that_fit_the_limit_and_the_disk(
 ) -> None:
     write(
         path,
-        RecordBatch(events=[HistoryEvent(T0 + at, HistoryEventKind.DEED, "x" * 400) for at in range(1000)]),
+        RecordBatch(events=[HistoryEvent(T0 + at, HistoryEventKind.AUDIT_ENTRY, "x" * 400) for at in range(1000)]),
     )
     with path.open("r+b") as file:
         file.seek(4096)
@@ -189,7 +189,7 @@ def test_a_rescue_keeps_the_newest_rows_that_fit_the_limit_and_the_disk(
 
 
 def test_a_reader_that_never_ends_does_not_let_the_wal_grow(path: Path) -> None:
-    flood = RecordBatch(events=[HistoryEvent(T0, HistoryEventKind.DEED, "x" * 400)] * 100)
+    flood = RecordBatch(events=[HistoryEvent(T0, HistoryEventKind.AUDIT_ENTRY, "x" * 400)] * 100)
     with closing(RecordWriter(path, 1_000_000)) as writer:
         writer.write(RecordBatch(), T0)
         with closing(sqlite3.connect(path)) as db:

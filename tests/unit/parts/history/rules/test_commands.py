@@ -75,7 +75,7 @@ def types(toml: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.Mo
 
 
 def test_the_story_is_told_without_the_old_primary(nodes: Nodes, types: Types) -> None:
-    deed = at(30, HistoryEventKind.DEED, text="restart\x1b[2J\nforged", who="ada", key="deed")
+    deed = at(30, HistoryEventKind.AUDIT_ENTRY, text="restart\x1b[2J\nforged", who="ada", key="deed")
     nodes.keep(*power_loss(deed, at(-5000, HistoryEventKind.NODE, "wit", "silent", key="away")))
     ran = types("incident", "--at", "3 am")
     assert ran.status == 0, ran.err
@@ -96,7 +96,7 @@ def test_the_story_is_told_without_the_old_primary(nodes: Nodes, types: Types) -
 def test_only_the_default_view_is_cut_to_a_screen(nodes: Nodes, types: Types, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FLIGHTMODE_WRAP", "1")
     monkeypatch.setattr(reader, "PAGE_ROWS", 500)
-    deeds = (at(n, HistoryEventKind.DEED, text=f"restart n{n}", who="ada", key=f"d{n}") for n in range(30))
+    deeds = (at(n, HistoryEventKind.AUDIT_ENTRY, text=f"restart n{n}", who="ada", key=f"d{n}") for n in range(30))
     nodes.keep(*power_loss(*deeds, at(-5000, HistoryEventKind.NODE, "wit", "silent", key="away")))
     short, full = types("incident").out, types("incident", "--full").out
     assert len(short.splitlines()) <= 40 < len(full.splitlines())

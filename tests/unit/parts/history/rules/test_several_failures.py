@@ -31,7 +31,7 @@ def make_deploy(began_s: float, ended_s: float) -> list[HistoryEvent]:
     found = [at(s, HistoryEventKind.DEPLOY, "", "deploy", id="r1", level=step, key=step) for s, step in steps]
     drain = at(
         began_s + 1,
-        HistoryEventKind.DEED,
+        HistoryEventKind.AUDIT_ENTRY,
         "",
         "drain",
         text="drain web1",
@@ -145,7 +145,7 @@ def test_only_an_alarm_that_hurts_customers_is_a_trigger(hurts: bool) -> None:
 
 
 def test_the_drain_of_a_deploy_is_no_person_s_deed() -> None:
-    own = at(50, HistoryEventKind.DEED, "", "drain", text="drain web2", who="ada", key="own")
+    own = at(50, HistoryEventKind.AUDIT_ENTRY, "", "drain", text="drain web2", who="ada", key="own")
     told = last_story(*power_loss(*make_deploy(10, 40), own))
     assert told.outcome[-2:] == ("A deploy ran meanwhile.", "Meanwhile, ada asked for: drain web2.")
 

@@ -187,7 +187,7 @@ def test_no_text_of_a_record_becomes_markup_in_the_report() -> None:
     events = [
         replace(term(0, evil, 8, evil, f"{evil}2"), clock=""),
         at(1, HistoryEventKind.FINDING, evil, evil, text=evil, level="alarm"),
-        at(2, HistoryEventKind.DEED, text=evil, who=evil),
+        at(2, HistoryEventKind.AUDIT_ENTRY, text=evil, who=evil),
     ]
     draft = render_postmortem(last_story(replace(record("fra", events), node=evil)), evil, AMSTERDAM)
     assert not re.search(r"(?<!\\)<b|\x1b|\n# x", draft)
