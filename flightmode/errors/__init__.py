@@ -101,7 +101,7 @@ from flightmode.errors.deploy import (
     PythonUnfit,
     ReleaseUnhealthy,
 )
-from flightmode.errors.disaster import DisasterDrillFailed, DrillCopyNotRemoved, NotASpare
+from flightmode.errors.disaster_drill import DisasterDrillFailed, DrillCopyNotRemoved, NotASpare
 from flightmode.errors.drill import DrillRefused
 from flightmode.errors.drill_outcomes import (
     DrillInProgress,

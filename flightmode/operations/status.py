@@ -13,7 +13,7 @@ from flightmode.operations.backups.list_and_request import fetch_backups
 from flightmode.operations.checks.not_green_reasons import are_customers_affected, list_concerns
 from flightmode.operations.checks.outdated_processes import fetch_process_releases
 from flightmode.operations.checks.pending_updates import fetch_pending_updates
-from flightmode.operations.checks.resource_limits import fetch_limit_findings
+from flightmode.operations.checks.shortage_findings import fetch_limit_findings
 from flightmode.operations.checks.unfinished_password_changes import fetch_password_findings
 from flightmode.operations.clients.api import ClusterClient, decode_status, fetch_statuses
 from flightmode.operations.clients.choose_best_status import choose_best_status

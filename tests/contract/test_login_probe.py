@@ -24,7 +24,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.pki import BEFORE, read_secret, server_context
 from flightmode.pki.passwords import generate_secret
-from flightmode.provision.login_probe import PROGRAM, LoginProbe, PortProtocol, encode_probes
+from flightmode.provision.service_login_probe import PROGRAM, LoginProbe, PortProtocol, encode_probes
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.contract.test_node_heartbeats import running
 from tests.unit.api.apps import make_app

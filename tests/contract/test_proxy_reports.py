@@ -131,7 +131,7 @@ async def test_a_running_proxy_reports_past_a_hung_node_and_says_when_it_leaves(
 async def test_an_idle_proxy_reports_that_its_probe_fails(
     url: str, tls: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in ("traffic_reporter", "idle_probe"):
+    for module in ("traffic_reporter", "probe_primary_when_idle"):
         monkeypatch.setattr(f"flightmode.proxy.{module}.EVERY_S", 0.05)
     ports = {"ams": url.rpartition(":")[2], "fra": free_port(), "wit": free_port()}
     with in_process(server_port=free_port()) as here:

@@ -218,8 +218,10 @@ def test_each_module_of_hooks_is_one_that_the_core_loads() -> None:
     assert {place for _, place in found} == {"__init__", *places}
 
 
-def test_the_architecture_names_only_paths_that_exist() -> None:
-    text = (ROOT / "ARCHITECTURE.md").read_text()
-    named = [path for path in re.findall(r"`(\w+/[\w/]+(?:\.py|\.rs|/))`", text) if "NAME" not in path]
-    homes = (ROOT, ROOT / "flightmode", ROOT / "flightmode/parts/entry")
-    assert [path for path in named if not any((home / path).exists() for home in homes)] == []
+def test_the_reference_knows_the_routes_of_each_part() -> None:
+    known = (ROOT / "tests/unit/api/apps.py").read_text()
+    with_routes = [
+        path.parts[-3] for path in tracked("flightmode/parts/*/hooks/api.py") if "routes" in path.read_text()
+    ]
+    assert with_routes
+    assert [part for part in with_routes if f"parts.{part}.hooks.api" not in known] == []

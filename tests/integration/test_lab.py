@@ -219,9 +219,9 @@ from flightmode.demo.lab.{module} import {kind}
 async def main():
     async with {kind}(["ams"]) as lab:
         if sys.argv[1] == "kept":
-            lab.keep()
-        sleeper = await lab.spawn("ams", ["sleep", "600"], log=lab.scratch / "log")
-        print(lab.scratch, sleeper.pid, flush=True)
+            lab.keep_after_exit()
+        sleeper = await lab.spawn("ams", ["sleep", "600"], log=lab.scratch_dir / "log")
+        print(lab.scratch_dir, sleeper.pid, flush=True)
         os.kill(os.getpid(), signal.SIGKILL)
 
 asyncio.run(main())

@@ -26,10 +26,10 @@ from flightmode.pki import CertificateAuthority, app_certificates, read_secret
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.system.password_files import OWN
-from flightmode.provision import database_sql, login_probe
+from flightmode.provision import database_sql, service_login_probe
 from flightmode.provision.apply import plan_all_hosts
-from flightmode.provision.login_probe import LoginProbe, PortProtocol, was_login_accepted
 from flightmode.provision.plan import FENCE_RESTART
+from flightmode.provision.service_login_probe import LoginProbe, PortProtocol, was_login_accepted
 
 OWNER_S_PATH: Final = "/deeds"
 """A GET of the API that no stranger may ask for."""
@@ -110,11 +110,11 @@ class OldSecretChecks:
         nodes, found = self.cluster_dir.config.nodes, list[str | None]()
         for source in [name for name in nodes if nodes[name].kind is NodeKind.DATABASE][:2]:
             trials = [x for name in nodes if name != source for x in self.list_trials(source, name)]
-            probes = login_probe.encode_probes([x for each in trials for x in (each.old, each.new)])
+            probes = service_login_probe.encode_probes([x for each in trials for x in (each.old, each.new)])
             async with self.access.connect_to_hosts(
                 self.cluster_dir, [load_desired_host(self.cluster_dir, source)]
             ) as remotes:
-                ran = await remotes[source].run(login_probe.COMMAND, stdin=probes)
+                ran = await remotes[source].run(service_login_probe.COMMAND, stdin=probes)
             if ran.status != 0:
                 why = (ran.err.strip().splitlines() or ["no answer"])[-1]
                 found.append(f"{source} could not try the old secrets: {escape_unprintable(why)}")

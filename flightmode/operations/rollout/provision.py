@@ -29,7 +29,7 @@ from flightmode.operations.checks.node_identity import check_etcd_data_present, 
 from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.operations.checks.stale_local_passwords import is_directory_current
 from flightmode.operations.checks.verify_running_releases import verify_release
-from flightmode.operations.checks.wait_for_proxies import wait_for_proxies
+from flightmode.operations.checks.wait_for_proxy_reports import wait_for_proxies
 from flightmode.operations.clients.api import StatusAnswer
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client, submit_and_wait

@@ -8,7 +8,7 @@ from flightmode.errors import shell_quote
 from flightmode.model.host_process_releases import AGENT, PROXY
 from flightmode.operations.checks.node_identity import check_no_node_moved
 from flightmode.operations.checks.verify_running_releases import read_running_releases, verify_release
-from flightmode.operations.checks.wait_for_proxies import wait_for_proxies
+from flightmode.operations.checks.wait_for_proxy_reports import wait_for_proxies
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report

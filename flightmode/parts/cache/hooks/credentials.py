@@ -17,8 +17,8 @@ from flightmode.parts.cache.provision.plan import RENEW_PROXY
 from flightmode.pki import read_secret
 from flightmode.pki.passwords import BOTH
 from flightmode.provision.apply import run_plans
-from flightmode.provision.login_probe import LoginProbe, PortProtocol
 from flightmode.provision.release.wheels import NOTHING_NEW
+from flightmode.provision.service_login_probe import LoginProbe, PortProtocol
 from flightmode.provision.step import HostPlan, ProvisionStep
 
 _CERTIFICATE: Final = f"{cache.DIRECTORY}/tls/peer.pem"

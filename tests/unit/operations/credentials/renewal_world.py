@@ -21,7 +21,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.rollout.rolling_update import Planner
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.system.password_files import OWN
-from flightmode.provision import login_probe
+from flightmode.provision import service_login_probe
 from flightmode.provision.desired_state import ETC, DesiredHost
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.repository import stanza_ancestry_file
@@ -134,7 +134,7 @@ class _Machine(Machine):
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         world, name, given = self.world, self.host.name, (stdin or b"").decode()
-        if command == login_probe.COMMAND:
+        if command == service_login_probe.COMMAND:
             world.probes += (probes := json.loads(given))
             answers = [world.answers[x["protocol"]][at % 2] for at, x in enumerate(probes)]
             return RemoteCommandResult(0, json.dumps(answers), "")
