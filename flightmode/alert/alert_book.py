@@ -119,7 +119,7 @@ class AlertBook:
     term: int = 0
     """The newest term that was seen, so that a failover is reported only once."""
     joined: tuple[str, ...] = ()
-    """The IDs of the offline books that are merged into this one.  See `offline.py`."""
+    """The IDs of the offline books that are merged into this one.  See `merge_offline_alerts.py`."""
     looked_wall_s: float = 0.0
     """When the cluster was last looked at."""
     troubles: tuple[DeliveryFailure, ...] = ()
@@ -128,7 +128,7 @@ class AlertBook:
     spent: tuple[MessageUsage, ...] = ()
     """How many messages each ntfy server has taken today."""
     pending: Alert | None = None
-    """Harm to customers that has not lasted long enough for an alert.  See `outage.py`."""
+    """Harm to customers that has not lasted long enough for an alert.  See `single_outage_alert.py`."""
     stretches: tuple[ServiceLevelPeriod, ...] = ()
     """What customers got, oldest first."""
 

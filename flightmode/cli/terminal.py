@@ -1,6 +1,6 @@
 """Standard output and standard error: control characters are escaped, and text fits the width.
 
-Whatever `out` and `err` print is wrapped as `wrap.py` describes.  Print with `soft_wrap=True` what
+Whatever `out` and `err` print is wrapped as `line_wrap.py` describes.  Print with `soft_wrap=True` what
 must stay as it is, such as SQL.  Use `HangingText` to choose the indent of the continued lines.
 """
 

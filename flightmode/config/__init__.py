@@ -17,7 +17,7 @@ __all__ = ["Config", "NodePaths", "etcd_endpoints", "locations_of", "nodes_of", 
 _FROM: Final = {"Config": "schema", "parse_config": "parsing"}
 """The module of each name that is imported on first use.
 
-Pydantic takes 16 MB, and a process that receives parsed settings does not need it (`plain.py`).
+Pydantic takes 16 MB, and a process that receives parsed settings does not need it (`plain_objects.py`).
 """
 
 

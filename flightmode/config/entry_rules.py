@@ -50,7 +50,7 @@ def entry_problems(config: Config) -> list[ConfigProblem]:
 
 
 def _check_missing_domains(config: Config) -> Iterator[ConfigProblem]:
-    # `floating_checks.py` reports its own table.
+    # `floating_address_rules.py` reports its own table.
     entry, used = config.entry, _OF_THE_APP if config.app.command else ()
     default = Entry(floating=entry.floating)
     given = [key for key, value in entry if value != getattr(default, key) and key not in used]

@@ -15,7 +15,7 @@ _HBA_WORD: Final = r'(?:[^\x00-\x20\x7f-\x9f\u2028\u2029,"#]|"[^\x00-\x1f\x7f-\x
 NAME: Final = r"^[a-z0-9]([a-z0-9_-]{0,40}[a-z0-9])?$"
 HOST: Final = r"^[A-Za-z0-9]([A-Za-z0-9._:-]*[A-Za-z0-9])?$|^::1?$"
 ADDRESS: Final = r"^[A-Za-z0-9._:-]+$"
-"""Checks only the characters.  check.py parses the address, and has a hint for host names."""
+"""Checks only the characters.  validation_rules.py parses the address, and has a hint for host names."""
 LISTEN: Final = r"^(\*|[A-Za-z0-9:][A-Za-z0-9._:-]*(%[A-Za-z0-9._-]+)?)$"
 MACHINE: Final = r"^[^\x00-\x1f\x7f-\x9f\u2028\u2029/.][^\x00-\x1f\x7f-\x9f\u2028\u2029/]{0,63}$"
 """A machine's name, which is also used for a directory and on a certificate."""

@@ -23,7 +23,7 @@ OF_THE_ENTRY: Final = (DNS_SECRET, CA_SECRET, floating_address.SECRET)
 
 
 def list_withheld_secrets(kind: NodeKind) -> tuple[str, ...]:
-    """The secrets that such a node must not have.  `secret_list.py` names their holders."""
+    """The secrets that such a node must not have.  `secret_catalog.py` names their holders."""
     return _NOT_FOR_A_WITNESS if kind is NodeKind.WITNESS else ()
 
 

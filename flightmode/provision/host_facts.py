@@ -125,7 +125,7 @@ class HostFacts:
     predates_extensions: bool = False
     """Whether the installed release refuses that key."""
     trial: AptSimulation = field(default_factory=AptSimulation)
-    """What apt says about the PostgreSQL packages that it lacks.  `postgres_check.py` asks."""
+    """What apt says about the PostgreSQL packages that it lacks.  `postgres_package_check.py` asks."""
     users: frozenset[str] = frozenset()
     held: Mapping[str, FileState] = field(default_factory=dict)
     units: Mapping[str, UnitState] = field(default_factory=dict)

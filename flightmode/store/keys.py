@@ -257,7 +257,7 @@ def entry_record(cluster: str, kind: str, node: str | None = None) -> str:
 
 
 def list_signed_keys(cluster: str) -> tuple[str, ...]:
-    """The prefix and the keys that only a database node may write: see `signed.py`."""
+    """The prefix and the keys that only a database node may write: see `signed_store.py`."""
     requests = (duty_request(cluster, each) for each in ("backups", "rehearsal", "flight", "drills"))
     kinds = ("wishes", "dns", "certificate", "floating", "fault")
     return (requests_prefix(cluster), *requests, *(entry_record(cluster, each) for each in kinds))

@@ -63,7 +63,7 @@ class ReadinessChecker:
         """The libraries of each database, least recently inspected first."""
         self._sorted_otherwise: dict[str, list[str]] = {}
         self._fold_case: dict[str, list[str]] = {}
-        """Both have names of indexes, by database.  See `collations.py`."""
+        """Both have names of indexes, by database.  See `collation_dependent_indexes.py`."""
         self._newer_extensions: dict[str, list[str]] = {}
         self._outdated_indexes: dict[str, list[str]] = {}
 

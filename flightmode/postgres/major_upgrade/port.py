@@ -1,6 +1,6 @@
 """The interface to a major upgrade of the local PostgreSQL.
 
-`directories.py` implements it, and the simulator has its own implementation.  Every method may be
+`upgrade_steps.py` implements it, and the simulator has its own implementation.  Every method may be
 cancelled, and may be repeated after a crash at any point.  None starts or stops the fence's server.
 
 | primary                           | standby                                    | stage    |

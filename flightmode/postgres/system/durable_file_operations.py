@@ -140,7 +140,7 @@ def set_aside_path(data_dir: Path) -> Path:
 
 
 def cancel_data_dir_swap(data_dir: Path) -> None:
-    """Make an in-place restore fail that has not replaced this directory yet (`exchange.py`)."""
+    """Make an in-place restore fail that has not replaced this directory yet (`swap_in_restored_dir.py`)."""
     for waiting in data_dir.parent.glob(f"{glob.escape(data_dir.name)}{_REPLACED}*{NEXT}"):
         # The restore itself may have renamed it first.
         with suppress(FileNotFoundError):

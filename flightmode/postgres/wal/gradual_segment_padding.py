@@ -27,7 +27,7 @@ SELECT (pg_current_wal_insert_lsn() - '0/0')::bigint,
   EXISTS (SELECT FROM pg_replication_slots WHERE database = current_database())
 """
 _PAD: Final = "SELECT pg_logical_emit_message(true, 'flightmode', repeat(' ', %s))::text"
-"""A long probe, so it does not count as a change (idle.py)."""
+"""A long probe, so it does not count as a change (detect_idle_primary.py)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Carries out the steps of `rule.py`, until all machines have the release or have gone back."""
+"""Carries out the steps of `deploy_rules.py`, until all machines have the release or have gone back."""
 
 import base64
 from dataclasses import dataclass, field, replace

@@ -1,4 +1,4 @@
-"""The child process of `child.py`: one call to the authority, with certbot's library.
+"""The child process of `subprocess_client.py`: one call to the authority, with certbot's library.
 
 It reads the request from its standard input, and prints the answer, both in JSON.
 """

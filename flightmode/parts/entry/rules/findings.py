@@ -106,7 +106,7 @@ def _dead_machine_finding(facts: HealthFacts, entry: SiteFacts, machine: EntryMa
         is_expected = machine.is_planned or machine.report is not None
         return None if is_expected else lacks.EntryDown.build_finding(text, name)
     if entry.seen.site.floating is not None:
-        # Customers don't use this address.  `entry_floating.py` judges theirs.
+        # Customers don't use this address.  `floating_findings.py` judges theirs.
         return None if machine.is_planned else _escalate_without_spare(entry, lacks.EntryDown.build_finding(text, name))
     if not published:
         return _removed_machine_finding(entry, machine, f"{text}, and that address is out of DNS")

@@ -31,7 +31,7 @@ _PUBLISH_S: Final = 55.0
 
 
 class JobsDatabasePort(Protocol):
-    """The database of the jobs on the local primary.  `claims.py` describes the methods."""
+    """The database of the jobs on the local primary.  `parts/jobs/postgres/claims.py` describes the methods."""
 
     async def create_schema(self) -> None: ...
     async def read_jobs(self) -> JobsSnapshot: ...
