@@ -94,7 +94,7 @@ def start_redis(here: ClusterDir, room: Path) -> subprocess.Popen[bytes]:
 async def test_the_api_and_the_agent_refuse_the_old_secrets(tmp_path: Path) -> None:
     home = tmp_path / "cluster"
     refusals = make_renewed_directory(home)
-    config = refusals.here.config
+    config = refusals.cluster_dir.config
     trials = [x for x in refusals.list_trials("fra", "ams") if "API" in x.place or "agent" in x.place]
     access = AccessControl(read_secret(home / "secrets", "api-token"), frozenset(("operator", "fra")))
     app = make_app(Face(), MemoryStore(MemoryCluster()), "main", access)
@@ -119,7 +119,7 @@ async def test_redis_accepts_both_passwords_only_during_a_renewal(tmp_path: Path
     both = f"{refusals.record.old['cache']}\n{read_secret(home / 'secrets', 'cache')}\n"
     write_secret(home, "cache.both", both if has_both else "")
     trials = [each for each in refusals.list_trials("fra", "ams") if "server" in each.place]
-    redis = start_redis(refusals.here, tmp_path / "redis")
+    redis = start_redis(refusals.cluster_dir, tmp_path / "redis")
     try:
         found = await until(lambda: judge(trials), "Redis answers", holds=lambda x: "no connection" not in str(x))
     finally:

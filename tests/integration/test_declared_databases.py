@@ -217,18 +217,18 @@ class OneProxy(World):
     reload: Any = None
     served: Counter[str] = field(default_factory=Counter)
 
-    def install(self, here: ClusterDir) -> None:
+    def install(self, cluster_dir: ClusterDir) -> None:
         assert self.places is not None
-        for path, content in load_host_bundle(here.config, here.path, "web").files.items():
+        for path, content in load_host_bundle(cluster_dir.config, cluster_dir.path, "web").files.items():
             (self.places.run_dir.parent / path).parent.mkdir(parents=True, exist_ok=True)
             write_private(self.places.run_dir.parent / path, content)
         assert self.bed is not None
         if (tls := self.bed.node.config.tls_dir) is not None:
             write_private(self.places.tls_dir / "ca.crt", (tls / "ca.crt").read_bytes())
 
-    async def roll_out(self, here: ClusterDir, *_: Any, **__: Any) -> int:
+    async def roll_out(self, cluster_dir: ClusterDir, *_: Any, **__: Any) -> int:
         await self.carries_load()
-        self.install(here)
+        self.install(cluster_dir)
         self.reload()
         await self.carries_load()
         return 1
@@ -239,9 +239,9 @@ class OneProxy(World):
 
     @asynccontextmanager
     async def connect_to_hosts(
-        self, here: ClusterDir, hosts: Sequence[DesiredHost]
+        self, cluster_dir: ClusterDir, hosts: Sequence[DesiredHost]
     ) -> AsyncIterator[Mapping[str, RemoteHost]]:
-        yield {host.name: ThisMachine(here.path.parent) for host in hosts}
+        yield {host.name: ThisMachine(cluster_dir.path.parent) for host in hosts}
 
 
 @contextmanager

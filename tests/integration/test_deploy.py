@@ -80,7 +80,9 @@ class Bed:
     async def deploy(self, files: dict[str, str]) -> DeployResult:
         if files:
             commit(self.base / "shop", files)
-        return await self.deploys.deploy_commit(pack_release(self.base / "shop", "HEAD", self.deploys.here.config.app))
+        return await self.deploys.deploy_commit(
+            pack_release(self.base / "shop", "HEAD", self.deploys.cluster_dir.config.app)
+        )
 
     @property
     def pages(self) -> set[str]:
@@ -151,7 +153,7 @@ async def test_a_project_is_built_migrated_taken_back_and_rolled_back(bed: Bed) 
 
     new = bed.machines["fra"]
     new.sh(f"systemctl stop; cd {new.root}; rm -r archives built current deploys.json releases")
-    assert await catch_up_machines(bed.deploys.here, report=bed.news.append, connect=bed.connect) == ["fra"]
+    assert await catch_up_machines(bed.deploys.cluster_dir, report=bed.news.append, connect=bed.connect) == ["fra"]
     assert (await bed.deploys.rollback()).release == first.release
     assert bed.pages == {f"one {UID}"}
     assert (bed.base / "shared/migrations").read_text() == "\n" * 3
@@ -167,7 +169,7 @@ async def test_static_files_outlast_deploys_a_new_machine_and_a_rollback(bed: Be
         return {"text": name, "web.py": WEB, f"files/{name}": "", "files/same": name}
 
     async def provision() -> list[str]:
-        return await catch_up_machines(bed.deploys.here, report=bed.news.append, connect=bed.connect)
+        return await catch_up_machines(bed.deploys.cluster_dir, report=bed.news.append, connect=bed.connect)
 
     for each in bed.machines.values():
         place_uv(each)
