@@ -13,7 +13,7 @@ import re
 import ssl
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any
 
 import psycopg
@@ -53,9 +53,10 @@ def ask(host: str, port: int, path: str, body: str | None, key: str, token: str 
     try:
         if key:
             context.load_cert_chain(key.replace(".key", ".crt"), key)
-        link = http.client.HTTPSConnection(host, port, context=context, timeout=3)
-        link.request("GET" if body is None else "POST", path, body, headers)
-        return link.getresponse().status < 300
+        with closing(http.client.HTTPSConnection(host, port, context=context, timeout=3)) as link:
+            link.request("GET" if body is None else "POST", path, body, headers)
+            with link.getresponse() as answer:
+                return answer.status < 300
     except (OSError, http.client.HTTPException):
         return False
 

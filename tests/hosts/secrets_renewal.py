@@ -139,6 +139,7 @@ def _get(url: str, context: ssl.SSLContext, headers: dict[str, str]) -> bool:
     try:
         opener.open(Request(url, headers=headers), timeout=30).close()
     except HTTPError as answer:
+        answer.close()
         return answer.code not in (401, 403)
     except (URLError, ssl.SSLError, ConnectionError):
         return False
