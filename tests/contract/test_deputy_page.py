@@ -204,6 +204,8 @@ async def test_a_deputy_gives_first_aid_and_sees_the_outcome(desk: Desk) -> None
         await call(desk.app, "POST", first_aid.REPORT_PATH, body, certificate="ams")
         desk.face.now += 0.3
 
+    # A witness takes no orders.
+    desk.face.view = view("fra", store=with_leader())
     (remedy,) = choose_remedies(JAM)
     await steward_reports(first_aid.FirstAidReport((remedy,)))
     async with desk.as_anna() as page:
