@@ -101,7 +101,7 @@ class FromDirectory:
     node: Node
     copy: StagingCopyBuilder
 
-    async def bring_up(self, wall_s: float | None) -> None:
+    async def start_scratch_server(self, wall_s: float | None) -> None:
         await self.node.stop()
         await self.copy.scratch.reset_directories()
         argv = ["cp", "-aT", self.node.config.data_dir, self.copy.scratch.data_dir]
