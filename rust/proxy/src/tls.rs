@@ -154,16 +154,13 @@ fn signature_hash(algorithm: &AlgorithmIdentifier) -> Option<EndPointHash> {
 /// The hash for the OID of an RSA signature, an ECDSA signature or a hash.
 fn hash_for_oid(name: &str) -> Option<EndPointHash> {
     Some(match name {
-        "1.2.840.113549.1.1.11" | "1.2.840.10045.4.3.2" | "2.16.840.1.101.3.4.2.1" => EndPointHash::Sha256,
+        "1.2.840.113549.1.1.11" | "1.2.840.10045.4.3.2" | "2.16.840.1.101.3.4.2.1"
+        // MD5 and SHA-1 are too weak, so the RFC uses SHA-256 instead.
+        | "1.2.840.113549.1.1.4" | "1.2.840.113549.2.5"
+        | "1.2.840.113549.1.1.5" | "1.2.840.10045.4.1" | "1.3.14.3.2.26" => EndPointHash::Sha256,
         "1.2.840.113549.1.1.12" | "1.2.840.10045.4.3.3" | "2.16.840.1.101.3.4.2.2" => EndPointHash::Sha384,
         "1.2.840.113549.1.1.13" | "1.2.840.10045.4.3.4" | "2.16.840.1.101.3.4.2.3" => EndPointHash::Sha512,
         "1.2.840.113549.1.1.14" | "1.2.840.10045.4.3.1" | "2.16.840.1.101.3.4.2.4" => EndPointHash::Sha224,
-        // MD5 and SHA-1 are too weak, so the RFC uses SHA-256 instead.
-        "1.2.840.113549.1.1.4"
-        | "1.2.840.113549.2.5"
-        | "1.2.840.113549.1.1.5"
-        | "1.2.840.10045.4.1"
-        | "1.3.14.3.2.26" => EndPointHash::Sha256,
         _ => return None,
     })
 }

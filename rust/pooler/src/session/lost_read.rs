@@ -64,7 +64,7 @@ impl Session {
                 }
                 StatementKind::Rollback => is_open = false,
                 StatementKind::ResetAll | StatementKind::DiscardAll | StatementKind::SetTransaction => {
-                    needs_right = true
+                    needs_right = true;
                 }
                 said @ (StatementKind::Set { .. }
                 | StatementKind::SetLocal { .. }
