@@ -71,7 +71,9 @@ def _track_pending_outage(book: AlertBook, signal: AlertSignal | None, wall_s: f
         # The time between two quick failovers is no outage.
         is_failover = NO_PRIMARY & {signal.code, before.signal.code}
         gap_s = wall_s - before.seen_wall_s if is_failover else 0.0
-        before = replace(before, raised_wall_s=before.raised_wall_s + gap_s, has_gaps=True)
+        # But the earlier one must not make this one ring later than it would alone.
+        raised_s = min(before.raised_wall_s + gap_s, wall_s - signal.lasted_s)
+        before = replace(before, raised_wall_s=raised_s, has_gaps=True)
     # What began as a failover gets a failover's time, also if its last moments look different.
     after_s = max(signal.after_s, min(before.signal.after_s, FAILOVER_S))
     return _refresh_alert(before, signal, wall_s, after_s)

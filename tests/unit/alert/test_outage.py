@@ -8,6 +8,7 @@ from flightmode.alert.alert_book import Alert, AlertBook, SentMessage
 from flightmode.alert.due_messages import EscalationPlan
 from flightmode.alert.merge_offline_alerts import OfflineBook, merge_offline_book, merge_peer_messages
 from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.single_outage_alert import _track_pending_outage
 from flightmode.alert.status_signals import PERHAPS, STOPPED
 from flightmode.model.status import StatusFinding
 from flightmode.store import codec
@@ -61,6 +62,17 @@ def test_quick_failovers_ring_nobody_and_leave_no_alert() -> None:
     watch.sees("stopped", STARTING, for_s=2)
     watch.sees("served", for_s=61)
     assert (watch.texts, watch.book.alerts, watch.book.pending) == ([], (), None)
+
+
+def test_a_recent_failover_does_not_delay_the_alarm_for_an_outage_that_is_seen_late() -> None:
+    watch = Watch()
+    watch.sees("stopped", STARTING, for_s=1)
+    watch.sees("served", for_s=15)
+    assert watch.book.pending is not None
+    late, wall_s = replace(watch.book.pending.signal, lasted_s=5.0), watch.book.looked_wall_s + 16
+    pending = _track_pending_outage(watch.book, late, wall_s)
+    assert pending is not None
+    assert pending.raised_wall_s == wall_s - 5
 
 
 def test_a_moment_without_a_primary_after_the_recovery_rings_nobody() -> None:
