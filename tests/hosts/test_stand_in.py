@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from flightmode.model.node_users import NODE_GROUP
 from flightmode.provision.desired_state import AGENT, STAND_IN, UNITS
 from flightmode.provision.restart_commands import NOT_YET, restart_agent_command
 from flightmode.provision.systemd_units import agent_unit, stand_in_unit
@@ -55,7 +56,7 @@ def hosts() -> Iterator[Hosts]:
         files[f"{UNITS}/{STAND_IN}"] = around(stand_in_unit(CONFIG, HOST, "root"), "stand-in")
         for path, text in files.items():
             made.ssh(HOST, f"printf %s {shlex.quote(text)} > {path}")
-        made.ssh(HOST, "chmod 755 /usr/local/bin/*; systemctl daemon-reload")
+        made.ssh(HOST, f"groupadd {NODE_GROUP}; chmod 755 /usr/local/bin/*; systemctl daemon-reload")
         made.ssh(HOST, f"systemctl start {AGENT}")
         yield made
 
