@@ -323,7 +323,19 @@ class EndedStanza(PgBackRest):
         await self._upload_text(argv, timeline_lineage_file.dump(lineage))
 
     async def delete(self) -> None:
-        """Delete all of its backups and WAL."""
+        """Delete all of its backups and WAL, and the stanzas that abandoned renewals have filled from it.
+
+        Until this stanza has ended, an interrupted `secrets renew` may still go on with one of those.
+        """
+        own = {each.stanza for each in self._read_ancestry()}
+        for name in sorted({*await self.list_stanzas()} - own):
+            other = self.old_stanza_client(name)
+            found = await other.read_stored_ancestry() or ()
+            if [each.stanza for each in found[-2:]] == [self._config.stanza, name] and found[-1].is_pending:
+                await other._delete_files()
+        await self._delete_files()
+
+    async def _delete_files(self) -> None:
         await self._run(pgbackrest_commands.start_or_stop_argv(self._config, allowed=False), None)
         try:
             for argv in pgbackrest_commands.delete_stanza_argvs(self._config):

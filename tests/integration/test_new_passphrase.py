@@ -12,6 +12,7 @@ import pytest
 from flightmode.daemon.passphrase_worker import run_rotation_step
 from flightmode.errors import ArchiveError, RequestWrong
 from flightmode.model.backup_archive import BackupReport, WalReport
+from flightmode.model.stanza import ClusterOrigin
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.new_passphrase import StanzaRekeying
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
@@ -157,6 +158,26 @@ async def test_a_steward_that_gets_the_passphrase_late_leaves_no_gap() -> None:
         assert dropped in await PgBackRest(config).list_segments()
         assert board.found[WalReport].gaps == ()
         assert await restore(bench, config, between) == [1]
+
+
+async def test_an_abandoned_stanza_expires_with_the_one_that_it_should_have_replaced() -> None:
+    async with bench_of() as bench:
+        main = ClusterOrigin("main")
+        used, abandoned, copy, following = (ClusterOrigin(f"main--2026010{day}T000000Z") for day in range(1, 5))
+        used = replace(used, sealed_passphrase="sealed")
+        for passphrase, ancestry in (
+            ("open", (main,)),
+            # The steward has not yet recorded that it uses this one.
+            ("second", (main, replace(used, is_pending=True))),
+            ("lost", (main, replace(abandoned, is_pending=True))),
+            ("open", (main, copy)),
+            ("third", (main, used, replace(following, is_pending=True))),
+        ):
+            await PgBackRest(replace(bench.config, secrets={PASSPHRASE: passphrase}, renewed=ancestry)).prepare()
+        archive = PgBackRest(replace(bench.config, secrets={PASSPHRASE: "second"}, renewed=(main, used)))
+        assert abandoned.stanza in await archive.list_stanzas()
+        await archive.old_stanza_client("main").delete()
+        assert await archive.list_stanzas() == [used.stanza, copy.stanza, following.stanza]
 
 
 async def check_choices(bench: Bench, newest: str, first: float, identifier: str) -> None:
