@@ -61,6 +61,7 @@ _WANTED: Final = frozenset(
     for each in (
         lacks.Paused,
         lacks.RestartPending,
+        lacks.ProxySharesUser,
         entry_lacks.SingleEntry,
         entry_lacks.DnsUnmanaged,
         entry_lacks.SiteNotUp,

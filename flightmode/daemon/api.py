@@ -35,6 +35,7 @@ from flightmode.config import Config, locations_of
 from flightmode.config.app_machine_selection import app_machines
 from flightmode.config.derive_entry_site import entry_machines, normalize_domain, site_of
 from flightmode.config.derived_values import api_url, list_database_nodes
+from flightmode.config.detect_shared_proxy_user import describe_shared_user
 from flightmode.config.needs_replication_origins import needs_replication_origins
 from flightmode.daemon.api_supervisor import ApiSetup
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
@@ -186,6 +187,7 @@ def expected_reporters(config: Config, provisioned_s: float | None = None) -> Ex
         run_once=config.app.run_once,
         provers=_list_nodes_with_proofs(config),
         hooks=load_hooks(HealthHooks, config),
+        shared_proxy="" if provisioned_s is None else describe_shared_user(config),
     )
 
 

@@ -14,6 +14,7 @@ from flightmode.health import (
     latency_checks,
     node_checks,
     replication_origins_check,
+    secret_checks,
     standby_checks,
 )
 from flightmode.health.customer_impact import judge_customer_impact
@@ -54,6 +55,7 @@ _CHECKS: Final[tuple[HealthCheck | CheckStage, ...]] = (
     node_checks.check_pending_restarts,
     replication_origins_check.check_replication_origins,
     external_service_checks.check_services_reachable,
+    secret_checks.check_proxy_user,
     node_checks.check_for_unknown_facts,
     CheckStage.RESERVES,
     CheckStage.ADVICE,

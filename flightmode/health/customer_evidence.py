@@ -38,6 +38,8 @@ class ExpectedReporters:
     """The nodes that must prove that they reach some outside service."""
     hooks: tuple[HealthHooks, ...] = ()
     """Those of the parts that it uses."""
+    shared_proxy: str = ""
+    """Which proxies have the agent's rights, and what to change.  Empty if none has."""
 
 
 class EntryEvidence(Protocol):

@@ -315,6 +315,16 @@ class OriginsMissing(Shortfall):
     hint = "flightmode explain FM674"
 
 
+# --------------------------------------------------------------------- the secrets
+
+
+class ProxySharesUser(Shortfall):
+    """A node's proxy runs as PostgreSQL's user, and can read the node's secrets."""
+
+    code = "FM637"
+    hint = "flightmode explain FM637"
+
+
 # --------------------------------------------------------------------- what nobody has seen
 
 

@@ -8,13 +8,8 @@ from flightmode.health.preflight import FlightCheck, FlightFacts
 _PAGE: Final = "flightmode explain shield-the-secrets"
 
 
-def advise_on_secret_access(facts: FlightFacts, shared_proxy: str) -> Iterator[FlightCheck]:
-    """Yield the lines `users`.  None is a NO-GO, because a failover works all the same.
-
-    `shared_proxy` says which proxies have the agent's rights, if any has.
-    """
-    if shared_proxy:
-        yield FlightCheck("users", True, shared_proxy, _PAGE, advice=True)
+def advise_on_secret_access(facts: FlightFacts) -> Iterator[FlightCheck]:
+    """Yield the lines `users`.  None is a NO-GO, because a failover works all the same."""
     for name in facts.databases:
         if name in facts.readings and facts.readings[name].lacks_landlock:
             text = (

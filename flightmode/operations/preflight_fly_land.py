@@ -17,7 +17,6 @@ from flightmode.alert.availability_periods import (
     seconds_by_service_level,
 )
 from flightmode.alert.status_signals import STOPPED, STOPS_CUSTOMERS
-from flightmode.config.detect_shared_proxy_user import describe_shared_user
 from flightmode.errors import FlightmodeError
 from flightmode.health.api_exposure_advice import advise_on_api_exposure
 from flightmode.health.preflight import FlightCheck, run_flight_checks
@@ -77,7 +76,7 @@ async def run_preflight_checks(
         broken_buttons=tuple((await find_broken_bot_buttons(cluster_dir, people)).values()),
     )
     facts = build_flight_facts(answers, expected, time.time(), until_wall_s)
-    found = (*run_flight_checks(facts), *advise_on_secret_access(facts, describe_shared_user(config)))
+    found = (*run_flight_checks(facts), *advise_on_secret_access(facts))
     has_token = config.api.asks_for_token or (config.api.token and _has_secret(cluster_dir, API_TOKEN))
     return (*found, *advise_on_api_exposure(has_token=has_token, is_public=config.api.public_status))
 

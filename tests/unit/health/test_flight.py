@@ -296,10 +296,10 @@ def test_a_website_must_outlast_the_flight_and_a_button_must_work() -> None:
     assert "the TLS certificate of shop expires" in site.evidence
 
 
-def test_a_kernel_without_landlock_and_a_shared_proxy_are_advice() -> None:
-    assert not list(advise_on_secret_access(GOOD, ""))
+def test_a_kernel_without_landlock_is_advice() -> None:
+    assert not list(advise_on_secret_access(GOOD))
     name = GOOD.databases[0]
     facts = replace(GOOD, readings=measured(**{name: busy(name, lacks_landlock=True)}))
-    proxy, kernel = advise_on_secret_access(facts, "shared")
-    assert (proxy.evidence, f"{name} has no Landlock" in kernel.evidence) == ("shared", True)
-    assert all(each.go and each.advice for each in (proxy, kernel))
+    (kernel,) = advise_on_secret_access(facts)
+    assert f"{name} has no Landlock" in kernel.evidence
+    assert (kernel.go, kernel.advice) == (True, True)

@@ -24,6 +24,7 @@ _NO_SPARE_ENTRY: Final = (entry_finding_codes.SingleEntry.code, entry_finding_co
 _LASTING: Final = (
     finding_codes.CertificateEnds.code,
     finding_codes.IndexesOutdated.code,
+    finding_codes.ProxySharesUser.code,
     FilesOnOneMachine.code,
     *_NO_SPARE_ENTRY,
 )
