@@ -12,7 +12,13 @@ import structlog
 from flightmode.agent.clock import Clock
 from flightmode.errors import FlightmodeError
 from flightmode.machine.pressure import PressureMeter
-from flightmode.model.failover_readiness_results import NOT_SURVEYED, EtcdMemberHealth, NodeReadiness, ReadinessSurvey
+from flightmode.model.failover_readiness_results import (
+    NOT_SURVEYED,
+    EtcdMemberHealth,
+    NodeReadiness,
+    ReadinessSurvey,
+    SecretsProgress,
+)
 from flightmode.model.member import NodeKind
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
@@ -27,6 +33,7 @@ READINESS_EVERY_S: Final = 25.0
 """The interval between readiness checks.  Two in a row may fail before the result is too old."""
 _SOON_S: Final = 1.0
 _LOAD_EVERY_S: Final = 4.0
+_SECRETS_EVERY_S: Final = 2.0
 _CONNECTS_S: Final = 3.0
 """The delay before one more check when a proxy is newly missing on a standby.
 
@@ -39,12 +46,20 @@ _ELECTION_S: Final = 2.0
 class ReadinessSurveyor:
     """Checks one node's readiness for a failover.  `seen` has the results."""
 
-    def __init__(self, clock: Clock, voting: VoterHealth, self_test: SelfTest | None, state_dir: Path) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        voting: VoterHealth,
+        self_test: SelfTest | None,
+        state_dir: Path,
+        read_secrets: Callable[[], SecretsProgress] = SecretsProgress,
+    ) -> None:
         """`self_test`: None on a witness.  `state_dir`: where the node keeps its journal."""
         self._clock = clock
         self._voting = voting
         self._self_test = self_test
         self._state_dir = state_dir
+        self._read_secrets = read_secrets
         self._disk = NonblockingReader()
         self.seen: ReadinessSurvey = NOT_SURVEYED
 
@@ -54,6 +69,18 @@ class ReadinessSurveyor:
             tasks.create_task(self._monitor_etcd_members(last_view))
             tasks.create_task(self._run_self_tests(last_view))
             tasks.create_task(self._measure_load())
+            tasks.create_task(self._watch_secrets())
+
+    async def _watch_secrets(self) -> None:
+        """These files change without a restart.  After a failed look, the last result stands."""
+        while True:
+            try:
+                found = await self._disk.read("the node's secrets", self._read_secrets)
+            except (FlightmodeError, OSError) as failure:
+                _log.info("could not read the node's secrets", why=str(failure))
+            else:
+                self.seen = replace(self.seen, secrets=found)
+            await asyncio.sleep(_SECRETS_EVERY_S)
 
     async def _measure_load(self) -> None:
         meter = PressureMeter()

@@ -62,6 +62,7 @@ _WANTED: Final = frozenset(
         lacks.Paused,
         lacks.RestartPending,
         lacks.ProxySharesUser,
+        lacks.UnsignedOrdersAccepted,
         entry_lacks.SingleEntry,
         entry_lacks.DnsUnmanaged,
         entry_lacks.SiteNotUp,

@@ -37,9 +37,11 @@ from flightmode.errors import FileMissing
 from flightmode.fence.client import FenceClient
 from flightmode.heartbeat.network import NetworkHeartbeats
 from flightmode.machine.nat_listen_address import listen_address
+from flightmode.model.failover_readiness_results import SecretsProgress
 from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.pki import check_certificate, read_secret
 from flightmode.pki.private_files import write_public
+from flightmode.pki.signing_keys import refuses_unsigned
 from flightmode.postgres.port import Postgres
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.store.etcd_leader_placement import EtcdPlacement
@@ -182,7 +184,9 @@ async def _open_adapters(
         pulse = _build_heartbeats(config, me, places, clock)
         nodes = dict(zip(endpoints, config.nodes, strict=True))
         placing = EtcdPlacement(store.members, nodes)
-        surveyor = ReadinessSurveyor(clock, placing, postgres, places.state_dir)
+        surveyor = ReadinessSurveyor(
+            clock, placing, postgres, places.state_dir, partial(read_secrets_progress, me.kind, places.secrets_dir)
+        )
         keeper = EtcdSpaceKeeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
         hands = AgentAdapters(clock, guard, name, postgres, fence, placing, pulse, surveyor, keeper)
         yield replace(hands, refilling=postgres, notice=notice, major=major)
@@ -191,6 +195,13 @@ async def _open_adapters(
         if postgres is not None:
             await postgres.close()
         await store.close()
+
+
+def read_secrets_progress(kind: NodeKind, secrets_dir: Path) -> SecretsProgress:
+    """Read what this node tells the others about its secrets.  Raises FileMissing, FileUnsafe."""
+    if kind is NodeKind.WITNESS:
+        return SecretsProgress()
+    return SecretsProgress(accepts_unsigned=not refuses_unsigned(secrets_dir))
 
 
 def _build_heartbeats(config: Config, me: ClusterNode, places: NodePaths, clock: Clock) -> NetworkHeartbeats | None:

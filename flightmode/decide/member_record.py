@@ -34,6 +34,7 @@ _OFTEN_CHANGES = {
     "slots",
     "readiness",
     "round_trips",
+    "secrets",
     "wall_s",
 }
 _LASTING = attrgetter(*(each.name for each in fields(MemberRecord) if each.name not in _OFTEN_CHANGES))
@@ -166,6 +167,7 @@ def _build_member_record(view: View, decision: Decision) -> MemberRecord:
         writes_fail=_write_probe_failure(view),
         round_trips=view.listening.round_trips,
         upgrade=local_upgrade_report(view),
+        secrets=view.survey.secrets,
     )
 
 

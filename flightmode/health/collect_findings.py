@@ -56,6 +56,7 @@ _CHECKS: Final[tuple[HealthCheck | CheckStage, ...]] = (
     replication_origins_check.check_replication_origins,
     external_service_checks.check_services_reachable,
     secret_checks.check_proxy_user,
+    secret_checks.check_orders_signed,
     node_checks.check_for_unknown_facts,
     CheckStage.RESERVES,
     CheckStage.ADVICE,

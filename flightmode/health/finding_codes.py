@@ -325,6 +325,13 @@ class ProxySharesUser(Shortfall):
     hint = "flightmode explain FM637"
 
 
+class UnsignedOrdersAccepted(Shortfall):
+    """An upgrade is not finished, so nodes still obey unsigned orders in etcd."""
+
+    code = "FM638"
+    hint = "flightmode upgrade"
+
+
 # --------------------------------------------------------------------- what nobody has seen
 
 

@@ -42,6 +42,14 @@ class NodeReadiness:
 
 
 @dataclass(frozen=True, slots=True)
+class SecretsProgress:
+    """Which changes of a node's secrets are not finished.  A witness knows of none."""
+
+    accepts_unsigned: bool = False
+    """The node obeys orders without a signature."""
+
+
+@dataclass(frozen=True, slots=True)
 class EtcdMemberHealth:
     """The health of etcd's members, as one node observed it."""
 
@@ -63,6 +71,7 @@ class ReadinessSurvey:
     votes: EtcdMemberHealth | None = None
     load: str = ""
     """How the machine was overloaded in the last seconds.  Empty: nothing was measured."""
+    secrets: SecretsProgress | None = None
 
     def readiness_if_fresh(self, now_s: float) -> NodeReadiness | None:
         """Return the readiness if it was checked recently, or else None."""

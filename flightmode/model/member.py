@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from flightmode.model.failover_readiness_results import NodeReadiness
+from flightmode.model.failover_readiness_results import NodeReadiness, SecretsProgress
 from flightmode.model.heartbeat import RoundTrip
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.major_upgrade import UpgradeReport
@@ -90,6 +90,8 @@ class MemberRecord:
     """To each node that this one sends heartbeats to.  A witness sends none."""
     upgrade: UpgradeReport | None = None
     """Its part of the last major upgrade, if the cluster has had one."""
+    secrets: SecretsProgress | None = None
+    """None: it runs an older release, or has just started."""
 
 
 @dataclass(frozen=True, slots=True)

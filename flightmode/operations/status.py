@@ -15,6 +15,7 @@ from flightmode.operations.checks.outdated_processes import fetch_process_releas
 from flightmode.operations.checks.pending_updates import fetch_pending_updates
 from flightmode.operations.checks.shortage_findings import fetch_limit_findings
 from flightmode.operations.checks.unfinished_password_changes import fetch_password_findings
+from flightmode.operations.checks.unfinished_upgrade import list_upgrade_findings
 from flightmode.operations.clients.api import ClusterClient, decode_status, fetch_statuses
 from flightmode.operations.clients.choose_best_status import choose_best_status
 from flightmode.operations.local.node_addresses import QuickConfig
@@ -37,8 +38,8 @@ async def fetch_full_status(cluster_dir: QuickConfig, cluster: ClusterClient) ->
     If backups are configured, adds `backups`, or `backups_unknown` with the reason why no node
     reports them.  If people are configured, adds `mute`: the nodes that could not alert them.  If
     `provision` installed the nodes, adds `release` and `processes`.  `updates_due` is what
-    `upgrade --system` has to do.  It adds the things that run out, and unfinished changes of a
-    password, to the `findings`.  An agent sees none of these, so this function corrects
+    `upgrade --system` has to do.  It adds the things that run out, and unfinished upgrades and changes
+    of a password, to the `findings`.  An agent sees none of these, so this function corrects
     its `green` and `headline`.
     """
     answers = await fetch_statuses(cluster)
@@ -48,6 +49,7 @@ async def fetch_full_status(cluster_dir: QuickConfig, cluster: ClusterClient) ->
     seen |= await fetch_process_releases(cluster, nodes, status.nodes)
     if status.findings is not None:
         added = [*await fetch_limit_findings(cluster, status), *await fetch_password_findings(cluster, nodes)]
+        added += list_upgrade_findings(cluster_dir.path.parent, status)
         seen |= await fetch_pending_updates(cluster, status)
         for part in load_table_hooks(StatusHooks, cluster_dir.tables):
             added += await part.fetch_findings(cluster, status, cluster_dir)

@@ -40,7 +40,7 @@ from flightmode.operations.rollout.create_databases import DatabaseCreator, plan
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, finish_rollout, raise_if_unfinished
 from flightmode.operations.rollout.initial_os_updates import Agrees, update_fresh_nodes
 from flightmode.operations.rollout.rolling_restarts import install_on_standbys_first, restart_hosts_in_turn
-from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
+from flightmode.operations.rollout.signing_key_rotation import require_signed_orders
 from flightmode.provision.apply import Say, plan_all_hosts, run_plans
 from flightmode.provision.desired_state import FENCE as FENCE_UNIT
 from flightmode.provision.desired_state import DesiredFile, DesiredHost, Ownership
@@ -126,7 +126,7 @@ async def provision(
     done = list(zip(planned.hosts, plans, strict=True))
     rollout = Rollout(cluster_dir, done, wait_s, report, lost, replaces_node=bool(extra))
     steps += await finish_rollout(rollout)
-    steps += await _finish_release(cluster_dir, planned, report)
+    steps += await _finish_release(cluster_dir, planned, wait_s, report)
     await wait_for_proxies(cluster_dir, names, wait_s, report)
     status = await _wait_for_healthy_status(cluster_dir, wait_s, lost, has_newcomer=bool(extra))
     ended_s = time.monotonic()
@@ -138,12 +138,12 @@ async def provision(
     return cluster_dir.config.nodes.keys() <= set(names) and not any(e.has_database for e in plans)
 
 
-async def _finish_release(cluster_dir: ClusterDir, planned: _PlannedRun, report: Report) -> int:
+async def _finish_release(cluster_dir: ClusterDir, planned: _PlannedRun, wait_s: float, report: Report) -> int:
     """Verify the release.  Once all machines have it, orders need a signature.  Counts steps."""
     await verify_release(cluster_dir, planned.hosts, planned.release.name, report, spared=[FENCE])
     if not {*cluster_dir.machines} <= {each.name for each in planned.hosts}:
         return 0
-    return await OrderKeyChange(cluster_dir, report).enforce_signatures()
+    return await require_signed_orders(cluster_dir, wait_s, report)
 
 
 async def _generate_restored_locales(

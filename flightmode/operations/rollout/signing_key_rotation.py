@@ -10,6 +10,8 @@ from functools import partial
 
 from flightmode.config.derived_values import list_database_nodes
 from flightmode.model.signing_keys import ORDER_KEY, OrderKeys
+from flightmode.operations.checks.cluster_health import wait_until_healthy
+from flightmode.operations.checks.unfinished_upgrade import is_reported_unsigned
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
@@ -97,6 +99,15 @@ class OrderKeyChange:
         config, toml = self.cluster_dir.config, self.cluster_dir.path.absolute()
         hosts = (build_desired_host(config, x, load_host_bundle(config, toml, x)) for x in self.cluster_dir.machines)
         return [host for host in hosts if any(each.path in paths for each in host.files)]
+
+
+async def require_signed_orders(cluster_dir: ClusterDir, wait_s: float, report: Report) -> int:
+    """Run `enforce_signatures`, and wait until the nodes confirm it.  Also raises RequestUnfinished."""
+    steps = await OrderKeyChange(cluster_dir, report).enforce_signatures()
+    if steps:
+        lacking = ("nodes still obey unsigned orders",)
+        await wait_until_healthy(cluster_dir, wait_s, lambda status: lacking if is_reported_unsigned(status) else ())
+    return steps
 
 
 def _step_writes_any_path(paths: Sequence[str], step: ProvisionStep) -> bool:

@@ -15,7 +15,7 @@ from flightmode.operations.local.progress_events import Report
 from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
 from flightmode.operations.rollout.close_etcd_to_apps import close_etcd_to_apps
 from flightmode.operations.rollout.rolling_update import RollingUpdate, find_primary
-from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
+from flightmode.operations.rollout.signing_key_rotation import require_signed_orders
 from flightmode.provision import apt_upgrade
 from flightmode.provision.apply import plan_all_hosts, run_plans
 from flightmode.provision.desired_state import DesiredHost
@@ -90,7 +90,7 @@ async def upgrade_and_verify(
     steps = len(first) + await rolling.update_all(primary_last=True)
     steps += await close_etcd_to_apps(cluster_dir, wait_s=wait_s, report=report)
     await verify_release(cluster_dir, [rolling.desired_host(name) for name in cluster_dir.machines], release, report)
-    steps += await OrderKeyChange(cluster_dir, report).enforce_signatures()
+    steps += await require_signed_orders(cluster_dir, wait_s, report)
     await wait_for_proxies(cluster_dir, cluster_dir.machines, wait_s, report)
     return steps
 

@@ -8,8 +8,13 @@ import pytest
 
 from flightmode.agent import failover_readiness_survey
 from flightmode.agent.clock import SystemClock
-from flightmode.model.failover_readiness_results import NodeReadiness
+from flightmode.decide import decide
+from flightmode.errors import FileMissing
+from flightmode.model.action import Publish
+from flightmode.model.failover_readiness_results import NodeReadiness, SecretsProgress
 from tests.unit.decide.views import POLICY, follower
+from tests.unit.views import view as healthy_view
+from tests.wait import until
 
 PROXY = "10.0.0.9"
 
@@ -49,3 +54,26 @@ async def test_a_standby_that_misses_a_proxy_soon_looks_once_more(
         await asyncio.wait({running})
     assert surveyor.seen.readiness is not None
     assert (surveyor.seen.readiness.clients, node.looks) == (comes, 2)
+
+
+async def test_a_node_publishes_a_change_of_its_secrets_without_a_restart(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(failover_readiness_survey, "_SECRETS_EVERY_S", 0.0)
+    changed = SecretsProgress(accepts_unsigned=True)
+    looks = iter((SecretsProgress(), None))
+
+    def read_secrets() -> SecretsProgress:
+        if (found := next(looks, changed)) is None:
+            raise FileMissing("it is being replaced")
+        return found
+
+    surveyor = failover_readiness_survey.ReadinessSurveyor(SystemClock(), Node(()), None, tmp_path, read_secrets)
+    running = asyncio.create_task(surveyor.run(lambda: None))
+    try:
+        await until(lambda: surveyor.seen.secrets == changed, "the change is seen", 60)
+    finally:
+        running.cancel()
+        await asyncio.wait({running})
+    actions = decide(healthy_view("fra", survey=surveyor.seen)).actions
+    assert [each.member.secrets for each in actions if isinstance(each, Publish)] == [changed]

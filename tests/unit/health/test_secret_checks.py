@@ -6,14 +6,17 @@ import pytest
 
 from flightmode.alert.status_signals import signals_from_status
 from flightmode.api.routes.build_status_response import build_cluster_status
+from flightmode.daemon.agent import read_secrets_progress
 from flightmode.daemon.api import expected_reporters
 from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence, ExpectedReporters
 from flightmode.health.preflight import run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
+from flightmode.model.failover_readiness_results import SecretsProgress
 from flightmode.model.member import MemberRecord
 from flightmode.model.status import Status
 from flightmode.operations.clients.api import decode_status
 from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.pki import write_private
 from tests.unit.provision.test_node_users import edit_proxy, toml
 from tests.unit.views import NOW_S, WALL_S, member, seen, store, view
 
@@ -44,3 +47,24 @@ def test_a_proxy_with_the_agent_s_rights_is_a_no_go(toml: Path, directory: str, 
     assert list_no_go_remedies(status) == ["flightmode explain FM637"] * is_shared
     steps = "set it to /run/flightmode-proxy, give your clients that path, and run `flightmode provision`"
     assert [each.cause.endswith(steps) for each in signals_from_status(status)] == [True] * is_shared
+
+
+def publish_secrets(directory: Path) -> list[MemberRecord]:
+    """Return the records of nodes that have this directory of secrets."""
+    records = map(member, ("ams", "fra", "wit"))
+    return [member(each.name, secrets=read_secrets_progress(each.kind, directory)) for each in records]
+
+
+def test_unsigned_orders_are_a_no_go_and_alert_only_long_after_an_upgrade_would_have_ended(tmp_path: Path) -> None:
+    write_private(tmp_path / "order-key", "key\naccept-unsigned\n")
+    status = ask_witness(*publish_secrets(tmp_path))
+    assert list_no_go_remedies(status) == ["flightmode upgrade"]
+    (signal,) = signals_from_status(status)
+    assert (signal.code, signal.after_s, "ams, fra would obey" in signal.cause) == ("FM638", 4 * HOUR_S, True)
+    write_private(tmp_path / "order-key", "key\n")
+    assert ask_witness(*publish_secrets(tmp_path)).findings == ()
+
+
+def test_an_older_steward_gets_no_finding_that_it_would_alert_at_once() -> None:
+    upgraded = (member(name, secrets=SecretsProgress(accepts_unsigned=True)) for name in ("ams", "fra"))
+    assert ask_witness(*upgraded, member("wit")).findings == ()

@@ -16,6 +16,7 @@ from flightmode.operations.checks.not_green_reasons import list_concerns
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.operations.status import fetch_full_status
+from flightmode.pki import write_private
 from tests.unit.statuses import status_of
 
 Body = dict[str, Any]
@@ -62,8 +63,10 @@ class Nodes:
         return NodeResponse(node, 404 if body is None else 200, body)
 
 
-async def seen_on(nodes: Nodes) -> tuple[Body, str]:
-    here = cast("QuickConfig", SimpleNamespace(makes_backups=True, calls_people=True, tables=()))
+async def seen_on(nodes: Nodes, home: Path = RECORDED.parent) -> tuple[Body, str]:
+    here = cast(
+        "QuickConfig", SimpleNamespace(path=home / "flightmode.toml", makes_backups=True, calls_people=True, tables=())
+    )
     seen = await fetch_full_status(here, cast("ClusterClient", nodes))
     with out.capture() as shown:
         out.print(render_status(seen))
@@ -111,3 +114,11 @@ async def test_a_failed_refresh_of_apt_is_shown() -> None:
     nodes = [{"node": "ams", "reboot": "", "updates": 0, "unseen": "apt has failed"}]
     _, shown = await seen_on(Nodes([BACKUPS], readings={"nodes": nodes}))
     assert "updates: it is unknown which updates ams needs: apt has failed" in shown
+
+
+@pytest.mark.parametrize(("keys", "is_open"), [("key\naccept-unsigned\n", True), ("key\n", False)])
+async def test_an_upgrade_that_has_stopped_among_older_nodes_is_shown(tmp_path: Path, keys: str, is_open: bool) -> None:
+    write_private(tmp_path / "secrets" / "order-key", keys)
+    seen, _ = await seen_on(Nodes([BACKUPS]), tmp_path)
+    assert [(each["code"], each["remedy"]) for each in seen["findings"]] == [("FM638", "flightmode upgrade")] * is_open
+    assert seen["green"] is not is_open
