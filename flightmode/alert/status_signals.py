@@ -63,13 +63,14 @@ _WANTED: Final = frozenset(
         lacks.RestartPending,
         lacks.ProxySharesUser,
         lacks.UnsignedOrdersAccepted,
+        lacks.RenewalUnfinished,
         entry_lacks.SingleEntry,
         entry_lacks.DnsUnmanaged,
         entry_lacks.SiteNotUp,
         FilesOnOneMachine,
     )
 )
-"""A person has chosen this, or has left it for later: they know it."""
+"""A person has chosen this, is working on it, or has left it for later: they know it."""
 _WANTED_FOR_S: Final = 4 * 3600.0
 _PROOFS_S: Final = {ServiceOutOfReach.code: 600.0, ServiceUnproved.code: _WANTED_FOR_S}
 """Providers have short outages.  A rolling upgrade leaves nodes without proofs for a while, and a

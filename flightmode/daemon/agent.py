@@ -40,6 +40,7 @@ from flightmode.machine.nat_listen_address import listen_address
 from flightmode.model.failover_readiness_results import SecretsProgress
 from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.pki import check_certificate, read_secret
+from flightmode.pki.password_change_log import is_renewal_open
 from flightmode.pki.private_files import write_public
 from flightmode.pki.signing_keys import refuses_unsigned
 from flightmode.postgres.port import Postgres
@@ -201,7 +202,7 @@ def read_secrets_progress(kind: NodeKind, secrets_dir: Path) -> SecretsProgress:
     """Read what this node tells the others about its secrets.  Raises FileMissing, FileUnsafe."""
     if kind is NodeKind.WITNESS:
         return SecretsProgress()
-    return SecretsProgress(accepts_unsigned=not refuses_unsigned(secrets_dir))
+    return SecretsProgress(accepts_unsigned=not refuses_unsigned(secrets_dir), is_renewing=is_renewal_open(secrets_dir))
 
 
 def _build_heartbeats(config: Config, me: ClusterNode, places: NodePaths, clock: Clock) -> NetworkHeartbeats | None:

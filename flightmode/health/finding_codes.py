@@ -332,6 +332,13 @@ class UnsignedOrdersAccepted(Shortfall):
     hint = "flightmode upgrade"
 
 
+class RenewalUnfinished(Shortfall):
+    """A renewal of the secrets is running, or has stopped."""
+
+    code = "FM639"
+    hint = "flightmode secrets renew"
+
+
 # --------------------------------------------------------------------- what nobody has seen
 
 

@@ -3,9 +3,11 @@
 from collections.abc import Iterator
 
 from flightmode.errors import hint_for_message
+from flightmode.errors.node_reports import HeartbeatsMissing
 from flightmode.health import finding_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
+from flightmode.health.secret_checks import is_renewing_secrets
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.member import NO_FENCE, MemberRecord, NodeKind
 from flightmode.model.plural import format_count
@@ -62,7 +64,8 @@ def check_node_warnings(facts: HealthFacts) -> Iterator[Finding]:
         if member.problem is not None:
             yield _finding_from_warning(member, Level.ALARM, member.problem, "" if heard else " last reported")
         for warning in member.warnings if heard else ():
-            yield _finding_from_warning(member, Level.WARNING, warning)
+            if not (warning.startswith(HeartbeatsMissing.code) and is_renewing_secrets(facts)):
+                yield _finding_from_warning(member, Level.WARNING, warning)
 
 
 def _finding_from_warning(member: MemberRecord, level: Level, text: str, said: str = "") -> Finding:

@@ -30,3 +30,17 @@ def check_orders_signed(facts: HealthFacts) -> Iterator[Finding]:
 def build_unsigned_finding(nodes: str) -> Finding:
     text = f"until an upgrade has run to its end, {nodes} would obey an unsigned order in etcd, also the witness's"
     return lacks.UnsignedOrdersAccepted.build_finding(text)
+
+
+def is_renewing_secrets(facts: HealthFacts) -> bool:
+    """Whether a renewal is open.  Processes then differ in their heartbeat keys, and miss heartbeats."""
+    return any(each.secrets and each.secrets.is_renewing for each in facts.reporting_databases())
+
+
+def check_renewal_finished(facts: HealthFacts) -> Iterator[Finding]:
+    """Report an open renewal.  This finding replaces those about missed heartbeats."""
+    if is_renewing_secrets(facts):
+        yield lacks.RenewalUnfinished.build_finding(
+            "a renewal of the secrets is not finished, so a failover may take longer, and an outage of etcd may "
+            "stop writes. If it has stopped, run it again"
+        )

@@ -47,6 +47,8 @@ class SecretsProgress:
 
     accepts_unsigned: bool = False
     """The node obeys orders without a signature."""
+    is_renewing: bool = False
+    """`secrets renew` has begun, and not yet given every process the new heartbeat key."""
 
 
 @dataclass(frozen=True, slots=True)

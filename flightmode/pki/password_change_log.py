@@ -9,10 +9,13 @@ import time
 from pathlib import Path
 from typing import Final
 
+from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.pki.private_files import read_private_text, write_private
 
 CHANGES: Final = "password-changes"
 """The name of the list, in the secrets directory."""
+RENEWAL_BEGINS: Final = "renewal"
+"""The name in the first line of a `secrets renew`."""
 
 
 def read_password_changes(directory: Path) -> list[str]:
@@ -27,3 +30,9 @@ def record_password_change(directory: Path, name: str) -> bytes:
     content = "".join(f"{each}\n" for each in (*read_password_changes(directory), line)).encode()
     write_private(directory / CHANGES, content)
     return content
+
+
+def is_renewal_open(directory: Path) -> bool:
+    """Whether a renewal has not reached the key of orders, which follows its last restart.  Raises like the reading."""
+    names = (word for line in read_password_changes(directory) for word in line.split()[-2:-1])
+    return [each for each in names if each in (RENEWAL_BEGINS, ORDER_KEY)][-1:] == [RENEWAL_BEGINS]

@@ -44,6 +44,7 @@ from flightmode.operations.rollout.rolling_update import Planner
 from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
 from flightmode.pki import CertificateAuthority, read_secret
+from flightmode.pki.password_change_log import RENEWAL_BEGINS, record_password_change
 from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY, generate_secret, read_old_and_new_password
 from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.desired_state import ETCD, DesiredHost
@@ -201,6 +202,8 @@ class SecretRenewal:
             await change.check_both_accepted()
 
     async def _write_old_and_new(self) -> None:
+        # The nodes get this line a whole pass before any heartbeat is missed, and explain that by it.
+        record_password_change(self.cluster_dir.home / "secrets", RENEWAL_BEGINS)
         for change in self._list_password_changes():
             await change.write_old_and_new()
         # A part that flightmode.toml has dropped may still have its secret.

@@ -1,5 +1,6 @@
 """Whoever can read a node's secrets, or give it orders, shows in `status`, `preflight` and the alerts."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ from flightmode.model.status import Status
 from flightmode.operations.clients.api import decode_status
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import write_private
+from flightmode.pki.password_change_log import RENEWAL_BEGINS, record_password_change
 from tests.unit.provision.test_node_users import edit_proxy, toml
 from tests.unit.views import NOW_S, WALL_S, member, seen, store, view
 
@@ -68,3 +70,25 @@ def test_unsigned_orders_are_a_no_go_and_alert_only_long_after_an_upgrade_would_
 def test_an_older_steward_gets_no_finding_that_it_would_alert_at_once() -> None:
     upgraded = (member(name, secrets=SecretsProgress(accepts_unsigned=True)) for name in ("ams", "fra"))
     assert ask_witness(*upgraded, member("wit")).findings == ()
+
+
+@pytest.mark.parametrize(
+    ("changes", "remedy", "after_s"),
+    [
+        ((), "flightmode provision", 120.0),
+        ((RENEWAL_BEGINS, "heartbeat"), "flightmode secrets renew", 4 * HOUR_S),
+        ((RENEWAL_BEGINS, "heartbeat", "order-key", "app"), "flightmode provision", 120.0),
+        ((RENEWAL_BEGINS, "order-key", RENEWAL_BEGINS), "flightmode secrets renew", 4 * HOUR_S),
+    ],
+)
+def test_missed_heartbeats_are_put_down_to_an_open_renewal(
+    tmp_path: Path, changes: tuple[str, ...], remedy: str, after_s: float
+) -> None:
+    write_private(tmp_path / "order-key", "key\n")
+    for name in changes:
+        record_password_change(tmp_path, name)
+    ams, fra, wit = publish_secrets(tmp_path)
+    status = ask_witness(replace(ams, warnings=("FM641: lowered",)), fra, replace(wit, warnings=("FM645: deaf",)))
+    other, signal = signals_from_status(status)
+    assert (other.code, signal.command, signal.after_s) == ("FM641", remedy, after_s)
+    assert remedy in list_no_go_remedies(status)

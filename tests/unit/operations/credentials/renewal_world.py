@@ -19,6 +19,7 @@ from flightmode.operations.clients.submit_and_await_request import OperatorReque
 from flightmode.operations.credentials.rotate_backup_passphrase import WORKER
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.rollout.rolling_update import Planner
+from flightmode.pki.password_change_log import CHANGES
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision import service_login_probe
@@ -50,6 +51,8 @@ class RenewalWorld(World):
     switchovers: int = 0
     passes: list[set[str]] = field(default_factory=list)
     """The units that read a file which that pass has written."""
+    heartbeats: list[tuple[int, str]] = field(default_factory=list)
+    """After each turn: how many heartbeat keys the nodes have, and the primary's list of changes."""
 
     def install(self, here: ClusterDir) -> None:
         """Provision the machines."""
@@ -84,6 +87,12 @@ class RenewalWorld(World):
             self._keep_files(hosts[name], files, with_app=with_app)
             self._check_certificates()
             self._check_cache()
+            self.heartbeats.append(
+                (
+                    len({self.read_secret(x, "heartbeat") for x in ("wit", "fra", "ams")}),
+                    self.read_secret("ams", CHANGES),
+                )
+            )
             self.note(f"turn {len(self.told)}")
         return 0
 

@@ -15,6 +15,7 @@ from flightmode.operations.credentials.renewal_record import load_record
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.pki import write_private
+from flightmode.pki.password_change_log import CHANGES, is_renewal_open
 from flightmode.provision.desired_state import AGENT, ETCD, STEWARD
 from flightmode.provision.secret_catalog import RENEWAL_RECORD, find_secret
 from tests.unit.commands import flightmode
@@ -162,3 +163,16 @@ def test_the_plan_changes_nothing_and_says_what_is_left_to_the_operator(
         assert words in " ".join(ran.out.split())
     assert "DNS" not in ran.out
     assert "refuse the old passwords" not in ran.out
+
+
+@pytest.mark.slow
+async def test_the_nodes_know_of_the_renewal_while_their_heartbeat_keys_differ(start: Start, tmp_path: Path) -> None:
+    def is_open(changes: str) -> bool:
+        write_private(tmp_path / CHANGES, changes)
+        return is_renewal_open(tmp_path)
+
+    toml, world = start()
+    await renew(toml, world)
+    assert [is_open(changes) for keys, changes in world.heartbeats if keys > 1] == [True, True]
+    _, after_restarts = world.heartbeats[3 * 4 - 1]
+    assert (is_open(after_restarts), is_open(world.heartbeats[-1][1])) == (True, False)
