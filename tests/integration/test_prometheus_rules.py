@@ -56,6 +56,7 @@ CASES: list[tuple[str | None, dict[str, str]]] = [
     ("EtcdLost", {f"flightmode_store_reachable{A}": OFF}),
     ("Problem", {'flightmode_problem{code="FM204"}': ON}),
     ("NotGreen", {'flightmode_lacking{code="FM602"}': ON}),
+    (None, {'flightmode_lacking{code="FM639"}': ON}),
     ("SingleCopy", {f"flightmode_sync{A}": OFF}),
     ("LeaderChanged", {f"flightmode_term{A}": "3+0x115 4+0x15"}),
     ("DiskLow", {f"flightmode_disk_free_ratio{A}": "0.09+0x130"}),

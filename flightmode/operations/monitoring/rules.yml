@@ -72,7 +72,10 @@ groups:
           summary: "{{ $labels.instance }} needs a person: {{ $labels.code }}."
           command: "flightmode explain {{ $labels.code }}"
       - alert: FlightmodeNotGreen
-        expr: max by (cluster, code, node) (flightmode_lacking) == 1
+        # An upgrade (FM638) and a renewal of the secrets (FM639) may take hours.
+        expr: >-
+          max by (cluster, code, node) (flightmode_lacking{code!~"FM63[89]"}
+          or (flightmode_lacking and flightmode_lacking offset 4h)) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
