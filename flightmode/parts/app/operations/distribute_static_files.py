@@ -1,6 +1,9 @@
-"""Gives every machine the static files of the last releases, before any machine switches."""
+"""Gives every machine the static files of the last releases, before any machine switches.
 
-import asyncio
+Only the database nodes pass files on.  An application's machine may be taken over, and nobody else
+can tell what its build has made.  So its files stay on it.
+"""
+
 import base64
 import hashlib
 import json
@@ -14,7 +17,6 @@ from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.operations.deploy_connections import LONG_S, DeployMachines, failure_output, run_on_each
 from flightmode.parts.app.operations.static_catalog import StaticInventory, merge_catalogs
 from flightmode.parts.app.operations.static_scripts import call_store, check_catalog_setting
-from flightmode.parts.app.operations.untrusted_static_limits import check_archive, restrict_inventory
 from flightmode.parts.app.project.build_failures import NO_STATIC_FOLDER
 from flightmode.store import codec
 
@@ -55,7 +57,7 @@ class StaticFiles:
             return {}
         try:
             inventories = await run_on_each(self._list_machines(), lambda n: self._collect_inventory(n, release))
-            problems = self._check_folders(inventories, release)
+            problems = self._check_folders(inventories, release) or self._find_unshared_files(inventories, release)
             if problems and is_new:
                 return problems
             for problem in dict.fromkeys(problems.values()):
@@ -68,9 +70,12 @@ class StaticFiles:
         return {}
 
     def _list_machines(self) -> list[str]:
-        """The nodes come first, so an application's machine can't replace a file of their build."""
-        names = (each.name for each in self.machines.present)
-        return sorted(names, key=lambda each: not self.machines.is_node(each))
+        return [each.name for each in self.machines.present]
+
+    def _list_sources(self, name: str) -> list[str]:
+        """The machines whose files this one serves.  The first one wins a URL."""
+        nodes = [each for each in self._list_machines() if self.machines.is_node(each)]
+        return nodes if name in nodes else [*nodes, name]
 
     def _list_needed_releases(self, release: str) -> list[str]:
         currents = (each.current for each in self.machines.present if each.current)
@@ -101,33 +106,39 @@ class StaticFiles:
             for prefix in each.missing[:1]
         }
 
+    def _find_unshared_files(self, inventories: Mapping[str, StaticInventory], release: str) -> dict[str, str]:
+        """Name a file of each machine's build that another would not serve.  Its pages would break."""
+        built = {name: each.found[release].files for name, each in inventories.items() if release in each.found}
+        problems = {}
+        for other in built:
+            served = {url for source in self._list_sources(other) for url in built.get(source, ())}
+            for name, files in built.items():
+                if lacking := files.keys() - served:
+                    problems[name] = (
+                        f"its build has the static file {min(lacking)!r}, but that of {other} has not. No machine "
+                        "takes files from an application's machine, so let your build make the same names each time"
+                    )
+        return problems
+
     async def _distribute(self, inventories: Mapping[str, StaticInventory], release: str) -> None:
-        is_node = self.machines.is_node
-        nodes = [each for name, each in inventories.items() if is_node(name)]
-        offers = [
-            restrict_inventory(name, each, nodes, self._folders) if nodes and not is_node(name) else each
-            for name, each in inventories.items()
-        ]
-        catalog = merge_catalogs(offers, self._settings_digest, self._list_needed_releases(release))
-        text = json.dumps([codec.to_data(each) for each in catalog]).encode()
-        wanted = {digest for each in catalog for digest in each.files.values()}
+        needed, digests = self._list_needed_releases(release), dict[str, str]()
 
         async def send(name: str) -> None:
-            lacking = wanted - inventories[name].objects
-            for source, inventory in inventories.items():
+            sources = {each: inventories[each] for each in self._list_sources(name)}
+            catalog = merge_catalogs([*sources.values()], self._settings_digest, needed)
+            lacking = {digest for each in catalog for digest in each.files.values()} - inventories[name].objects
+            for source, inventory in sources.items():
                 if there := lacking & inventory.objects:
                     self.machines.report(f"{name}: copying {len(there)} static files from {source}")
                     packed = await self._call_static_store(source, "pack", stdin="\n".join(there).encode())
-                    archive = base64.b64decode(packed)
-                    if is_node(name) and not is_node(source):
-                        await asyncio.to_thread(check_archive, source, archive, there)
-                    await self._call_static_store(name, "unpack", stdin=archive)
+                    await self._call_static_store(name, "unpack", stdin=base64.b64decode(packed))
                     lacking -= there
+            text = json.dumps([codec.to_data(each) for each in catalog]).encode()
+            digests[name] = hashlib.sha256(text).hexdigest()
             await self._call_static_store(name, "add", stdin=text)
 
         async def install(name: str) -> None:
-            script = call_store(self.root, "install", hashlib.sha256(text).hexdigest())
-            if problem := await self.machines.try_step(name, script):
+            if problem := await self.machines.try_step(name, call_store(self.root, "install", digests[name])):
                 raise DeployUnfinished(f"{name} can't serve the static files:\n{problem}")
 
         await run_on_each(inventories, send)

@@ -1,7 +1,7 @@
-"""Decides which static files all machines serve.  Pure.
+"""Decides which static files a machine serves.  Pure.
 
-All machines get one catalog.  So a machine also serves the files of releases that it never built,
-and files whose names differ between two builds of one release.
+Its catalog merges its own files with those of the database nodes.  So it also serves the files of
+releases that it never built, and files whose names differ between two nodes' builds of one release.
 """
 
 from collections.abc import Mapping, Sequence
@@ -46,7 +46,7 @@ class StaticInventory:
 
 
 def merge_catalogs(inventories: Sequence[StaticInventory], setting: str, needed: Sequence[str]) -> list[StaticRelease]:
-    """Return the catalog for all machines.  `needed` are releases, with the newest last."""
+    """Return the catalog of these files.  `needed` are releases, with the newest last."""
     stored = [entry for each in inventories for entry in each.catalog]
     available = frozenset[str]().union(*(each.objects for each in inventories))
     last_used = max((each.used for each in stored), default=0)

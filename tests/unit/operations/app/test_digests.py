@@ -144,7 +144,7 @@ async def test_no_name_of_a_forged_record_gets_into_a_command(site: Site, name: 
 async def test_a_node_s_static_files_win(site: Site) -> None:
     async with connect_machines(site.cluster_dir, site.connect, site.news.append) as machines:
         await machines.read_state()
-        assert StaticFiles(machines)._list_machines() == ["ams", "web"]
+        assert StaticFiles(machines)._list_sources("web") == ["ams", "web"]
 
 
 @pytest.mark.parametrize("claimed", ["a", "other"])

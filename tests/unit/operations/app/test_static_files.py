@@ -61,39 +61,46 @@ class StaticBed:
 
 
 async def test_all_machines_serve_all_releases_and_the_current_one_wins(tmp_path: Path) -> None:
-    bed = StaticBed({name: Scratch(tmp_path / name) for name in ("old", "new")})
+    bed = StaticBed({name: Scratch(tmp_path / name) for name in ("ams", "fra")})
     static = StaticFiles(bed.machines)
-    bed.build("old", "a", {"files/a.css": "a", "files/same": "1", "files/x/y": "a"})
-    bed.switch("old", "a")
+    bed.build("ams", "a", {"files/a.css": "a", "files/same": "1", "files/x/y": "a"})
+    bed.switch("ams", "a")
     bed.machines.record = DeployRecord(history=("a",))
     for name in bed.hosts:
         bed.build(name, "b", {f"files/{name}.css": name, "files/same": "2", "files/x": "b"})
     assert await static.are_outdated()
     assert await static.sync_to_machines("b", is_new=True) == {}
     assert not await static.are_outdated()
-    shared = {"a.css": "a", "old.css": "old", "new.css": "new"}
-    assert bed.read_served("old") == shared | {"same": "1", "x/y": "a"}
-    assert bed.read_served("new") == shared | {"same": "2", "x": "b"}
+    shared = {"a.css": "a", "ams.css": "ams", "fra.css": "fra"}
+    assert bed.read_served("ams") == shared | {"same": "1", "x/y": "a"}
+    assert bed.read_served("fra") == shared | {"same": "2", "x": "b"}
 
     def read_times() -> set[float]:
         return {(e.root / "static/served/s/same").stat().st_mtime for e in bed.hosts.values()}
 
     assert len(read_times()) == 2
-    bed.switch("old", "b")
-    assert (bed.read_served("old"), len(read_times())) == (bed.read_served("new"), 1)
+    bed.switch("ams", "b")
+    assert (bed.read_served("ams"), len(read_times())) == (bed.read_served("fra"), 1)
 
 
-async def test_an_application_s_machine_replaces_no_file_of_a_node(tmp_path: Path) -> None:
-    bed = StaticBed({name: Scratch(tmp_path / name) for name in ("ams", "web")})
-    for name in bed.hosts:
-        bed.build(name, "a", {"files/same": name, f"files/{name}.css": name})
-    bed.switch("ams", "a")
-    await StaticFiles(bed.machines).sync_to_machines("a", is_new=True)
-    (bed.hosts["web"].root / "static/catalog").unlink()
+@pytest.mark.parametrize("other", ["ams", "web2"])
+async def test_no_machine_serves_a_file_of_an_application_s_machine(tmp_path: Path, other: str) -> None:
+    bed = StaticBed({name: Scratch(tmp_path / name) for name in ("web", other)})
+    static = StaticFiles(bed.machines)
+    bed.build("web", "a", {"files/same": "web", "files/extra.js": "web"})
+    bed.build(other, "a", {"files/same": other})
+    problems = await static.sync_to_machines("a", is_new=True)
+    assert list(problems) == ["web"]
+    assert f"'/s/extra.js', but that of {other} has not" in problems["web"]
+    # A rollback only warns.  It leaves the file in the catalog of `web`, for the next deploy to find.
+    assert await static.sync_to_machines("a", is_new=False) == {}
+    assert bed.read_served(other) == {"same": other}
+    bed.machines.record = DeployRecord(history=("a",))
     for name in bed.hosts:
         bed.build(name, "b", {"files/b": "b"})
-    await StaticFiles(bed.machines).sync_to_machines("b", is_new=True)
-    assert bed.read_served("ams") == {"same": "ams", "ams.css": "ams", "web.css": "web", "b": "b"}
+    assert await static.sync_to_machines("b", is_new=True) == {}
+    assert bed.read_served(other) == {"same": other, "b": "b"}
+    assert bed.read_served("web") == {"same": "ams" if other == "ams" else "web", "extra.js": "web", "b": "b"}
 
 
 async def test_a_missing_folder_fails_a_deploy_and_no_rollback(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
