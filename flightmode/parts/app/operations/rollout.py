@@ -38,8 +38,6 @@ class DeployRollout:
     """The release's source.  None: a machine that has the release sends it."""
     memory: DeployProgress = field(default_factory=DeployProgress)
     has_migrated: bool = False
-    _is_unproven: bool = False
-    """Whether `archive` rests on the word of an application's machine.  No node gets it then."""
 
     async def roll_out(self, release: str, given: DeployInputs, *, is_rollback: bool = False) -> None:
         """Raises BuildFailed, MigrationFailed or ReleaseUnhealthy after it has gone back."""
@@ -132,17 +130,15 @@ class DeployRollout:
         """Get the source if a machine lacks the release.  Raises DeployUnfinished."""
         machines = self.machines
         lacking = [each.name for each in machines.present if release not in each.built]
-        is_for_node = any(map(machines.is_node, lacking))
-        if not lacking or (self.archive is not None and not (is_for_node and self._is_unproven)):
+        if not lacking or self.archive is not None:
             return
         holders = [name for name in machines.remotes if release in machines.seen[name].built]
         unproven = list[str]()
         for name in sorted(holders, key=lambda each: not machines.is_node(each)):
             if (archive := await self._download_archive(name, release)) is None:
                 continue
-            is_proven = machines.is_node(name) or machines.digests.has_archive(release, archive)
-            if is_proven or not is_for_node:
-                self.archive, self._is_unproven = archive, not is_proven
+            if machines.is_node(name) or machines.digests.has_archive(release, archive):
+                self.archive = archive
                 return
             unproven.append(name)
         text = f"no machine has the source of {release} any more."

@@ -1,6 +1,6 @@
 """Keeps the digests against which this computer checks what an application's machine hands over.
 
-Such a machine has fewer rights than a database node, so no node takes code on its word.
+Such a machine may be taken over, so no other machine takes code on its word.
 """
 
 import hashlib
@@ -70,7 +70,7 @@ class DigestFile:
             write_private(self.path, codec.dump(known))
         except OSError as failure:
             text = f"{self.path} can't be written: {failure.strerror}."
-            self.report(Caution(f"{text} A new database node may need `flightmode deploy`."))
+            self.report(Caution(f"{text} A new machine may need `flightmode deploy`."))
             self.path = None
 
 

@@ -58,6 +58,23 @@ async def test_a_new_node_gets_only_the_archive_that_was_deployed(site: Site) ->
     assert (node.received, node.current) == (b"source", "b")
 
 
+async def test_a_new_application_s_machine_gets_only_that_archive_too(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    site = Site(
+        monkeypatch, MIXED.replace('["web", "ams"]', '["web", "web2"]\n[provision.apps.web2]\nhost = "10.0.0.8"')
+    )
+    site.cluster_dir = replace(site.cluster_dir, path=tmp_path / "flightmode.toml")
+    site.hosts = {name: Host(name, site) for name in ("web", "web2")}
+    await site.deploy("a")
+    site.hosts["web2"], site.hosts["web"].archive = Host("web2", site), b"forged"
+    with pytest.raises(DeployUnfinished, match="web2 can't get a from web"):
+        await provision(site)
+    site.hosts["web"].archive = b"source"
+    assert await provision(site) == ["web2"]
+    assert site.hosts["web2"].received == b"source"
+
+
 async def test_a_refused_rollback_changes_nothing(site: Site) -> None:
     site.hosts["ams"].built.remove("a")
     site.hosts["web"].archive = b"forged"
