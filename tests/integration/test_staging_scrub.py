@@ -100,6 +100,8 @@ CREATE TRIGGER stamp BEFORE UPDATE ON carts FOR EACH ROW EXECUTE FUNCTION stamp(
 OWN_CHANGES = """
 ALTER ROLE shop PASSWORD 'a;b'; ALTER ROLE shop SET app.jwt_secret = 'x';
 CREATE USER "Tester" WITH PASSWORD 'a;b' CREATEDB IN ROLE shop;
+ALTER ROLE shop SET search_path TO "$user", Public; -- The bank's is old.
+SET password_encryption = md5; ALTER USER Bank VALID UNTIL 'infinity' PASSWORD 'it''s --';
 """
 
 
@@ -122,6 +124,14 @@ async def test_a_trigger_gives_no_role_a_right(machine: Machine) -> None:
         await node.sql(f"SET session_replication_role = replica; UPDATE public.carts SET note = '{planted}'")
         with pytest.raises(RequestWrong, match=why):
             await scrub("UPDATE carts SET updated_at = NULL; ALTER ROLE shop PASSWORD 'new'")
+    own = (
+        "ALTER ROLE shop PASSWORD 'new'; ALTER ROLE shop SET app.jwt_secret = 'new'; -- ALTER ROLE shop PASSWORD 'old'"
+    )
+    for planted, why in (("PASSWORD ''old''", "an attribute"), ("SET app.jwt_secret = ''ne''", "a setting")):
+        note = f"ALTER ROLE shop {planted}"
+        await node.sql(f"SET session_replication_role = replica; UPDATE public.carts SET note = '{note}'")
+        with pytest.raises(RequestWrong, match=f"'shop' got {why}"):
+            await scrub(f"{own}\nUPDATE carts SET updated_at = NULL")
 
 
 SHADOWED = """

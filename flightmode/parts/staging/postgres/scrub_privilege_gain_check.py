@@ -2,14 +2,18 @@
 
 The scrub file may change ordinary roles, so the functions that it runs may too.  Roles reach into
 all databases.  So if a stored function has run, a statement of the file must name each new right.
+A trigger can also overwrite what the file has set.  So a password or a setting must have the file's
+value in the end.
 """
 
+import asyncio
 import os
 import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from flightmode.errors import RequestWrong
+from flightmode.parts.staging.postgres.password_verifier import matches_password
 from flightmode.parts.staging.postgres.scrub_role import PRISTINE
 from flightmode.parts.staging.postgres.scrub_untrusted_code_check import wait_for_call_stats
 from flightmode.postgres.limits.lock_timeout_session import open_short_session
@@ -19,23 +23,23 @@ from flightmode.postgres.sql.non_utf8_names import list_databases
 from flightmode.postgres.sql.temporary_role import run_statement
 
 _RIGHTS: Final = f"""
-SELECT what, namesend(first), namesend(second), state FROM (
-  SELECT 'an attribute', rolname, word::name, concat(oid, ' ', state) FROM pg_authid, LATERAL (
-    VALUES ('password', md5(rolpassword)), ('createrole', nullif(rolcreaterole, false)::text),
+SELECT what, namesend(first), namesend(second), state, textsend(value) FROM (
+  SELECT 'an attribute', rolname, word::name, oid::text, value FROM pg_authid, LATERAL (
+    VALUES ('password', rolpassword), ('createrole', nullif(rolcreaterole, false)::text),
       ('createdb', nullif(rolcreatedb, false)::text),
-      ('bypassrls', nullif(rolbypassrls, false)::text)) AS attribute (word, state)
-  WHERE state IS NOT NULL AND rolname <> '{STAND_IN}'
+      ('bypassrls', nullif(rolbypassrls, false)::text)) AS attribute (word, value)
+  WHERE value IS NOT NULL AND rolname <> '{STAND_IN}'
   UNION ALL SELECT 'a membership', pg_get_userbyid(member), pg_get_userbyid(roleid),
-    concat(member, ' ', roleid, ' ', admin_option)
+    concat(member, ' ', roleid, ' ', admin_option), ''
   FROM pg_auth_members WHERE pg_get_userbyid(member) <> '{STAND_IN}'
   UNION ALL SELECT 'a setting', coalesce(rolname, datname, 'all'), split_part(one, '=', 1)::name,
-    concat(setdatabase, ' ', md5(one))
+    setdatabase::text, substr(one, strpos(one, '=') + 1)
   FROM pg_db_role_setting CROSS JOIN unnest(setconfig) AS one
   LEFT JOIN pg_authid AS a ON a.oid = setrole LEFT JOIN pg_database AS d ON d.oid = setdatabase
   WHERE split_part(one, '=', 1) NOT IN ('track_functions', 'lo_compat_privileges', 'TimeZone')
-  UNION ALL SELECT 'a database', rolname, datname, '' FROM pg_database
+  UNION ALL SELECT 'a database', rolname, datname, '', '' FROM pg_database
   JOIN pg_authid AS a ON a.oid = datdba WHERE NOT rolsuper AND rolname <> '{STAND_IN}'
-) AS found (what, first, second, state)
+) AS found (what, first, second, state, value)
 """
 """Only a superuser can store the first two settings that are left out.  The third is harmless."""
 _UNCALLED: Final = """
@@ -44,7 +48,12 @@ WHERE datname = current_database() AND p.oid >= 16384 AND prolang NOT IN (12, 13
   AND coalesce(pg_stat_get_function_calls(p.oid), 0) = 0
 """
 _ABOUT_ROLES: Final = re.compile(r"\b(?:(?:ALTER|CREATE)\s+(?:ROLE|USER|GROUP|DATABASE)|GRANT|REASSIGN)\b[^;]*", re.I)
-_QUOTED: Final = re.compile(r"'[^'\n]*'")
+_TEXT: Final = r"'(?:[^'\n]|'')*'"
+_QUOTED_OR_COMMENT: Final = re.compile(rf"""{_TEXT}|"[^"\n]*"|(--.*|/\*(?s:.*?)\*/)""")
+_PASSWORD: Final = re.compile(
+    rf"""\w+\s+(?:ROLE|USER|GROUP)\s+("(?:[^"]|"")+"|[\w$]+)(?:[^']|'[^']*')*?\bPASSWORD\s*({_TEXT})""", re.I
+)
+_QUOTES_AND_SPACES: Final = re.compile(r"""['"\s]""")
 
 
 class RoleRight(NamedTuple):
@@ -54,6 +63,8 @@ class RoleRight(NamedTuple):
     role: str
     word: str
     state: str
+    value: str
+    """A password's verifier, or a setting's value.  It is a secret."""
 
 
 class RoleSnapshot(NamedTuple):
@@ -77,27 +88,48 @@ async def take_snapshot(config: PostgresConfig) -> RoleSnapshot:
 
 
 def find_unexplained_right(rights: Iterable[RoleRight], statements: str) -> RoleRight | None:
-    """Return a right whose two words are in no statement of the file about roles.  Pure."""
+    """Return a right that no statement of the file about roles gives.  Pure."""
     # A quoted value may have a semicolon.
-    text = _QUOTED.sub(lambda found: found[0].replace(";", " "), statements)
-    about_roles = _ABOUT_ROLES.findall(text.replace('"', ""))
-    for right in sorted(rights):
-        words = (each.replace('"', "") for each in (right.role, right.word))
-        patterns = [re.compile(rf"(?<!\w){re.escape(each)}(?!\w)", re.I) for each in words]
-        if not any(all(each.search(one) for each in patterns) for one in about_roles):
-            return right
-    return None
+    text = _QUOTED_OR_COMMENT.sub(lambda found: " " if found[1] else found[0].replace(";", "\0"), statements)
+    about_roles = [each.replace("\0", ";") for each in _ABOUT_ROLES.findall(text)]
+    return next((right for right in sorted(rights) if not any(_gives_right(one, right) for one in about_roles)), None)
+
+
+def _gives_right(statement: str, right: RoleRight) -> bool:
+    if (right.what, right.word) == ("an attribute", "password"):
+        if not (found := _PASSWORD.match(statement)):
+            return False
+        name, password = found.groups()
+        role = name[1:-1].replace('""', '"') if name.startswith('"') else name.lower()
+        return role == right.role and matches_password(right.value, role, password[1:-1].replace("''", "'"))
+    plain = statement.replace('"', "")
+    role, word = (
+        rf"(?<!\w){re.escape(each)}(?!\w)" for each in (right.role.replace('"', ""), right.word.replace('"', ""))
+    )
+    if not (re.search(role, plain, re.I) and re.search(word, plain, re.I)):
+        return False
+    if right.what != "a setting":
+        return True
+    found = re.search(rf"\bSET\s+{word}\s*(?:=|TO\b)(.*)", plain, re.I | re.S)
+    return found is not None and _normalize_value(found[1]) == _normalize_value(right.value)
+
+
+def _normalize_value(value: str) -> str:
+    """PostgreSQL stores a value with other quotes and spaces, and a bare word in lower case."""
+    return _QUOTES_AND_SPACES.sub("", value).lower()
 
 
 async def refuse_gained_rights(config: PostgresConfig, before: RoleSnapshot, statements: str) -> None:
     """Raise RequestWrong if a function may have given a role a right.  Raises PostgresError."""
     after = await take_snapshot(config)
-    has_run = not before.uncalled <= after.uncalled
-    if has_run and (right := find_unexplained_right(after.rights - before.rights, statements)):
+    if before.uncalled <= after.uncalled:
+        return
+    if right := await asyncio.to_thread(find_unexplained_right, after.rights - before.rights, statements):
         raise RequestWrong(
             f"{right.role!r} got {right.what} during the scrub ({right.word!r}), but no statement "
-            "of the --scrub file names both. A trigger or another function may have done that, so "
-            "the copy was deleted. If you want it, write it as a plain ALTER ROLE or GRANT. To "
-            "skip triggers, begin the file with `SET session_replication_role = replica`",
+            "of the --scrub file gives that, with that value. A trigger or another function may have "
+            "done it, so the copy was deleted. If you want it, write it as a plain ALTER ROLE or GRANT, "
+            "with the value in plain quotes. To skip triggers, begin the file with "
+            "`SET session_replication_role = replica`",
             hint="flightmode staging up --help",
         )
