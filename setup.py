@@ -65,6 +65,7 @@ def compiled() -> list[RustExtension]:
     return [
         RustExtension("flightmode._native", "rust/py/Cargo.toml", **options),
         RustBin("flightmode-fence", "rust/fence/Cargo.toml", **options),
+        RustBin("flightmode-wal", "rust/wal/Cargo.toml", **options),
     ]
 
 

@@ -40,6 +40,21 @@ class NodePaths:
         return self.run_dir / "fence.sock"
 
     @property
+    def wal_order_file(self) -> Path:
+        """Where a leader's agent tells its sender to copy the WAL to the witness."""
+        return self.run_dir / "wal-order.json"
+
+    @property
+    def wal_report_file(self) -> Path:
+        """Where the sender says why it can't."""
+        return self.run_dir / "wal-report.json"
+
+    @property
+    def witness_wal_dir(self) -> Path:
+        """The directory of a witness's copy of the WAL."""
+        return self.state_dir / "wal"
+
+    @property
     def backup_dir(self) -> Path:
         """The directory of pgBackRest's locks."""
         return self.state_dir / "backup"
@@ -116,6 +131,11 @@ def list_database_nodes(config: "Config") -> tuple[str, ...]:
     return tuple(name for name, each in config.nodes.items() if each.kind is NodeKind.DATABASE)
 
 
+def find_wal_witness(config: "Config") -> str | None:
+    """Return the witness that gets a copy of the WAL: the first one."""
+    return next((name for name, each in config.nodes.items() if each.kind is NodeKind.WITNESS), None)
+
+
 def api_url(config: "Config", node: str) -> str:
     """Return the URL of the node's API."""
     return contacts_of(config)[node].url
@@ -135,6 +155,7 @@ def policy_of(config: "Config") -> Policy:
         proxies=tuple(canonical_host(app.host) for app in config.provision.apps.values()),
         backups=config.backup.kind is not None,
         people=tuple(config.people),
+        wait_for_witness=config.witness.wait_in_solo,
         **config.timing.model_dump(),
         **config.guards.model_dump(),
     )

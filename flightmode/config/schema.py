@@ -27,6 +27,7 @@ from flightmode.model.api_and_ssh_address import API_PORT, TLS_DIRECTORY
 from flightmode.model.member import NodeKind
 from flightmode.model.policy import Policy
 from flightmode.model.staging_copy_record import STAGING_USER
+from flightmode.model.witness_wal import WAL_PORT
 
 _POLICY = Policy(nodes=(), bootstrap="", pg_major=15)
 """The source of the defaults of [timing] and [guards]."""
@@ -78,6 +79,9 @@ class NodeSettings(Section):
     )
     etcd_client_port: int = Field(default=2379, ge=1, le=65535, description="The etcd port for clients.")
     etcd_peer_port: int = Field(default=2380, ge=1, le=65535, description="The etcd port for the other members.")
+    wal_port: int = Field(
+        default=WAL_PORT, ge=1, le=65535, description="The port on which a witness receives its copy of the WAL."
+    )
 
 
 class HbaRule(Section):
@@ -263,6 +267,16 @@ class Timing(Section):
     )
 
 
+class Witness(Section):
+    """How the cluster uses the witness's copy of the WAL."""
+
+    wait_in_solo: bool = Field(
+        default=False,
+        description="While no standby has every commit, commits wait for the witness, as long as it answers. Each "
+        "then takes a round trip to the witness longer. `init` writes true.",
+    )
+
+
 class Guards(Section):
     """Limits on automatic failover."""
 
@@ -347,6 +361,7 @@ class Config(Section):
     postgres: Postgres = Field(default_factory=Postgres)
     timing: Timing = Field(default_factory=Timing)
     guards: Guards = Field(default_factory=Guards)
+    witness: Witness = Field(default_factory=Witness)
     tls: Tls = Field(default_factory=Tls)
     secrets: Secrets = Field(default_factory=Secrets)
     api: ApiSettings = Field(default_factory=ApiSettings)

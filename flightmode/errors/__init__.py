@@ -46,6 +46,7 @@ from flightmode.errors.backup import (
     UndoBlocked,
     UndoRefused,
     UndoUnknown,
+    WitnessWalUnavailable,
 )
 from flightmode.errors.base import FlightmodeError, shell_quote
 from flightmode.errors.cli_and_api import (
@@ -412,6 +413,7 @@ __all__ = [
     "VacuumHeldBack",
     "VacuumOff",
     "WheelRefused",
+    "WitnessWalUnavailable",
     "WrongAnswer",
     "XidsRunOut",
     "all_error_classes",

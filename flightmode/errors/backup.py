@@ -120,3 +120,11 @@ class UndoUnknown(ArchiveError):
     exit_status = 75
     retry = True
     hint = "flightmode status"
+
+
+class WitnessWalUnavailable(ArchiveError):
+    """The witness's copy of the WAL can't be fetched, or does not fit the data."""
+
+    code = "FM916"
+    exit_status = 69
+    hint = "flightmode status"

@@ -60,11 +60,18 @@ class Policy:
     """The addresses of the application machines. Each runs a proxy."""
     backups: bool = False
     """Whether WAL is archived, so that a standby can fetch WAL that its leader no longer has."""
+    wait_for_witness: bool = False
+    """Whether commits wait for the witness in mode solo, while it answers."""
     people: tuple[str, ...] = ()
     """The people who get alerts, in calling order. No failover decision depends on this."""
 
     def find_node(self, name: str) -> ClusterNode | None:
         return next((node for node in self.nodes if node.name == name), None)
+
+    @property
+    def wal_witness(self) -> str | None:
+        """The witness that gets a copy of the WAL."""
+        return next((node.name for node in self.nodes if node.kind is NodeKind.WITNESS), None)
 
     @property
     def database_nodes(self) -> tuple[str, ...]:

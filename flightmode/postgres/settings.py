@@ -377,6 +377,7 @@ def render_hba(config: PostgresConfig, *, admit: bool, taken: tuple[str, ...] | 
         f"local all {MONITOR} peer map=flightmode",
         f"local all {STAND_IN} peer map=flightmode",
         f"local all {RESTORER} peer map=flightmode",
+        f"local replication {REPLICATION} peer map=flightmode",
         f"local all +{READERS} scram-sha-256",
         *(f"{how} replication {REPLICATION} {host} scram-sha-256" for host in hosts),
         *(f"{how} all {REWIND} {host} scram-sha-256" for host in hosts),
@@ -406,7 +407,7 @@ def render_ident(config: PostgresConfig) -> str:
     """Render pg_ident.conf, which lets root and PostgreSQL's system user log in as our local
     roles."""
     users = dict.fromkeys((config.user, "root"))
-    roles = (SUPERUSER, MONITOR, STAND_IN, RESTORER)
+    roles = (SUPERUSER, MONITOR, STAND_IN, RESTORER, REPLICATION)
     return "".join(f"flightmode {user} {role}\n" for user in users for role in roles)
 
 

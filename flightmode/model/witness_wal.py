@@ -1,0 +1,52 @@
+"""The copy of the WAL on the witness: what the sender is told, and what comes back."""
+
+from dataclasses import dataclass
+from typing import Final
+
+from flightmode.model.lsn import Lsn
+
+PROGRAM: Final = "flightmode-wal"
+WAL_PORT: Final = 8010
+
+
+@dataclass(frozen=True, slots=True)
+class WalSendOrder:
+    """What a leader wants of its sender."""
+
+    term: int
+    witness: str
+    keep_from: Lsn
+    """The oldest WAL that the witness must hold."""
+    is_awaited: bool
+    """Whether commits wait for the witness.  Otherwise the sender gathers WAL for 20 ms."""
+
+
+@dataclass(frozen=True, slots=True)
+class WalSendReport:
+    """What pg_stat_replication does not say about the sender."""
+
+    problem: str | None = None
+    """Why no WAL is being sent."""
+    begin: Lsn | None = None
+    """Where the witness's newest log begins."""
+    older_logs: int = 0
+    """How many other logs the witness has.  A forced failover or a restore in place leaves one."""
+
+
+@dataclass(frozen=True, slots=True)
+class FetchedWal:
+    """WAL from the witness, without a hole, and proven to be a primary's.
+
+    The witness may have withheld its end, or may have given an older log.
+    """
+
+    system_identifier: str
+    term: int
+    timeline: int
+    segment_bytes: int
+    begin: Lsn
+    """The start of its first segment."""
+    end: Lsn
+    """The end of its bytes, which may lie inside a record."""
+    problem: str | None = None
+    """Why it ends before the witness's log does."""

@@ -1,0 +1,1 @@
+"""The adapter to `flightmode-wal`, which copies the primary's WAL to the witness (`rust/wal`)."""

@@ -1,0 +1,214 @@
+//! `serve`: the witness's side. It has a thread for each connection, because it waits for the disk.
+
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use nix::fcntl::{Flock, FlockArg};
+use rustls::{ServerConnection, StreamOwned};
+
+use crate::log::Log;
+use crate::message::{Control, Inbox, Message};
+use crate::store::{choose_log, read_logs, Store};
+use crate::{tls, with_subject, Lsn};
+
+const MOST_CONNECTIONS: usize = 32;
+const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
+/// A sender asks ten times a second. A fetch may wait for its own disk.
+const IDLE_WITHIN: Duration = Duration::from_secs(30);
+/// A flush follows after this many bytes at the latest, so that a sender that catches up sees progress.
+const FLUSH_EVERY_BYTES: u64 = 1 << 20;
+
+#[derive(Debug)]
+pub struct ServeOptions {
+    pub host: String,
+    pub port: u16,
+    pub tls_dir: PathBuf,
+    pub store_dir: PathBuf,
+    /// The names of the database nodes. No other certificate is admitted.
+    pub nodes: Vec<String>,
+    pub most_bytes: Option<u64>,
+}
+
+struct Shared {
+    options: ServeOptions,
+    store: Mutex<Store>,
+}
+
+impl Shared {
+    fn lock_store(&self) -> MutexGuard<'_, Store> {
+        // After a panic the state in memory is unknown. A new process reads it from the disk.
+        self.store.lock().unwrap_or_else(|_| std::process::abort())
+    }
+
+    fn read_logs(&self) -> io::Result<Vec<Log>> {
+        let _no_trim_meanwhile = self.lock_store();
+        read_logs(&self.options.store_dir)
+    }
+}
+
+pub fn serve_store(options: ServeOptions) -> io::Result<()> {
+    let (dir, address) = (&options.store_dir, (options.host.as_str(), options.port));
+    let opened = std::fs::File::open(dir).map_err(with_subject(dir.display()))?;
+    let _lock = Flock::lock(opened, FlockArg::LockExclusiveNonblock)
+        .map_err(|_| io::Error::other(format!("another process serves {}", dir.display())))?;
+    tls::build_server_config(&options.tls_dir)?;
+    let listener = TcpListener::bind(address).map_err(with_subject(format!("port {}", options.port)))?;
+    let store = Mutex::new(Store::new(dir, options.most_bytes));
+    let shared = Arc::new(Shared { options, store });
+    loop {
+        let (socket, peer) = match listener.accept() {
+            Ok(accepted) => accepted,
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
+            Err(error) => return Err(error),
+        };
+        if Arc::strong_count(&shared) > MOST_CONNECTIONS {
+            continue;
+        }
+        let shared = Arc::clone(&shared);
+        std::thread::Builder::new().spawn(move || match serve_connection(&shared, socket) {
+            Err(error) if !has_peer_left(&error) => eprintln!("flightmode-wal: {}: {error}", peer.ip()),
+            _ => (),
+        })?;
+    }
+}
+
+fn has_peer_left(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
+}
+
+fn serve_connection(shared: &Shared, socket: TcpStream) -> io::Result<()> {
+    let mut peer = Peer::accept(&shared.options, socket)?;
+    let outcome = answer_request(shared, &mut peer);
+    if let Some(error) = outcome.as_ref().err().filter(|error| !has_peer_left(error)) {
+        peer.refuse(error)?;
+    }
+    outcome
+}
+
+fn answer_request(shared: &Shared, peer: &mut Peer) -> io::Result<()> {
+    let name = (peer.stream.conn.peer_certificates()).and_then(|chain| tls::read_common_name(chain.first()?));
+    if !name.is_some_and(|name| shared.options.nodes.contains(&name)) {
+        return Err(io::Error::other(
+            "it does not know this certificate as a database node's",
+        ));
+    }
+    match peer.receive()? {
+        Message::Control(Control::Open { header, keep_from }) => receive_wal(shared, peer, header, keep_from),
+        Message::Control(Control::List) => {
+            let logs = shared.read_logs()?.iter().map(Log::summarize).collect();
+            peer.send(&Control::Logs(logs).into())
+        }
+        Message::Control(Control::Fetch { log, from }) => {
+            let log = choose_log(shared.read_logs()?, log)?;
+            let mut pieces = log.read_pieces(from);
+            peer.send(&Control::Header(log.header_text).into())?;
+            while let Some(piece) = pieces.read_piece()? {
+                peer.send(&Message::Piece(piece))?;
+            }
+            peer.send(&Control::End.into())
+        }
+        other => Err(other.into_error()),
+    }
+}
+
+fn receive_wal(shared: &Shared, peer: &mut Peer, header: String, keep_from: Lsn) -> io::Result<()> {
+    let (writer, last_piece) = shared.lock_store().open(header, keep_from)?;
+    peer.send(&last_piece.map_or(Control::End.into(), Message::Piece))?;
+    match peer.receive()? {
+        Message::Control(Control::Start(start)) => shared.lock_store().start(&writer, start)?,
+        other => return Err(other.into_error()),
+    }
+    loop {
+        let progress = shared.lock_store().flush(&writer)?;
+        peer.send(&Control::Flushed(progress).into())?;
+        let (mut next, mut bytes) = (Some(peer.receive()?), 0);
+        while let Some(message) = next {
+            match message {
+                Message::Piece(piece) => bytes += shared.lock_store().append(&writer, piece)?,
+                Message::Control(Control::Keep(from)) => shared.lock_store().trim(&writer, from)?,
+                other @ Message::Control(_) => return Err(other.into_error()),
+            }
+            next = if bytes < FLUSH_EVERY_BYTES {
+                peer.receive_if_ready()?
+            } else {
+                None
+            };
+        }
+    }
+}
+
+struct Peer {
+    stream: StreamOwned<ServerConnection, TcpStream>,
+    inbox: Inbox,
+    buffer: Vec<u8>,
+}
+
+impl Peer {
+    fn accept(options: &ServeOptions, mut socket: TcpStream) -> io::Result<Self> {
+        let config = tls::build_server_config(&options.tls_dir)?;
+        let mut session = ServerConnection::new(config).map_err(io::Error::other)?;
+        socket.set_nodelay(true)?;
+        socket.set_write_timeout(Some(IDLE_WITHIN))?;
+        let deadline = Instant::now() + HANDSHAKE_WITHIN;
+        // `complete_io` would give each byte of a stranger the whole time again.
+        while session.is_handshaking() {
+            let left = deadline.checked_duration_since(Instant::now());
+            socket.set_read_timeout(Some(left.ok_or(io::ErrorKind::TimedOut)?))?;
+            if session.read_tls(&mut socket)? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            let processed = session.process_new_packets().map_err(io::Error::other);
+            while session.wants_write() {
+                session.write_tls(&mut socket)?;
+            }
+            processed?;
+        }
+        socket.set_read_timeout(Some(IDLE_WITHIN))?;
+        Ok(Self {
+            stream: StreamOwned::new(session, socket),
+            inbox: Inbox::default(),
+            buffer: vec![0; 16 << 10],
+        })
+    }
+
+    fn send(&mut self, message: &Message) -> io::Result<()> {
+        self.stream.write_all(&message.encode())?;
+        self.stream.flush()
+    }
+
+    fn receive(&mut self) -> io::Result<Message> {
+        loop {
+            if let Some(message) = self.inbox.take_message()? {
+                return Ok(message);
+            }
+            match self.stream.read(&mut self.buffer)? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                count => self.inbox.add(&self.buffer[..count]),
+            }
+        }
+    }
+
+    fn receive_if_ready(&mut self) -> io::Result<Option<Message>> {
+        self.stream.sock.set_nonblocking(true)?;
+        let received = self.receive();
+        self.stream.sock.set_nonblocking(false)?;
+        match received {
+            // The caller still flushes what a primary has sent before it died.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock || has_peer_left(&error) => Ok(None),
+            received => received.map(Some),
+        }
+    }
+
+    /// Says why, and reads on for a moment: closing with unread bytes would reset the connection.
+    fn refuse(&mut self, why: &io::Error) -> io::Result<()> {
+        self.send(&Control::Refused(why.to_string()).into())?;
+        self.stream.sock.set_read_timeout(Some(HANDSHAKE_WITHIN))?;
+        let deadline = Instant::now() + HANDSHAKE_WITHIN;
+        while Instant::now() < deadline && self.stream.sock.read(&mut self.buffer).is_ok_and(|count| count > 0) {}
+        Ok(())
+    }
+}
