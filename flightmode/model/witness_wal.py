@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
+from flightmode.model.backup_archive import WalCommit
 from flightmode.model.lsn import Lsn
 
 PROGRAM: Final = "flightmode-wal"
@@ -50,3 +51,16 @@ class FetchedWal:
     """The end of its bytes, which may lie inside a record."""
     problem: str | None = None
     """Why it ends before the witness's log does."""
+
+
+@dataclass(frozen=True, slots=True)
+class FetchedWalEnd:
+    """How far a recovery gets with fetched WAL."""
+
+    position: Lsn
+    """The end of the last complete record.  The replay position must reach it.
+
+    After a switch record it is the end of that segment, which may lie beyond `FetchedWal.end`.
+    """
+    last_commit: WalCommit | None
+    """None: this WAL has no commit."""
