@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator
+from pathlib import PurePosixPath
 from typing import Final, Literal
 
 from pydantic import Field
@@ -11,12 +12,11 @@ from flightmode.config.section import Location, Section, seconds_field
 from flightmode.config.string_patterns import ENDS, LINE
 
 
-class Backup(Section):
-    """Where backups are stored, how often they are made, and how long they are kept.
+class BackupStorage(Section):
+    """A second storage, best at another provider. It gets every backup and all WAL.
 
-    Credentials go in files in the secrets directory, never here: `backup-key-id` and `backup-key`
-    for S3, `backup-ssh-key` for SFTP. `flightmode provision` creates `backup-passphrase`, which
-    encrypts all backups. Keep a copy of the passphrase elsewhere: without it no backup can be read.
+    It has its own credentials in the secrets directory: `backup-second-key-id` and
+    `backup-second-key` for S3, `backup-second-ssh-key` for SFTP. The passphrase is the same.
     """
 
     kind: BackupStorageKind | None = Field(
@@ -57,6 +57,16 @@ class Backup(Section):
     host_fingerprint: str = Field(
         default="", pattern=LINE, description="SFTP: the SHA-256 fingerprint of the server's key, 64 hex digits."
     )
+
+
+class Backup(BackupStorage):
+    """Where backups are stored, how often they are made, and how long they are kept.
+
+    Credentials go in files in the secrets directory, never here: `backup-key-id` and `backup-key`
+    for S3, `backup-ssh-key` for SFTP. `flightmode provision` creates `backup-passphrase`, which
+    encrypts all backups. Keep a copy of the passphrase elsewhere: without it no backup can be read.
+    """
+
     archive_every_s: int = Field(
         default=60,
         ge=10,
@@ -83,6 +93,18 @@ class Backup(Section):
     price_per_gb: float = seconds_field(
         0, 0, 1000, "The storage price per gigabyte and month, in your currency, for `flightmode backup list`."
     )
+    second: BackupStorage | None = Field(
+        default=None, description="A second storage, best at another provider. It gets every backup and all WAL."
+    )
+
+    def with_second_storage(self) -> "Backup | None":
+        """Return these settings with the second storage in place of the first.  None: there is none."""
+        return None if self.second is None else self.model_copy(update={**dict(self.second), "second": None})
+
+
+def name_storage(storage: BackupStorage) -> str:
+    """Return a name that changes whenever the settings point to another place."""
+    return f"{storage.kind}:{storage.endpoint}{storage.host}/{storage.bucket}{storage.path}"
 
 
 _BUCKET: Final = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
@@ -97,11 +119,43 @@ _NEEDS: Final = {
 
 def find_backup_mistakes(backup: Backup) -> Iterator[tuple[str, str]]:
     """Yield the key and the error message for each mistake in [backup]."""
-    if backup.kind is None:
+    if backup.kind is not None:
+        yield from _find_storage_mistakes(backup, backup.kind)
+        if backup.every_hours > backup.full_every_days * 24:
+            yield "every_hours", "must not be longer than full_every_days"
+    if backup.second is None:
         return
-    for key in _NEEDS[backup.kind]:
+    if backup.kind is None:
+        yield "kind", "missing: [backup.second] needs a first storage"
+    if backup.second.kind is None:
+        yield "second.kind", 'missing: must be "s3", "sftp" or "directory"'
+        return
+    yield from ((f"second.{key}", text) for key, text in _find_storage_mistakes(backup.second, backup.second.kind))
+    if _do_storages_overlap(backup, backup.second):
+        yield "second.path", "is the place of [backup], or one lies inside the other: choose another storage"
+
+
+def _do_storages_overlap(one: BackupStorage, other: BackupStorage) -> bool:
+    (server, path), (other_server, other_path) = _locate_storage(one), _locate_storage(other)
+    return server == other_server and (path.is_relative_to(other_path) or other_path.is_relative_to(path))
+
+
+def _locate_storage(storage: BackupStorage) -> tuple[str, PurePosixPath]:
+    """Return the server and the path, each in one spelling."""
+    host, _, port = storage.endpoint.partition(":")
+    servers = {
+        BackupStorageKind.S3: f"s3 {host} {port or 443} {storage.bucket}",
+        # A provider may show each user another root directory.
+        BackupStorageKind.SFTP: f"sftp {storage.host} {storage.port} {storage.user}",
+    }
+    server = "" if storage.kind is None else servers.get(storage.kind, "directory")
+    return server.lower(), PurePosixPath("/", storage.path.lstrip("/"))
+
+
+def _find_storage_mistakes(backup: BackupStorage, kind: BackupStorageKind) -> Iterator[tuple[str, str]]:
+    for key in _NEEDS[kind]:
         if not getattr(backup, key):
-            yield key, f'missing: kind = "{backup.kind}" needs it'
+            yield key, f'missing: kind = "{kind}" needs it'
     for key in ("path", "bucket", "endpoint", "region", "host", "user"):
         if not getattr(backup, key).isprintable() or "\\" in getattr(backup, key):
             yield key, "contains a line break, a control character or a backslash"
@@ -116,5 +170,3 @@ def find_backup_mistakes(backup: Backup) -> Iterator[tuple[str, str]]:
         yield "host", f'found "{backup.host}", must be a host name'
     if backup.host_fingerprint and not _FINGERPRINT.fullmatch(backup.host_fingerprint):
         yield "host_fingerprint", "must be 64 hex digits: the SHA-256 of the server's key"
-    if backup.every_hours > backup.full_every_days * 24:
-        yield "every_hours", "must not be longer than full_every_days"

@@ -52,6 +52,11 @@ COPIED_TO_THE_HOSTS: Final[Mapping[str, FileUse]] = {
     "backup.ca_file": FileUse(
         FileReader.BACKUPS, has_certificates=True, is_used=lambda config: config.backup.kind is BackupStorageKind.S3
     ),
+    "backup.second.ca_file": FileUse(
+        FileReader.BACKUPS,
+        has_certificates=True,
+        is_used=lambda config: config.backup.second is not None and config.backup.second.kind is BackupStorageKind.S3,
+    ),
     "status_page.ca_file": FileUse(
         FileReader.STATUS_PAGE, has_certificates=True, is_used=lambda config: bool(config.status_page.bucket)
     ),

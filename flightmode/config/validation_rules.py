@@ -106,6 +106,7 @@ def check_website_urls(config: Config) -> Iterator[ConfigProblem]:
 def check_token_expiry_dates(config: Config) -> Iterator[ConfigProblem]:
     """Check that the expiry of each third-party key or token is a date, or "never"."""
     said = {f"people.{name}.token_ends": each.token_ends for name, each in config.people.items()}
+    said |= {"backup.second.key_ends": config.backup.second.key_ends} if config.backup.second else {}
     for path, ends in {**said, "backup.key_ends": config.backup.key_ends}.items():
         try:
             date.fromisoformat("2000-01-01" if ends in ("", "never") else ends)
@@ -427,7 +428,7 @@ def status_page_problems(config: Config) -> Iterator[ConfigProblem]:
         yield ConfigProblem(f"status_page.{key}", text.replace('kind = "s3"', "the page"))
     if page.path.endswith("/"):
         yield ConfigProblem("status_page.path", f'found "{page.path}", must name a file')
-    if page.bucket and page.bucket == config.backup.bucket:
+    if page.bucket and page.bucket in (each.bucket for each in (config.backup, config.backup.second) if each):
         text = "is the bucket of the backups, which must never be public: create another one"
         yield ConfigProblem("status_page.bucket", text)
 

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.backup.stanza_naming import list_earlier_stanzas
 from flightmode.config import locations_of
+from flightmode.config.backup import name_storage
 from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY
 from flightmode.model.deletion_protection_report import PROTECTION_DUTY
@@ -54,14 +55,13 @@ def build_backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty
     plan = BackupSchedule(section.full_every_days * 86400, section.every_hours * 3600, section.keep_full)
     reader = SegmentReader(own, room.with_name(f"{room.name}.wal"))
     primary = IdleAwarePrimary(own)
-    place = f"{section.kind}:{section.endpoint}{section.host}/{section.bucket}{section.path}"
     forced = partial(read_forced_failovers, store, config.cluster.name)
     keep = archive_wal.WalArchiveDuty(
         primary,
         archive,
         reader,
         every_s=section.archive_every_s,
-        place=place,
+        place=name_storage(section),
         read_forced=forced,
         try_write=partial(archive.write_test_file, node),
         inherit=partial(copy_wal_from_old_stanza, storage),

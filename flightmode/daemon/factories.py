@@ -28,12 +28,13 @@ from flightmode.postgres.system.bin_dir import expected_bin_dir, find_bin_dir
 from flightmode.postgres.system.os_user import look_up_system_user
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig, required_secret_names
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, SECOND_FILES, ArchiveConfig, required_secret_names
 from flightmode.repository.stanza_ancestry_file import read_passphrase_stanzas
 from flightmode.store.etcd import EtcdStore
 
 if TYPE_CHECKING:
     from flightmode.config import Config
+    from flightmode.config.backup import Backup
 
 MakeContext = Callable[[Path], ssl.SSLContext]
 """Builds a TLS context: `pki.client_context` or `fast_client_context`."""
@@ -151,17 +152,30 @@ def archive_config(config: "Config", node: str) -> ArchiveConfig:
 
     Raises NoBackups if flightmode.toml has none, or FileMissing for a missing key or passphrase.
     """
-    kind = config.backup.kind
+    return _build_archive_config(config, node, config.backup, is_second=False)
+
+
+def second_archive_config(config: "Config", node: str) -> ArchiveConfig | None:
+    """Build the configuration of the second storage.  None: flightmode.toml has none.
+
+    It needs no key of the first storage, and has its own locks.  Raises like `archive_config`.
+    """
+    place = config.backup.with_second_storage()
+    return None if place is None else _build_archive_config(config, node, place, is_second=True)
+
+
+def _build_archive_config(config: "Config", node: str, place: "Backup", *, is_second: bool) -> ArchiveConfig:
+    kind, files = place.kind, SECOND_FILES if is_second else {}
     if kind is None:
         raise NoBackups("flightmode.toml does not say where backups are kept: [backup] kind")
     places, server = locations_of(config, node), postgres_config(config, node)
-    secrets = {name: read_secret(places.secrets_dir, name) for name in required_secret_names(kind)}
+    secrets = {name: read_secret(places.secrets_dir, files.get(name, name)) for name in required_secret_names(kind)}
     return ArchiveConfig(
         stanza=config.cluster.name,
-        place=config.backup,
+        place=place,
         secrets=secrets,
         secrets_dir=places.secrets_dir,
-        home=places.backup_dir,
+        home=places.backup_dir.with_suffix(".second") if is_second else places.backup_dir,
         data_dir=server.data_dir,
         socket_dir=server.socket_dir,
         port=server.port,
@@ -169,6 +183,7 @@ def archive_config(config: "Config", node: str) -> ArchiveConfig:
         gid=server.gid,
         pg_major=server.pg_major,
         renewed=read_passphrase_stanzas(places.secrets_dir, secrets[PASSPHRASE]),
+        is_second=is_second,
     )
 
 

@@ -23,6 +23,8 @@ PASSPHRASE: Final = "backup-passphrase"
 SSH_KEY: Final = "backup-ssh-key"
 RENEWALS: Final = "backup-ancestry"
 """The file with the cluster's ancestry at the last renewal of the passphrase."""
+SECOND_FILES: Final = {KEY_ID: "backup-second-key-id", KEY: "backup-second-key", SSH_KEY: "backup-second-ssh-key"}
+"""The second storage's own files, by the name of the first's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +47,17 @@ class ArchiveConfig:
     pg_major: int = 15
     renewed: Ancestry = ()
     """The ancestry up to the stanza that began with the present passphrase, if that was renewed."""
+    is_second: bool = False
+    """`place` is [backup.second].  `secrets` then has its keys, under the names of the first's."""
+
+    @property
+    def ssh_key_file(self) -> Path:
+        return self.secrets_dir / (SECOND_FILES[SSH_KEY] if self.is_second else SSH_KEY)
+
+    @property
+    def section(self) -> str:
+        """The table of flightmode.toml that describes `place`."""
+        return "[backup.second]" if self.is_second else "[backup]"
 
 
 def with_passphrase(config: ArchiveConfig, passphrase: str) -> ArchiveConfig:
@@ -60,6 +73,13 @@ def required_secret_names(kind: BackupStorageKind) -> tuple[str, ...]:
 def all_secret_names(kind: BackupStorageKind) -> tuple[str, ...]:
     """Return `required_secret_names`, plus the files that pgBackRest reads itself."""
     return (*required_secret_names(kind), *((SSH_KEY,) if kind is BackupStorageKind.SFTP else ()))
+
+
+def second_secret_names(backup: "Backup") -> tuple[str, ...]:
+    """Return the files in `secrets/` that only the second storage needs."""
+    if backup.second is None or backup.second.kind is None:
+        return ()
+    return tuple(SECOND_FILES[name] for name in all_secret_names(backup.second.kind) if name in SECOND_FILES)
 
 
 def build_environment(config: ArchiveConfig) -> dict[str, str]:
@@ -118,7 +138,7 @@ def _storage_settings(config: ArchiveConfig) -> dict[str, str]:
                 "repo1-sftp-host-key-hash-type": "sha256",
                 "repo1-sftp-host-key-check-type": "fingerprint",
                 "repo1-sftp-host-fingerprint": place.host_fingerprint,
-                "repo1-sftp-private-key-file": str(config.secrets_dir / SSH_KEY),
+                "repo1-sftp-private-key-file": str(config.ssh_key_file),
             }
         case _:
             return {"repo1-type": "posix"}

@@ -17,7 +17,7 @@ from flightmode.errors import (
     StoredFileDiffers,
 )
 from flightmode.process.secrets_unix_group import find_node_group
-from flightmode.repository.pgbackrest_settings import PROGRAM, SSH_KEY, ArchiveConfig, build_environment
+from flightmode.repository.pgbackrest_settings import PROGRAM, ArchiveConfig, build_environment
 from flightmode.repository.pgbackrest_versions import check_version
 
 _SHOWN: Final = 1000
@@ -93,7 +93,7 @@ async def run_pgbackrest(
     if _UNKNOWN_SERVER in ended.complaint:
         # A damaged pg_control has the same message.
         check_version(await installed_version(), config.pg_major)
-    raise classify_error(ended.complaint)
+    raise classify_error(ended.complaint, section=config.section)
 
 
 def _choose_user(config: ArchiveConfig) -> process.ProgramUser:
@@ -101,7 +101,7 @@ def _choose_user(config: ArchiveConfig) -> process.ProgramUser:
 
     It keeps PostgreSQL's group too, which opens the directory of `backup.ca_file`.
     """
-    files = (config.secrets_dir / SSH_KEY, config.place.ca_file)
+    files = (config.ssh_key_file, config.place.ca_file)
     gid = find_node_group() or config.gid
     return process.ProgramUser(config.uid, gid, tuple(filter(None, files)), (config.gid,))
 
@@ -114,7 +114,7 @@ def _check_ca_file(config: ArchiveConfig) -> None:
     try:
         os.stat(path)
     except OSError as failure:
-        text = f"{path}, the `ca_file` of [backup], can't be read here: {failure.strerror}"
+        text = f"{path}, the `ca_file` of {config.section}, can't be read here: {failure.strerror}"
         raise ArchiveRefused(text, hint="flightmode provision") from None
 
 
@@ -123,36 +123,36 @@ async def installed_version() -> str:
     return (await process.run_program((PROGRAM, "version"), _ENVIRONMENT)).output.split()[-1]
 
 
-def classify_error(told: str, by: str = "pgBackRest") -> ArchiveError:
+def classify_error(told: str, by: str = "pgBackRest", section: str = "[backup]") -> ArchiveError:
     """Build the error that matches pgBackRest's message."""
     if _TOO_OLD in told:
         text = (
             "pgBackRest on this machine does not support SFTP: upgrade the database nodes to "
-            "Debian 13, or choose another `kind` in [backup] of flightmode.toml"
+            f"Debian 13, or choose another `kind` in {section} of flightmode.toml"
         )
         return ArchiveError(text, hint=_EDIT)
     if (untrusted := _UNTRUSTED.search(told)) is not None:
         text = (
             f"the certificate of the backup storage at {untrusted[1]} is not trusted "
-            f"({untrusted[2].strip()}): if it has a private CA, set `ca_file` in [backup]"
+            f"({untrusted[2].strip()}): if it has a private CA, set `ca_file` in {section}"
         )
         return ArchiveRefused(text, hint=_EDIT)
     if _NO_CA in told:
         text = (
-            "pgBackRest can't load the `ca_file` of [backup]: it must have certificates in the PEM "
+            f"pgBackRest can't load the `ca_file` of {section}: it must have certificates in the PEM "
             "format, and PostgreSQL's system user must be able to read it"
         )
         return ArchiveRefused(text, hint=_EDIT)
     if (other := _OTHER_NAME.search(told)) is not None:
         text = (
             f"the certificate of the backup storage does not name {other[1]}: set `endpoint` in "
-            "[backup] to a host name that the certificate has. An IP address does not work"
+            f"{section} to a host name that the certificate has. An IP address does not work"
         )
         return ArchiveRefused(text, hint=_EDIT)
     if (key := _OTHER_KEY.search(told)) is not None:
         text = (
             f"the key of the SFTP server has the fingerprint {key[1]}, which is not "
-            "`host_fingerprint` in [backup]: change that only if your provider confirms this key"
+            f"`host_fingerprint` in {section}: change that only if your provider confirms this key"
         )
         return ArchiveRefused(text, hint=_EDIT)
     if (undecrypted := _build_decryption_error(told)) is not None:

@@ -9,7 +9,7 @@ from typing import Final
 from cryptography.utils import CryptographyDeprecationWarning
 
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
-from flightmode.repository.pgbackrest_settings import SSH_KEY, ArchiveConfig
+from flightmode.repository.pgbackrest_settings import ArchiveConfig
 
 with warnings.catch_warnings():
     warnings.simplefilter("ignore", CryptographyDeprecationWarning)
@@ -35,9 +35,9 @@ async def upload_file(config: ArchiveConfig, draft: str, path: str, content: byt
     """Write `draft`, and rename it to `path`.  Raises ArchiveError, or one of its subclasses."""
     place = config.place
     try:
-        key = asyncssh.read_private_key(str(config.secrets_dir / SSH_KEY))
+        key = asyncssh.read_private_key(str(config.ssh_key_file))
     except (OSError, ValueError) as wrong:
-        raise ArchiveRefused(f"secrets/{SSH_KEY} can't be used: {wrong}") from None
+        raise ArchiveRefused(f"secrets/{config.ssh_key_file.name} can't be used: {wrong}") from None
     try:
         async with (
             asyncssh.connect(
@@ -55,7 +55,7 @@ async def upload_file(config: ArchiveConfig, draft: str, path: str, content: byt
         ):
             await _write_and_rename(files, draft, path, content)
     except asyncssh.HostKeyNotVerifiable:
-        text = "the key of the SFTP server does not have `host_fingerprint` of [backup]"
+        text = f"the key of the SFTP server does not have `host_fingerprint` of {config.section}"
         raise ArchiveRefused(text) from None
     except (asyncssh.PermissionDenied, asyncssh.SFTPPermissionDenied) as wrong:
         raise ArchiveRefused(f"the SFTP server refuses to write {path}: {wrong}") from None

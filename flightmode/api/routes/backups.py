@@ -25,6 +25,7 @@ from flightmode.model.backup_archive import (
 )
 from flightmode.model.damaged_pages import PAGES_DUTY, PageReport
 from flightmode.model.deletion_protection_report import PROTECTION_DUTY, ProtectionReport
+from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store, StoreSnapshot
 
@@ -96,6 +97,19 @@ class DutyStatus(ApiAnswer):
     )
 
 
+class SecondStorageStatus(ApiAnswer):
+    """The second storage, as the leader's steward has last seen it."""
+
+    heard_wall_s: float = Field(description="When the steward last reported.")
+    newest_backup: str | None = Field(description="The newest backup that it can restore alone; null: none yet.")
+    backup_wall_s: float | None = Field(description="When that backup ended.")
+    newest_wall_s: float | None = Field(description="The newest point in time that it can restore alone; null: none.")
+    complete_wall_s: float | None = Field(
+        description="When it last had all that the first storage had, with the older history; null: never yet."
+    )
+    problem: str | None = Field(description="Why the last attempt to copy failed.")
+
+
 class Backups(ApiAnswer):
     """The answer of GET /backups."""
 
@@ -141,6 +155,9 @@ class Backups(ApiAnswer):
     destroyable_reason: str = Field(description="What the daily trial of that key has seen.")
     backup_duty: DutyStatus
     rehearsal_duty: DutyStatus
+    second: SecondStorageStatus | None = Field(
+        default=None, description="null: [backup.second] is not configured, or no steward has reported on it yet."
+    )
 
 
 async def build_backups_answer(store: Store, cluster: str, wall_s: float) -> Backups:
@@ -193,6 +210,21 @@ async def build_backups_answer(store: Store, cluster: str, wall_s: float) -> Bac
         destroyable_reason=reason,
         backup_duty=_build_duty_status(BackupRequest, taken, cluster, BACKUP_DUTY),
         rehearsal_duty=_build_duty_status(RehearsalRequest, taken, cluster, REHEARSAL_DUTY),
+        second=_build_second_status(taken, cluster),
+    )
+
+
+def _build_second_status(taken: StoreSnapshot, cluster: str) -> SecondStorageStatus | None:
+    report = codec.load_from_snapshot(SecondStorageReport, taken, keys.duty_report(cluster, SECOND_DUTY))
+    if report is None:
+        return None
+    return SecondStorageStatus(
+        heard_wall_s=report.wall_s,
+        newest_backup=report.newest_backup,
+        backup_wall_s=report.backup_wall_s,
+        newest_wall_s=report.newest_wall_s,
+        complete_wall_s=report.complete_wall_s,
+        problem=report.problem,
     )
 
 
