@@ -136,6 +136,8 @@ def _compare(commit: str, old: list[Run], new: list[Run]) -> bool:
     """Print both sides, and return whether every node is within the goal."""
     title = f"idle: {commit}, then this tree; the spread is between the runs of one side"
     table, too_large = _table(title, "cpu", "growth", "spread", "memory, MB", "growth"), []
+    # An older commit may lack a process.
+    old = [dict.fromkeys(new[0], Spent(0.0, 0, 0)) | run for run in old]
     for key in new[0]:
         cpus = [[run[key].cpu_s for run in side] for side in (old, new)]
         cpu, new_cpu = map(median, cpus)
@@ -193,7 +195,7 @@ async def _measure(for_s: float, settle_s: float) -> Run:
 
 def _ours(cluster: DemoCluster, node: str) -> dict[str, psutil.Process]:
     """A node's processes.  The API is a child of its agent."""
-    started = ("agent", "steward", "etcd", *(("fence",) if node in DATABASES else ()))
+    started = ("agent", "steward", "etcd", "wal", *(("fence",) if node in DATABASES else ()))
     found = {what: psutil.Process(cluster.find_process(node, what).pid) for what in started}
     (found["api"],) = found["agent"].children()
     if node in DATABASES:

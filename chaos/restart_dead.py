@@ -8,6 +8,8 @@ async def start_what_died(cluster: DemoCluster) -> None:
     for name in NODES:
         if cluster.find_process(name, "etcd").returncode is not None:
             await cluster.start_etcd(name)
+        if cluster.find_process(name, "wal").returncode is not None:
+            await cluster.start_wal(name)
         if name in DATABASES and cluster.find_process(name, "fence").returncode is not None:
             await cluster.start_fence(name)
         if cluster.find_process(name, "agent").returncode is not None:

@@ -193,7 +193,8 @@ build_wanted() {
 
 build_is_stale() { # build_is_stale [PROFILE]: any build will do, or it has to be of that profile
     local sources profile
-    [ -x "$VENV/bin/flightmode-fence" ] && [ -n "$(compgen -G "$ROOT/flightmode/_native*.so")" ] || return 0
+    [ -x "$VENV/bin/flightmode-fence" ] && [ -x "$VENV/bin/flightmode-wal" ] || return 0
+    [ -n "$(compgen -G "$ROOT/flightmode/_native*.so")" ] || return 0
     read -r sources profile < <(tr '\n' ' ' 2>/dev/null <"$STAMPS/build") || true
     [ "$(build_wanted)" != "$sources" ] || [ "${1:-$profile}" != "$profile" ]
 }
@@ -208,7 +209,7 @@ need_build() { # need_build [PROFILE]
         [ -d "$ROOT/target" ] || say "the first build compiles everything, for some minutes"
         # One of another name would be imported in place of the new one.
         as_owner find "$ROOT/flightmode" -maxdepth 1 -name '_native*.so' -delete
-        step "build flightmode, its proxy and its fence into .venv" "./dev rust shows the compiler's words" \
+        step "build flightmode and its compiled parts into .venv" "./dev rust shows the compiler's words" \
             as_owner env SETUPTOOLS_RUST_CARGO_PROFILE="$profile" \
             "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check \
             --no-deps --no-build-isolation --editable "$ROOT"

@@ -84,6 +84,8 @@ def create_cluster_dir(
     given |= _adoption_settings(found, nodes, ssh)
     given |= {"cluster": {"name": name, "postgres_major": major}, "nodes": nodes}
     given["api"] = dict(OF_NEW_CLUSTERS)
+    if any(each["kind"] == NodeKind.WITNESS for each in nodes.values()):
+        given["witness"] = {"wait_in_solo": True}
     config, edits = _write_initial_config(directory, given, extra)
     _save_adopted_files(directory, found)
     _issue_credentials(directory, config, renew=False)

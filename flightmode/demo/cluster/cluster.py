@@ -34,6 +34,8 @@ from flightmode.polling import Poll
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.etcd_members import EtcdMembers
+from flightmode.witness_wal.commands import send_arguments, serve_arguments
+from flightmode.witness_wal.fetch import find_program
 
 _SETTLE_S = 60.0
 _POLL_S = 0.05
@@ -87,6 +89,7 @@ class DemoCluster:
         alerts: Mapping[str, float | str] = MappingProxyType({}),
         more: str = "",
         drills: bool = False,
+        wait_in_solo: bool = True,
     ) -> None:
         """Write the cluster's files; `DemoClusterOptions` explains the arguments.
 
@@ -97,7 +100,9 @@ class DemoCluster:
         self._programs: dict[tuple[str, str], BootProgram] = {}
         self.directory = lab.scratch_dir / "cluster"
         self._toml = self.directory / "flightmode.toml"
-        self._setup = DemoClusterOptions(bin_dir, timing, guards, parameters, tls, backups, people, alerts, more)
+        self._setup = DemoClusterOptions(
+            bin_dir, timing, guards, parameters, tls, backups, people, alerts, more, wait_in_solo
+        )
         addresses = {name: host.address for name, host in lab.hosts.items()}
         write_cluster_files(self.directory, addresses, self._setup)
         self.config: Config = parse_config(self._toml.read_text(), base=self.directory)
@@ -149,8 +154,9 @@ class DemoCluster:
         await self.wait_until(lambda picture: picture.is_healthy, "the cluster to come up", 3 * _SETTLE_S)
 
     async def start_host(self, name: str, *, first: bool = True) -> None:
-        """Start what systemd would start at boot: etcd, the fence, the agent and the steward."""
+        """Start what systemd would start at boot: etcd, `flightmode-wal`, the fence, the agent and the steward."""
         await self.start_etcd(name)
+        await self.start_wal(name)
         if name in DATABASES:
             await self.start_fence(name)
         await self.start_agent(name, first=first)
@@ -163,6 +169,18 @@ class DemoCluster:
         argv = [*self._drop_root_argv(), *etcd_argv(self.config, name, home / "etcd", tls)]
         argv.append(f"--initial-cluster={etcd_initial_cluster(self.config)}")
         return await self._spawn(name, "etcd", argv, first=True)
+
+    async def start_wal(self, name: str) -> asyncio.subprocess.Process:
+        """Start only `flightmode-wal`: a database node's sender, or the witness's store."""
+        if name in DATABASES:
+            arguments = send_arguments(self.config, name)
+        else:
+            store = locations_of(self.config, name).witness_wal_dir
+            if not store.exists():
+                self.recreate_directory(name, str(store.relative_to(self.directory / name)))
+            arguments = serve_arguments(self.config, name, self.config.nodes[name].host)
+        argv = [*self._drop_root_argv(reads_all=True), str(find_program()), *arguments]
+        return await self._spawn(name, "wal", argv, first=True)
 
     async def start_fence(self, name: str) -> asyncio.subprocess.Process:
         """Start only the fence.  It runs nothing until the agent asks."""
@@ -248,7 +266,7 @@ class DemoCluster:
         return process
 
     def find_process(self, name: str, what: str) -> asyncio.subprocess.Process:
-        """The `agent`, `fence` or `etcd` that was last started on a node."""
+        """The `agent`, `fence`, `etcd` or `wal` that was last started on a node."""
         return self._processes[name, what]
 
     def _flightmode_argv(self, verb: str, node: str) -> list[str]:

@@ -39,6 +39,8 @@ class DemoClusterOptions:
     """Settings of [alerts]."""
     more: str
     """Further tables of flightmode.toml."""
+    wait_in_solo: bool
+    """The setting of [witness]."""
 
 
 def write_cluster_files(directory: Path, addresses: Mapping[str, str], setup: DemoClusterOptions) -> None:
@@ -111,6 +113,7 @@ def _render_toml(directory: Path, addresses: Mapping[str, str], setup: DemoClust
         "[fence]\ncgroup = false\n",
         _render_toml_table("timing", setup.timing),
         _render_toml_table("guards", setup.guards),
+        _render_toml_table("witness", {"wait_in_solo": setup.wait_in_solo}),
     ]
     if APP in addresses:
         tables.append(_render_toml_table(f"provision.apps.{APP}", {"host": addresses[APP]}))
