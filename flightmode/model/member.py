@@ -91,7 +91,7 @@ class MemberRecord:
     upgrade: UpgradeReport | None = None
     """Its part of the last major upgrade, if the cluster has had one."""
     secrets: SecretsProgress | None = None
-    """None: it runs an older release, or has just started."""
+    """The unfinished changes of its secrets.  None: it runs an older release, or has just started."""
 
 
 @dataclass(frozen=True, slots=True)

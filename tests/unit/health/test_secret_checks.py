@@ -1,4 +1,4 @@
-"""Whoever can read a node's secrets, or give it orders, shows in `status`, `preflight` and the alerts."""
+"""A shared user, unsigned orders and an open renewal show in `status`, `preflight` and the alerts."""
 
 from dataclasses import replace
 from pathlib import Path
