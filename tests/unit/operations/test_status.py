@@ -118,6 +118,7 @@ async def test_a_failed_refresh_of_apt_is_shown() -> None:
 
 @pytest.mark.parametrize(("keys", "is_open"), [("key\naccept-unsigned\n", True), ("key\n", False)])
 async def test_an_upgrade_that_has_stopped_among_older_nodes_is_shown(tmp_path: Path, keys: str, is_open: bool) -> None:
+    (tmp_path / "secrets").mkdir()
     write_private(tmp_path / "secrets" / "order-key", keys)
     seen, _ = await seen_on(Nodes([BACKUPS]), tmp_path)
     assert [(each["code"], each["remedy"]) for each in seen["findings"]] == [("FM638", "flightmode upgrade")] * is_open
