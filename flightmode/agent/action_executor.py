@@ -306,7 +306,8 @@ class ActionExecutor:
         clock, told = self._hands.clock, self._hands.notice
         last = self._steps.record_logical_slots if action.notes_slots else None
         postgres, fence = self._postgres, self._fence
-        return stop_postgres(action, postgres, fence, clock, self._member_wal_position, told, last)
+        dismiss = None if self._hands.wal_orders is None else self._hands.wal_orders.withdraw_order
+        return stop_postgres(action, postgres, fence, clock, self._member_wal_position, told, last, dismiss)
 
     async def _refill_wal(self, leader: str) -> None:
         if self._hands.refilling is None:

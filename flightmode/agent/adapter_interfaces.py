@@ -6,6 +6,7 @@ from flightmode.agent.clock import Clock
 from flightmode.agent.etcd_upkeep import EtcdSpaceKeeper
 from flightmode.agent.failover_readiness_survey import ReadinessSurveyor
 from flightmode.agent.stop_notice_tracker import StopNotice
+from flightmode.agent.wal_order_keeper import WalOrderKeeper
 from flightmode.fence.port import Fence
 from flightmode.heartbeat.port import HeartbeatService
 from flightmode.postgres.major_upgrade.port import MajorUpgrade
@@ -38,3 +39,5 @@ class AgentAdapters:
     """Hears the proxies confirm a planned stop.  If nobody feeds it, no proxy is waited for."""
     major: MajorUpgrade | None = None
     """Upgrades the data directory to another major.  With None, an upgrade fails in its checks."""
+    wal_orders: WalOrderKeeper | None = None
+    """Tells the sender of WAL what to do.  With None, the witness gets no WAL."""

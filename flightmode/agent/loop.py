@@ -103,6 +103,8 @@ class Agent:
             yield partial(hands.surveyor.run, lambda: self.view)
         if hands.keeper is not None:
             yield partial(hands.keeper.run, lambda: self.view)
+        if hands.wal_orders is not None:
+            yield hands.wal_orders.run
 
     async def renew_before_exit(self) -> None:
         """Renew one last time. Call this before cancelling `run` to make way for another agent.
@@ -122,6 +124,8 @@ class Agent:
             self.jobs.cancel_if_source_stale(view.store.state.leader)
         if needs_disk_probe(view):
             self.prober.request_probe_now()
+        if self._hands.wal_orders is not None:
+            self._hands.wal_orders.follow_view(view)
         decision = _decide_safely(view)
         outcomes = await self.executor.run_actions(decision, view.deadline_base_s)
         self._journal.write(view, decision, outcomes)

@@ -105,6 +105,7 @@ class NodeObserver:
             store_room=NOT_MEASURED if self._hands.keeper is None else self._hands.keeper.seen,
             survey=NOT_SURVEYED if self._hands.surveyor is None else self._hands.surveyor.seen,
             major=major,
+            wal_report=None if self._hands.wal_orders is None else self._hands.wal_orders.report,
         )
 
     def _is_local_state_stale(self, took_s: float, age_s: float) -> bool:

@@ -47,12 +47,14 @@ async def stop_postgres(
     position_of: Callable[[str], Lsn] = lambda _: NOWHERE,
     notice: StopNotice | None = None,
     last: Callable[[], Awaitable[None]] | None = None,
+    dismiss_witness: Callable[[], None] | None = None,
 ) -> None:
     """Stop PostgreSQL, and wait until all its processes have exited.  Raises NotStopped.
 
     `position_of`: returns the LSN that a node last reported.  Only a switchover uses it.
     `notice`: tells whether the proxies know that this primary is about to stop.
     `last`: runs when the clients' transactions have ended.  If it raises, PostgreSQL keeps running.
+    `dismiss_witness`: makes the sender of WAL leave.  Until the signal, commits may wait for it.
     """
     if not action.fast:
         await _stop_or_kill(fence, clock, "immediate", _KILLED_AFTER_S)
@@ -61,6 +63,8 @@ async def stop_postgres(
         await _let_transactions_finish(postgres, action, notice)
     if last is not None:
         await last()
+    if dismiss_witness is not None:
+        dismiss_witness()
     if await _stop_with_timeout(fence, clock, "fast", action.patience_s):
         return
     if action.sending is not None:

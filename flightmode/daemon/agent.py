@@ -22,6 +22,7 @@ from flightmode.agent.journal import FileJournal
 from flightmode.agent.loop import Agent
 from flightmode.agent.observe import NodeIdentity
 from flightmode.agent.stop_notice_tracker import StopNotice
+from flightmode.agent.wal_order_keeper import WalOrderKeeper
 from flightmode.api.server.socket import bind
 from flightmode.config import Config, etcd_endpoints, locations_of, policy_of
 from flightmode.config.derived_values import NodePaths, nodes_of
@@ -44,10 +45,12 @@ from flightmode.pki.password_change_log import is_renewal_open
 from flightmode.pki.private_files import write_public
 from flightmode.pki.signing_keys import refuses_unsigned
 from flightmode.postgres.port import Postgres
+from flightmode.postgres.settings import member_slot_name
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.store.etcd_leader_placement import EtcdPlacement
 from flightmode.store.etcd_maintenance import EtcdUpkeep
 from flightmode.store.signed_request_guard import RequestGuard
+from flightmode.witness_wal.order_files import WalSenderFiles, WitnessAddress
 
 _log = structlog.get_logger("daemon")
 T = TypeVar("T")
@@ -175,11 +178,12 @@ async def _open_adapters(
     endpoints = etcd_endpoints(config)
     store, name = open_store(config, me.name), config.cluster.name
     guard = RequestGuard(store, name, build_key_reader(config, me.name), me.name, clock.wall_s)
-    postgres = fence = major = None
+    postgres = fence = major = wal_orders = None
     if me.kind is NodeKind.DATABASE:
         postgres = CurrentMajor(config, me.name, reread)
         major = CurrentDirectories(postgres.config, reread, partial(postgres_bin_dir, config))
         fence = FenceClient(places.fence_socket)
+        wal_orders = _build_wal_order_keeper(config, places)
     refusing = asyncio.create_task(guard.answer_refused_forever())
     try:
         pulse = _build_heartbeats(config, me, places, clock)
@@ -190,12 +194,19 @@ async def _open_adapters(
         )
         keeper = EtcdSpaceKeeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
         hands = AgentAdapters(clock, guard, name, postgres, fence, placing, pulse, surveyor, keeper)
-        yield replace(hands, refilling=postgres, notice=notice, major=major)
+        yield replace(hands, refilling=postgres, notice=notice, major=major, wal_orders=wal_orders)
     finally:
         refusing.cancel()
         if postgres is not None:
             await postgres.close()
         await store.close()
+
+
+def _build_wal_order_keeper(config: Config, places: NodePaths) -> WalOrderKeeper:
+    addresses = {
+        name: WitnessAddress(node.host, node.wal_port, member_slot_name(name)) for name, node in config.nodes.items()
+    }
+    return WalOrderKeeper(WalSenderFiles(places.wal_order_file, places.wal_report_file, addresses))
 
 
 def read_secrets_progress(kind: NodeKind, secrets_dir: Path) -> SecretsProgress:

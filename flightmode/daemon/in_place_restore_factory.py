@@ -1,6 +1,6 @@
 """Builds what `flightmode restore --in-place` needs on this machine."""
 
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
 from flightmode.agent.clock import SystemClock
@@ -65,9 +65,14 @@ async def restore_cluster_in_place(
     server = PostgresServer(postgres_config(cluster_dir.config, me))
     fence = FenceClient(cluster_dir.node_locations(me).fence_socket)
 
+    def dismiss_witness() -> None:
+        # If this fails, the stop only takes longer.
+        with suppress(OSError):
+            cluster_dir.node_locations(me).wal_order_file.unlink()
+
     async def stop(term: int) -> None:
         planned = StopPostgres(term, fast=True, patience_s=policy.stop_patience_s)
-        await stop_postgres(planned, server, fence, clock)
+        await stop_postgres(planned, server, fence, clock, dismiss_witness=dismiss_witness)
 
     store = EtcdStore(etcd_endpoints(cluster_dir.config), operator_tls_context(cluster_dir, tls), clock=clock.now_s)
     async with AsyncExitStack() as stack:

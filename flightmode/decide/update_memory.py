@@ -225,7 +225,7 @@ def _track_standbys(view: View, memory: DecisionMemory) -> tuple[WatchedStandby,
         return looked_s if watched.gone_s is None else watched.gone_s
 
     before = {watched.name: watched for watched in memory.watched}
-    streaming = [row for row in view.server.replicas if row.streaming]
+    streaming = [row for row in view.server.replicas if row.streaming and row.name != view.policy.wal_witness]
     there = [_track_standby(row, before.pop(row.name, None), view) for row in streaming]
     gone = (replace(watched, gone_s=gone_s(watched)) for watched in before.values())
     return (*there, *(each for each in gone if looked_s - gone_s(each) < _GONE_S))

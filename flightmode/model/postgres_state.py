@@ -110,6 +110,17 @@ class PhysicalSlot:
     """reserved | extended | unreserved | lost"""
 
 
+@dataclass(frozen=True, slots=True)
+class WalRetention:
+    """From where our own slots keep WAL (restart_lsn).  A lost slot is left out."""
+
+    for_members: tuple[tuple[str, Lsn], ...] = ()
+    for_backups: Lsn | None = None
+    segment_bytes: int = 1
+
+
+NOTHING_RETAINED = WalRetention()
+
 NOT_OURS = ("?",)
 """The value of `PostgresView.sync_names` for a setting that Flightmode did not write."""
 
@@ -135,6 +146,7 @@ class PostgresView:
     sync_since: Lsn | None = None
     """The LSN from which every commit is proven to wait for `sync_names`; None: not proven."""
     replicas: tuple[ReplicationRow, ...] = ()
+    """The standbys' connections, and the witness's."""
     slots: tuple[PhysicalSlot, ...] = ()
     oldest_wal: Lsn = NOWHERE
     """The start of the oldest WAL that this server still has; NOWHERE: unknown."""
@@ -170,6 +182,10 @@ class PostgresView:
     newest_timeline: int = 0
     """The highest timeline whose history file is here, even if none of its WAL is. It is known only
     for a standby that does not stream; otherwise it is 0."""
+
+    retention: WalRetention = NOTHING_RETAINED
+    usable_walsenders: int | None = None
+    """max_wal_senders, less the connections that are not a member's; None: unknown."""
 
     def find_replica(self, name: str) -> ReplicationRow | None:
         return next((row for row in self.replicas if row.name == name), None)

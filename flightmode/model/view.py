@@ -13,6 +13,7 @@ from flightmode.model.policy import Policy
 from flightmode.model.postgres_state import NOT_PROBED, FenceView, PostgresView, PrimaryProbe
 from flightmode.model.timeline import StoredTimeline
 from flightmode.model.upgrade_disk_state import UpgradeDiskState
+from flightmode.model.witness_wal import WalSendReport
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,6 +169,8 @@ class View:
     store_room: EtcdSpace = NOT_MEASURED
     """How full etcd is."""
     major: MajorView = NO_UPGRADE
+    wal_report: WalSendReport | None = None
+    """The last report of the sender of WAL, while it has an order. No decision depends on it."""
 
     @property
     def deadline_base_s(self) -> float:

@@ -35,6 +35,19 @@ class WalSendReport:
 
 
 @dataclass(frozen=True, slots=True)
+class WitnessWalProgress:
+    """How far the witness is, as the primary's agent sees it."""
+
+    witness: str
+    lag_bytes: int | None
+    """None: the witness is not connected, or has confirmed nothing yet."""
+    is_awaited: bool
+    """Whether commits wait for the witness."""
+    report: WalSendReport | None
+    """None: the sender has left no report that can be read."""
+
+
+@dataclass(frozen=True, slots=True)
 class FetchedWal:
     """WAL from the witness, without a hole, and proven to be a primary's.
 

@@ -20,10 +20,12 @@ SELECT current_setting(%s)::int, current_setting('track_commit_timestamp')::bool
         WHERE slot_type = 'physical' AND slot_name::text <> ALL (%s::text[])
     UNION SELECT 'the connection ' || quote_literal(application_name) FROM pg_stat_replication AS r
         WHERE application_name <> ALL (%s::text[])
+          AND (usename, client_port) IS DISTINCT FROM ('flightmode_replication', -1)
           AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = r.pid AND datid IS NOT NULL)
     ORDER BY 1)
 """
-"""Only a logical consumer's connection has a database.  It replays no WAL."""
+"""Only a logical consumer's connection has a database.  It replays no WAL.  Nor does the witness,
+whose sender logs in over the Unix socket."""
 _STOCK: Final = """
 SELECT pg_is_in_recovery(), pg_postmaster_start_time()::text,
   (SELECT count(*) FROM pg_replication_origin WHERE roname = ANY (%s::text[]))

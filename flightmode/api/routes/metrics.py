@@ -71,7 +71,8 @@ def _sample_postgres_state(view: View) -> Iterable[Sample]:
 
 def _sample_replica_lag(view: View) -> Iterable[Sample]:
     for row in view.server.replicas:
-        yield (row.name,), float(max(int(view.server.position) - int(row.flushed), 0))
+        if row.name != view.policy.wal_witness:
+            yield (row.name,), float(max(int(view.server.position) - int(row.flushed), 0))
 
 
 def _sample_lost_slots(view: View) -> Iterable[Sample]:

@@ -151,7 +151,8 @@ class MajorUpgradeNodes:
             # A session's options depend on the major, and the file names the new one by now.
             server = SuperuserPsql(load_cluster_dir(self.cluster_dir.path).config, primary, remotes[primary])
             said = await server.query_json("standbys", _SERVES)
-        standbys = [name for name in map(member_of_slot, said["synchronous"]) if name]
+        nodes = list_database_nodes(self.cluster_dir.config)
+        standbys = [name for name in map(member_of_slot, said["synchronous"]) if name and name in nodes]
         return PrimaryVersion(primary, said["major"], said["version"], standbys)
 
     async def find_old_stanza(self, old_major: int) -> str | None:

@@ -16,9 +16,11 @@ from flightmode.model.postgres_state import (
     PostgresView,
     ReplicationRow,
     WalReceiver,
+    WalRetention,
 )
 from flightmode.model.timeline import TimelineHistory
 from flightmode.postgres.settings import PostgresConfig, member_of_slot, member_slot_name, parse_sync_names
+from flightmode.postgres.wal.position_and_retention_slot import HOLD
 
 Histories = Callable[[int], TimelineHistory | None]
 
@@ -85,6 +87,17 @@ def parse_server_state(answer: str, config: PostgresConfig, histories: Histories
             for name, row in _filter_member_rows(told["slots"])
         ),
         pending_restart=tuple(told["pending_restart"] or ()),
+        retention=_parse_retention(told["slots"] or [], int(told["segment"])),
+        usable_walsenders=told["walsenders"] - sum(not member_of_slot(row["name"]) for row in told["replicas"] or ()),
+    )
+
+
+def _parse_retention(slots: list[dict[str, Any]], segment_bytes: int) -> WalRetention:
+    kept = [row for row in slots if row["restart"] is not None and row["wal_status"] != "lost"]
+    return WalRetention(
+        for_members=tuple((name, Lsn.parse(row["restart"])) for name, row in _filter_member_rows(kept)),
+        for_backups=next((Lsn.parse(row["restart"]) for row in kept if row["name"] == HOLD), None),
+        segment_bytes=segment_bytes,
     )
 
 

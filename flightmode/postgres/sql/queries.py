@@ -35,8 +35,9 @@ SELECT json_build_object(
        'replayed', replay_lsn::text, 'reply', reply_time::text, 'pid', pid))
      FROM pg_stat_replication),
   'slots', (SELECT json_agg(json_build_object('name', slot_name, 'active', active,
-       'wal_status', wal_status)) FROM pg_replication_slots WHERE slot_type = 'physical'
-       AND NOT temporary),
+       'wal_status', wal_status, 'restart', restart_lsn::text))
+     FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary),
+  'walsenders', current_setting('max_wal_senders')::int,
   'pending_restart', (SELECT json_agg(name ORDER BY name) FROM pg_settings WHERE pending_restart)
 )::text
 FROM (SELECT pg_is_in_recovery() AS recovery) AS r

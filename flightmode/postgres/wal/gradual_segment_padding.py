@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.settings import PostgresConfig, member_slot_name
 from flightmode.postgres.sql.connection import fetch_rows, is_on_postgres_database, local_connection
 
 STEP_S: Final = 0.2
@@ -23,7 +23,7 @@ _LOOK: Final = """
 SELECT (pg_current_wal_insert_lsn() - '0/0')::bigint,
   pg_size_bytes(current_setting('wal_segment_size'))::bigint,
   (SELECT min(pg_current_wal_flush_lsn() - flush_lsn)::bigint FROM pg_stat_replication
-   WHERE sync_state IN ('sync', 'quorum')),
+   WHERE sync_state IN ('sync', 'quorum') AND application_name = ANY (%s::text[])),
   EXISTS (SELECT FROM pg_replication_slots WHERE database = current_database())
 """
 _PAD: Final = "SELECT pg_logical_emit_message(true, 'flightmode', repeat(' ', %s))::text"
@@ -57,10 +57,12 @@ async def pad_segment(config: PostgresConfig, ending: SegmentDeadline, wall_s: C
 
     Does nothing if commits wait for no standby, or if a logical consumer would get the padding.
     PostgreSQL decodes a message only for the slots of the database that wrote it.
+    The witness needs no padding: the rest of a segment reaches it compressed.
     """
+    standbys = [member_slot_name(peer.name) for peer in config.peers]
     async with local_connection(config) as link:
         while is_on_postgres_database(link) and ending.opened_s <= (now_s := wall_s()) < ending.due_s:
-            ((at, size, unconfirmed, is_decoded),) = await fetch_rows(link, _LOOK, within_s=_ANSWER_S)
+            ((at, size, unconfirmed, is_decoded),) = await fetch_rows(link, _LOOK, (standbys,), within_s=_ANSWER_S)
             if at // size != ending.number or unconfirmed is None or is_decoded:
                 return
             if step := padding_bytes_due(ending, now_s, size, size - at % size, unconfirmed):

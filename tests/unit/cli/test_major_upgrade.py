@@ -302,7 +302,7 @@ def test_silence_after_the_swap_is_no_success_but_the_file_is_current(world: Wor
     [
         {"back up": ArchiveError("the storage is away")},
         {"back up": {**NEW_BACKUPS, "backups": []}},
-        {"serves ams": {"major": 18, "version": "18.6", "synchronous": ["a_subscriber"]}},
+        {"serves ams": {"major": 18, "version": "18.6", "synchronous": ["a_subscriber", "flightmode_wit"]}},
         {"serves ams": {"major": 15, "version": "15.14", "synchronous": ["flightmode_fra"]}},
         {"roll out 18": RequestWrong("fra is silent")},
     ],

@@ -5,13 +5,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from flightmode.config.derived_values import list_database_nodes
 from flightmode.errors import DatabaseNotMade, DisasterDrillFailed
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.clients.psql import SuperuserPsql
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.drills.disaster.claim_and_release_spares import wanted_host_states
 from flightmode.parts.drills.disaster.machine_access_interface import DisasterDrillAccess
-from flightmode.postgres.settings import member_of_slot
+from flightmode.postgres.settings import member_slot_name
 
 COMMIT: Final = r"""BEGIN;
 DROP SCHEMA IF EXISTS flightmode_disaster CASCADE;
@@ -51,7 +52,7 @@ async def verify_copy(copy: ClusterDir, declared: Collection[str], access: Disas
             said = json.loads(await server.run_script("commit a row", COMMIT))
         except DatabaseNotMade as failure:
             raise DisasterDrillFailed(failure.message) from None
-    standby = next(filter(None, map(member_of_slot, said["standbys"])), None)
+    standby = next((n for n in list_database_nodes(copy.config) if member_slot_name(n) in said["standbys"]), None)
     if standby is None:
         raise DisasterDrillFailed("the copy took a commit, but no synchronous standby has it")
     if missing := [each for each in declared if each not in said["databases"]]:

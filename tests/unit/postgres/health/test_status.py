@@ -37,6 +37,7 @@ def answer(**changed: Any) -> str:
         "starved": False,
         "replicas": None,
         "slots": None,
+        "walsenders": 10,
         "pending_restart": None,
     }
     return json.dumps(told | changed)
@@ -60,12 +61,13 @@ def test_a_primary_with_a_replica_and_a_slot() -> None:
         "reply": None,
         "pid": 70,
     }
-    slot = {"name": "flightmode_fra", "active": True, "wal_status": None}
+    slot = {"name": "flightmode_fra", "active": True, "wal_status": None, "restart": "0/7"}
+    hold = slot | {"name": "archive_hold", "restart": "0/6"}
     theirs = {"name": "fra"}
     names = {"primary_conninfo": "", "synchronous_standby_names": 'ANY 1 ("flightmode_fra")'}
     text = answer(
         replicas=[replica | theirs, replica],
-        slots=[slot | theirs, slot],
+        slots=[slot | theirs, slot, hold | {"wal_status": "lost", "restart": "0/1"}, hold],
         settings=names,
         pending_restart=["port"],
     )
@@ -77,6 +79,8 @@ def test_a_primary_with_a_replica_and_a_slot() -> None:
     )
     assert seen.slots == (PhysicalSlot("fra", True, "reserved"),)
     assert [replica.name for replica in seen.replicas] == ["fra"]
+    assert (seen.retention.for_members, seen.retention.for_backups) == ((("fra", Lsn(7)),), Lsn(6))
+    assert seen.usable_walsenders == 9
     assert seen.replicas[0].flushed == Lsn(8)
     assert seen.replicas[0].replayed == NOWHERE
     assert seen.pending_restart == ("port",)
