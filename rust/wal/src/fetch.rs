@@ -93,7 +93,7 @@ async fn open_log(options: &FetchOptions) -> io::Result<(String, Pieces)> {
 
 /// Writes a log as whole segments with its history file, and describes them.
 ///
-/// The last segment is filled with zeros: PostgreSQL would ignore a `.partial` file without a word.
+/// The last segment is filled with zeros: Postgres would ignore a `.partial` file without a word.
 /// If the log is damaged or the witness falls silent, `problem` says why the WAL ends early.
 pub async fn fetch_log(options: &FetchOptions) -> io::Result<Value> {
     let (header_text, mut pieces) = open_log(options).await?;

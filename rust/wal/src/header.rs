@@ -56,7 +56,7 @@ impl Header {
         ends.find(|(_, end)| at < *end).unwrap_or((self.timeline, Lsn::MAX))
     }
 
-    /// The name that PostgreSQL gives the file with this position.
+    /// The name that Postgres gives the file with this position.
     pub fn segment_name(&self, at: Lsn) -> String {
         let (timeline, _) = self.find_timeline(at);
         let low = (at & 0xFFFF_FFFF) / self.segment_bytes;

@@ -4,7 +4,7 @@
 //!
 //! - `header`, `piece`, `cipher`, `message`: the formats, without I/O
 //! - `durable`, `log`, `store`: the witness's files
-//! - `tls`, `replication`: the connections to the witness and to PostgreSQL
+//! - `tls`, `replication`: the connections to the witness and to Postgres
 //! - `serve`, `send`, `fetch`: the commands
 //!
 //! docs/reference/witness-wal.md describes the formats.
@@ -24,6 +24,8 @@ mod replication;
 mod send;
 mod serve;
 mod store;
+#[cfg(test)]
+mod tests;
 mod tls;
 
 use std::io;

@@ -58,7 +58,7 @@ pub enum Start {
     Resume,
     /// Begin a log at this position.
     Begin(Lsn),
-    /// The same, and keep the newest log: it has WAL that the primary lacks.
+    /// Begin a log, and keep the newest one: it has WAL that the primary lacks.
     Diverge(Lsn),
 }
 

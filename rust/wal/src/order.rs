@@ -45,7 +45,7 @@ impl Order {
     }
 }
 
-/// What PostgreSQL's own view of the sender does not say.
+/// What Postgres's own view of the sender does not say.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
     /// Why no WAL is being sent.

@@ -1,4 +1,4 @@
-//! A physical replication connection to the local PostgreSQL (manual, "Streaming Replication Protocol").
+//! A physical replication connection to the local Postgres (manual, "Streaming Replication Protocol").
 //!
 //! It takes no slot. So a witness can never make the primary keep WAL.
 
@@ -18,7 +18,7 @@ use crate::header::{format_lsn, parse_lsn, Header, FORMAT};
 use crate::piece::MOST_WAL_BYTES;
 use crate::{invalid_data, Lsn};
 
-/// PostgreSQL counts time from the year 2000.
+/// Postgres counts time from the year 2000.
 const EPOCH_US: u128 = 946_684_800_000_000;
 
 pub struct Login<'a> {

@@ -1,6 +1,6 @@
 //! `send`: streams the local primary's WAL to the witness.
 //!
-//! It confirms a position to PostgreSQL only when the witness has flushed it, and it replies only
+//! It confirms a position to Postgres only when the witness has flushed it, and it replies only
 //! when the witness does. So `pg_stat_replication` shows the witness itself.
 
 use std::cell::{Cell, RefCell};
@@ -388,7 +388,7 @@ fn gather_wal(server: &mut ServerReader, from: Lsn, until: Lsn, wal: &mut Vec<u8
         match server.take_event()? {
             Some(StreamEvent::Wal(start, _)) if start != at => return Err(invalid_data("its WAL has a hole")),
             Some(StreamEvent::Wal(_, more)) => {
-                wal.extend_from_slice(&more[..(more.len() as u64).min(until - at) as usize])
+                wal.extend_from_slice(&more[..(more.len() as u64).min(until - at) as usize]);
             }
             Some(StreamEvent::Stopping) => return Ok(true),
             Some(StreamEvent::Other) => (),
