@@ -7,8 +7,8 @@
 //! Rules
 //! - The client receives the same notices as without a proxy, but SHOW says `warning`.
 //! - The proxy replaces only a literal value in a SET or `set_config`. It can't change a DO block
-//!   or a function. The statement of a token covers those (see `replay::commit`). After a commit
-//!   without a token, the proxy confirms it by one of its own (see `relay::epilogue`).
+//!   or a function. A cursor covers those (see `replay::warning_cursor`). After a commit without
+//!   that cursor, the proxy confirms it by one of its own (see `relay::epilogue`).
 //! - A default of the role, the database or the server is overridden at the login.
 
 use crate::lexer::{tokenize_with_spans, Span, Token};
@@ -47,25 +47,6 @@ pub fn rewrite_to_keep_warnings(sql: &[u8], standard_strings: bool) -> Option<Ve
     }
     louder.extend_from_slice(&sql[from..]);
     (from > 0).then_some(louder)
-}
-
-/// Whether SQL may turn warnings off in a way that `rewrite_to_keep_warnings` misses, as in a DO
-/// block.
-pub fn may_mute_warnings(sql: &[u8]) -> bool {
-    const WAYS: [&str; 5] = ["error", "fatal", "panic", "set_config", "execute"];
-    may_name_setting(sql) && {
-        let small = sql.to_ascii_lowercase();
-        (WAYS.iter()).any(|way| memchr::memmem::find(&small, way.as_bytes()).is_some())
-    }
-}
-
-/// Like `may_mute_warnings`, for a client's request. The proxy follows a plain SET by itself.
-pub fn request_may_mute(sql: &[u8], standard_strings: bool) -> bool {
-    let hides = |one: &Span| match &one.token {
-        Token::Text(text) => may_name_setting(text),
-        other => *other == Token::Escaped,
-    };
-    may_mute_warnings(sql) && tokenize_with_spans(sql, standard_strings).map_or(true, |all| all.iter().any(hides))
 }
 
 /// Checks quickly whether the SQL may name the setting. Most statements cost no more than this.

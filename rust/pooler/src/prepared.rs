@@ -257,6 +257,7 @@ pub struct Preparation {
 pub struct OwnStatements {
     pub has_token: bool,
     pub has_watch: bool,
+    pub has_cursor: bool,
 }
 
 /// The prepared statements on one server.

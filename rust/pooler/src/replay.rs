@@ -5,6 +5,7 @@
 //!
 //! - [`recording`]: records what a unit has sent and seen
 //! - [`commit`]: puts a token into a commit record, and holds the answer until the commit is over
+//! - [`warning_cursor`]: turns warnings on at the very end of a transaction
 //! - [`replication_origin`]: takes the replication origin that a token needs, and notes transaction
 //!   IDs
 //! - [`script`]: reads a recording, and decides whether it may run again
@@ -35,6 +36,7 @@ pub mod reason;
 pub mod recording;
 pub mod replication_origin;
 pub mod script;
+pub mod warning_cursor;
 pub mod xid_horizon;
 
 use flightmode_wire::client::FromClient;

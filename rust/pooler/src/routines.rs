@@ -10,7 +10,6 @@
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
-use crate::keep_warnings::may_mute_warnings;
 use crate::lexer::{tokenize, Token};
 use crate::row_access::{opens_cursor, reads_tables, stores_values, takes_locks};
 use crate::statement::table_locks::body_locks_table;
@@ -33,12 +32,11 @@ const HOLDS: u16 = EFFECT << 1;
 const READS: u16 = EFFECT << 2;
 const STORES: u16 = EFFECT << 3;
 const OUTLASTS: u16 = HOLDS - 1;
-/// A body names a statement that locks a table, has dynamic SQL, or may turn warnings off.
+/// A body names a statement that locks a table, or has dynamic SQL.
 const LOCKS_TABLE: u16 = EFFECT << 4;
 const DYNAMIC: u16 = EFFECT << 5;
-const MUTES: u16 = EFFECT << 6;
 /// The name leads to another table, which has keys.
-const HIDES_KEYS: u16 = EFFECT << 7;
+const HIDES_KEYS: u16 = EFFECT << 6;
 
 /// The statements that may leave a table's keys alone (see `replay::key_locks`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -61,7 +59,6 @@ pub struct RowAccess {
 pub struct Routines {
     traits: HashMap<Vec<u8>, u16>,
     has_any_effects: bool,
-    has_deferred_triggers: bool,
     /// What a table or a view can do, so that no call in a statement shows it.
     unseen: u16,
     /// The columns whose value takes a key, for each table with keys. An empty name stands for any.
@@ -78,8 +75,7 @@ impl Routines {
             match kind {
                 b"u" => {
                     // A view or a default can call a built-in function that locks or notifies.
-                    let mutes = u16::from(text == b"set_config") * MUTES;
-                    let own = row_access_flags(&[Token::Quoted(text.to_vec())]) | mutes;
+                    let own = row_access_flags(&[Token::Quoted(text.to_vec())]);
                     found.push((name.clone(), own));
                     owners.push(name.clone());
                     users.entry(normalize_name(text)).or_default().push(name);
@@ -92,9 +88,8 @@ impl Routines {
                         users.entry(normalize_name(&used)).or_default().push(name.clone());
                     }
                     this.has_any_effects |= own & EFFECT != 0;
-                    found.push((name, own | (u16::from(may_mute_warnings(text)) * MUTES)));
+                    found.push((name, own));
                 }
-                b"d" => this.has_deferred_triggers = true,
                 b"i" | b"c" => {
                     let write = if kind == b"i" {
                         WriteKind::Insert
@@ -156,20 +151,6 @@ impl Routines {
     /// Whether a function or trigger behind this name may lock a table against others.
     pub fn hides_table_lock(&self, name: &[u8]) -> bool {
         self.flags_of(name) & LOCKS_TABLE != 0
-    }
-
-    /// Whether a call of this function may turn the server's warnings off.
-    pub fn mutes_warnings(&self, function: &[u8]) -> bool {
-        self.flags_of(function) & MUTES != 0
-    }
-
-    /// Whether a trigger, a view or a default may do that.
-    pub fn may_mute_implicitly(&self) -> bool {
-        self.unseen & MUTES != 0
-    }
-
-    pub fn has_deferred_triggers(&self) -> bool {
-        self.has_deferred_triggers
     }
 
     pub fn has_keys(&self, table: &[u8]) -> bool {

@@ -6,7 +6,6 @@
 --   u  the name uses the function or table that the text names
 --   i  an INSERT into that table holds a key if it gives the column in the text a value
 --   c  the same for an UPDATE. An empty text says that each such statement holds one
---   d  the database has a deferred trigger
 -- The name * stands for every statement. This query takes no lock on a user's table.
 -- The planner can't estimate the lists below, and a nested loop over two of them takes minutes.
 SET LOCAL enable_nestloop = off;
@@ -94,7 +93,6 @@ UNION ALL SELECT 't', name, concat(CASE WHEN tree ~ ':hasForUpdate true|:command
         UNION ALL SELECT oid, prosqlbody::text FROM functions WHERE prosqlbody IS NOT NULL AND is_users
     ) AS queries (owner, tree) JOIN names ON oid = owner
 UNION ALL SELECT kind, t.name, k.name FROM key_uses k JOIN tables t ON t.oid = owner
-UNION ALL SELECT 'd', '', '' WHERE EXISTS (SELECT FROM pg_trigger WHERE tgdeferrable AND NOT tgisinternal)
 UNION ALL SELECT DISTINCT 'u', a.name, b.name
     FROM uses JOIN names a ON a.oid = owner JOIN names b ON b.oid = used
     WHERE a.name <> b.name AND used <> 0

@@ -141,6 +141,8 @@ pub struct ParsedSql {
     pub calls: Vec<Rc<[u8]>>,
     /// It is one statement that only reads or changes rows, so it can't commit by itself.
     pub is_data: bool,
+    /// Like `is_data`, but it may also change the session, as with an advisory lock.
+    pub fits_in_block: bool,
     /// It would give another answer if it were a simple query with a token before it.
     pub needs_own_start: bool,
     /// It may write, and no LOCK or SET TRANSACTION before that must precede the snapshot.
@@ -160,7 +162,7 @@ pub fn classify_statements(sql: &[u8], standard_strings: bool) -> Result<Vec<Sta
 pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, LexError> {
     let all = tokenize(sql, standard_strings)?;
     let (mut statements, mut calls, mut is_data) = (Vec::new(), Vec::new(), false);
-    let (mut writes_at_once, mut locks) = (None, false);
+    let (mut writes_at_once, mut locks, mut fits_in_block) = (None, false, false);
     if has_sql_body(&all) {
         // The lexer can't tell where the body ends, so the statements can't be separated.
         statements.push(Statement {
@@ -181,7 +183,8 @@ pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, Lex
                 one.said,
                 StatementKind::Other | StatementKind::Notify | StatementKind::SetLocalUnseen
             );
-            is_data = statements.is_empty() && is_plain && words[0].is_any_keyword(&DATA);
+            fits_in_block = statements.is_empty() && words[0].is_any_keyword(&DATA);
+            is_data = fits_in_block && is_plain;
             locks |= locks_table(words, &one.said);
             statements.push(one);
         }
@@ -195,7 +198,8 @@ pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, Lex
         statements,
         calls,
         is_data: is_data && takes_id,
-        needs_own_start: is_data && all.iter().any(asks_start),
+        fits_in_block: fits_in_block && takes_id,
+        needs_own_start: fits_in_block && all.iter().any(asks_start),
         writes_at_once: takes_id && writes_at_once == Some(true),
         locks_table: locks,
         allows_query_before,

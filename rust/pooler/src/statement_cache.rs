@@ -18,7 +18,7 @@ use std::rc::Rc;
 use foldhash::fast::RandomState;
 
 use crate::aborted_transaction::{find_exit_command, ExitCommand};
-use crate::keep_warnings::{request_may_mute, rewrite_to_keep_warnings};
+use crate::keep_warnings::rewrite_to_keep_warnings;
 use crate::lexer::{is_word_byte, LexError};
 use crate::sequences::mentions_lastval_or_currval;
 use crate::statement::{classify_sql, Statement, StatementKind};
@@ -50,8 +50,8 @@ pub struct ClassifiedSql {
     /// It needs a mark, and a mark may go before it (see `statement::table_locks`).
     pub locks_table: bool,
     pub allows_query_before: bool,
-    /// It may turn the server's warnings off in a way that the proxy can't prevent.
-    pub may_mute: bool,
+    /// It is one statement that can run after a `replay::warning_cursor`.
+    pub fits_in_block: bool,
 }
 
 impl ClassifiedSql {
@@ -71,7 +71,7 @@ impl ClassifiedSql {
             writes_at_once: false,
             locks_table: false,
             allows_query_before: false,
-            may_mute: false,
+            fits_in_block: false,
         }
     }
 
@@ -129,7 +129,7 @@ fn classify_parse_uncached(sql: &[u8], standard_strings: bool) -> Result<Classif
         writes_at_once: read.writes_at_once,
         locks_table: read.locks_table,
         allows_query_before: read.allows_query_before,
-        may_mute: request_may_mute(sql, standard_strings),
+        fits_in_block: read.fits_in_block,
         mutes: rewrite_to_keep_warnings(sql, standard_strings).is_some(),
         asks_value: mentions_lastval_or_currval(sql),
     })
@@ -144,7 +144,7 @@ fn classify_query_uncached(sql: &[u8], standard_strings: bool) -> Result<Classif
         writes_at_once: read.writes_at_once,
         locks_table: read.locks_table,
         allows_query_before: read.allows_query_before,
-        may_mute: request_may_mute(sql, standard_strings),
+        fits_in_block: read.fits_in_block && !read.needs_own_start,
         exit: None,
         mutes: rewrite_to_keep_warnings(sql, standard_strings).is_some(),
         asks_value: mentions_lastval_or_currval(sql),

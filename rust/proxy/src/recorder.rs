@@ -47,6 +47,7 @@ pub enum LockMark {
     Set,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Recorder {
     pub backend: BackendInfo,
     pub recording: Recording,
@@ -58,6 +59,8 @@ pub struct Recorder {
     /// The bytes in the server's `unread` that `commit` has released.
     pub released: usize,
     pub committed: CommitSent,
+    /// The last request has committed, and the proxy would have seen a warning about that.
+    pub is_heard: bool,
     /// The previous unit has committed without a token, so this one may too.
     pub follows_unmarked: bool,
     /// Where the exchange in flight stands in its unit, while its server has got none of it.
@@ -68,7 +71,7 @@ pub struct Recorder {
     pub xid: Option<u64>,
     pub horizon: Option<XidHorizon>,
     pub mark: LockMark,
-    /// Its pool has `replay = "off"`, so it only sets marks.
+    /// Its pool has `replay = "off"`, so it only sets marks and hears commits.
     pub only_marks: bool,
     scratch: Vec<u8>,
 }
@@ -83,6 +86,7 @@ impl Recorder {
             settings: Rc::default(),
             released: 0,
             committed: CommitSent::NotYet,
+            is_heard: false,
             follows_unmarked: false,
             unsent: None,
             is_watched: false,
@@ -110,6 +114,7 @@ impl Recorder {
                 ExchangePosition::First
             });
         }
+        self.is_heard = false;
         self.recording.on_sent(bytes);
     }
 
@@ -118,21 +123,29 @@ impl Recorder {
         self.recording.on_received(bytes);
     }
 
-    /// Puts a token before the request in `unsent`, if the server has an origin.
-    pub fn add_commit_token(&mut self, kind: CommitKind, unsent: &mut BytesMut, prepared: &mut ServerStatements) {
-        let Ok(origin) = self.backend.origin else {
-            self.committed = CommitSent::WithoutToken;
-            return;
-        };
-        let token = CommitToken {
+    /// Adds the `warning_cursor` to the request in `unsent`, and a token if it may have one and the
+    /// server has an origin.
+    pub fn track_commit(
+        &mut self,
+        kind: CommitKind,
+        allows_token: bool,
+        unsent: &mut BytesMut,
+        prepared: &mut ServerStatements,
+    ) {
+        let origin = self.backend.origin.ok().filter(|_| allows_token);
+        let token = origin.map(|origin| CommitToken {
             micros: next_token(),
             origin,
             // If its Parse fails, the server is given up.
             is_prepared: std::mem::replace(&mut prepared.own.has_token, true),
-        };
-        self.commit.write_request(kind, token, unsent, &mut self.scratch);
+        });
+        // The next proof says whether the server still has them.
+        let has_cursor = std::mem::take(&mut prepared.own.has_cursor);
+        self.commit
+            .write_request(kind, token, has_cursor, unsent, &mut self.scratch);
         self.replace_unsent(unsent);
-        (self.released, self.committed) = (0, CommitSent::WithToken);
+        self.released = 0;
+        self.committed = token.map_or(CommitSent::WithoutToken, |_| CommitSent::WithToken);
     }
 
     /// Ends the exchange in flight, because no reply is outstanding.

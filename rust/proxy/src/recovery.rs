@@ -295,7 +295,7 @@ fn move_recording(server: &mut ServerConn, unit: &mut InterruptedUnit) {
     std::mem::swap(&mut recorder.recording, &mut unit.recorder.recording);
     recorder.settings = Rc::clone(&unit.recorder.settings);
     if let Some((kind, _)) = unit.recorder.commit.in_flight() {
-        recorder.add_commit_token(kind, &mut server.unsent, &mut server.prepared);
+        recorder.track_commit(kind, true, &mut server.unsent, &mut server.prepared);
     }
 }
 
@@ -319,6 +319,10 @@ async fn inject_answer(
     fate: ReplayOutcome,
 ) -> AttemptResult<Option<ReplayOutcome>> {
     let settled = apply_settings(server, values).await?;
+    if let Some(recorder) = &mut server.recorder {
+        // A commit that was found is confirmed already.
+        recorder.is_heard = true;
+    }
     let after = server.unread.split();
     server.unread.extend_from_slice(answer);
     server.unread.extend_from_slice(&after);

@@ -260,7 +260,11 @@ impl Relay {
         let (length, limit) = (self.to_client.len(), self.buffer_limit());
         let was_full = length >= limit;
         if write(&mut self.stream, &mut self.to_client, cx).is_err() {
-            return Poll::Ready(WakeReason::ClientGone);
+            // A client may send its last requests and leave. They still run, although the proxy holds them back.
+            if !self.source.whole_messages().any(|message| message[0] == b'X') || is_ending {
+                return Poll::Ready(WakeReason::ClientGone);
+            }
+            self.to_client.clear();
         }
         self.pool.counts.on_sent(length - self.to_client.len());
         let mut wrote = is_ending && self.is_flushed();

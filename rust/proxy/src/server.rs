@@ -496,7 +496,7 @@ impl ServerConn {
         if let Some(recorder) = &mut self.recorder {
             self.unread.extend_from_slice(&recorder.commit.take_unread());
             owed += usize::from(recorder.check.is_some());
-            owed += usize::from(recorder.commit.owes_own_ready());
+            owed += recorder.commit.own_ready_count();
         }
         loop {
             let length = left.min(self.unread.len());

@@ -148,6 +148,36 @@ def client(port: int, **parameters: str) -> Iterator[Wire]:
         yield wire
 
 
+class ShamWire(Wire):
+    """A fake server's side. It answers what the proxy adds to a commit, so a script sees only the query."""
+
+    after_answer = b""
+
+    def next(self) -> Message:
+        while True:
+            tag, body = super().next()
+            if tag == "E" and body.startswith(b"fm_declare"):
+                return self._unwrap_query()
+            if b"pg_logical_emit_message" in body:
+                self.send(READY_IDLE)
+            elif b"fm_declare" not in body and b"fm_warnings" not in body:
+                return tag, body
+
+    def send(self, *messages: bytes) -> None:
+        after, self.after_answer = self.after_answer, b""
+        super().send(*messages, after)
+
+    def _unwrap_query(self) -> Message:
+        said: list[Message] = []
+        while said.count(("S", b"")) < 2:
+            said.append(super().next())
+        lone = dict(said).get("Q")
+        self.send(frame(b"C", b"DECLARE CURSOR\0"), frame(b"C", b"BEGIN\0") if lone else b"")
+        proof = frame(b"D", b"\0\1\0\0\0\x0bfm_warnings") + frame(b"C", b"SELECT 1\0") + READY_IDLE
+        self.after_answer = READY_IDLE + proof if lone else proof
+        return "Q", lone or b"COMMIT\0"
+
+
 Script = Callable[[Wire, "Sham"], None]
 
 
@@ -181,7 +211,7 @@ class Sham:
     def _serve(self, connection: socket.socket) -> None:
         # Most scripts end with an error, because the proxy closes the connection.
         with connection, suppress(OSError):
-            wire = Wire(connection)
+            wire = ShamWire(connection)
             opening = wire.opening()
             if opening[:4] == struct.pack("!I", 80877102):
                 self.cancels += 1
@@ -225,7 +255,7 @@ def after_catalog(script: Script) -> Script:
 
 
 def read_catalog(client: Wire) -> None:
-    """Make a pool read the catalog, which it does for its first commit without a token."""
+    """Make a pool read the catalog, which it does for its first commit."""
     assert client.ask(query("INSERT INTO t DEFAULT VALUES")) == ["SELECT 0", "I"]
 
 

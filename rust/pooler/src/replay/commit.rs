@@ -8,6 +8,8 @@
 //! before the commit begins, and is there if the commit is found later. A simple query has no such
 //! place, so it is sent between a BEGIN and a COMMIT of the proxy's own. It stays a simple query,
 //! because the extended protocol drops the rows that a rule adds.
+//!
+//! Each such request also gets a `warning_cursor`, even where it can't have a token.
 
 use bytes::BytesMut;
 use flightmode_wire::client::{FromClient, Parse, StatementOrPortal};
@@ -16,18 +18,14 @@ use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
 use flightmode_wire::server::{FromServer, TxStatus};
 
 use super::replication_origin::{write_execute, write_prepare};
-use super::split_requests;
+use super::{split_requests, warning_cursor};
 
 /// The name of the token's statement and portal.
 const NAME: &[u8] = b"fm_token";
 /// Sets the token, or its blurred form.
-///
-/// It also turns warnings on until the commit, since only a warning reports an unconfirmed one.
 const SQL: &[u8] = b"SELECT pg_catalog.flightmode_set_token('0/1', \
     CASE WHEN pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.=) '0' THEN $1 \
-    ELSE $1 OPERATOR(pg_catalog.+) '00:00:00.000001'::pg_catalog.interval END), \
-    CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' \
-    THEN pg_catalog.set_config('client_min_messages', 'warning', true) END";
+    ELSE $1 OPERATOR(pg_catalog.+) '00:00:00.000001'::pg_catalog.interval END)";
 /// `timestamptz`.
 const TYPES: &[u8] = &[0, 0, 4, 160];
 const SYNC: &[u8] = b"S\0\0\0\x04";
@@ -89,11 +87,15 @@ pub enum TokenRefusal {
 enum ReplySection {
     #[default]
     Token,
+    /// The DECLARE of the `warning_cursor`.
+    Cursor,
     /// The BEGIN before a lone simple query.
     Begin,
     Request,
     /// The COMMIT after it.
     End,
+    /// The proof of the `warning_cursor`. The request has left this status.
+    Proof(u8),
     /// The token's statement has failed. The Sync's reply is still to come.
     Skipped(TokenRefusal),
     /// Nothing has committed, and no reply is outstanding.
@@ -104,22 +106,25 @@ enum ReplySection {
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct TrackedCommit {
-    /// Its kind and token. `None` if no such request is in flight.
-    sent: Option<(CommitKind, CommitToken)>,
+    /// `None` if no such request is in flight.
+    kind: Option<CommitKind>,
+    token: Option<CommitToken>,
     is_query: bool,
     /// The request as the session has sent it.
     request: Vec<u8>,
     /// How many of the request's messages have no complete reply yet.
     unanswered: usize,
     part: ReplySection,
-    /// The client wants no warnings, and the token's statement has turned them on.
-    hides_warnings: bool,
+    /// What the last proof has said.
+    is_heard: bool,
     has_failed: bool,
     /// The server's output that was not read yet.
     raw: Vec<u8>,
     held: Vec<u8>,
     /// The warning that no standby has confirmed the commit.
     warning: Vec<u8>,
+    /// The parameters and notifications that follow the answer.
+    news: Vec<u8>,
     /// The answer was too long to hold, so the client has a part of it.
     is_streaming: bool,
     /// The bytes that remain of a long message that is released in parts.
@@ -127,9 +132,19 @@ pub struct TrackedCommit {
 }
 
 impl TrackedCommit {
-    /// The kind and token of the request in flight.
+    /// The kind and token of the request in flight, if it has a token.
     pub fn in_flight(&self) -> Option<(CommitKind, CommitToken)> {
-        self.sent
+        self.kind.zip(self.token)
+    }
+
+    /// Whether a request is in flight, with or without a token.
+    pub fn is_running(&self) -> bool {
+        self.kind.is_some()
+    }
+
+    /// Whether warnings were surely on at the commit of the last request.
+    pub fn is_heard(&self) -> bool {
+        self.is_heard
     }
 
     /// Whether the client has received a part of the answer.
@@ -142,27 +157,40 @@ impl TrackedCommit {
         matches!(self.part, ReplySection::Skipped(_) | ReplySection::Refused)
     }
 
-    /// Whether the server still sends a `ReadyForQuery` that the session does not expect.
-    pub fn owes_own_ready(&self) -> bool {
-        self.is_wrapped()
-            && matches!(
-                self.part,
-                ReplySection::Token | ReplySection::Begin | ReplySection::Request
-            )
+    /// How many `ReadyForQuery` the server still sends that the session does not expect.
+    pub fn own_ready_count(&self) -> usize {
+        match self.part {
+            ReplySection::Proof(_) | ReplySection::Refused => 0,
+            ReplySection::End | ReplySection::Skipped(_) => 1,
+            _ => usize::from(self.is_running()) + usize::from(self.is_wrapped()),
+        }
     }
 
     /// Whether the request is a simple query between the proxy's BEGIN and COMMIT.
     fn is_wrapped(&self) -> bool {
-        self.is_query && matches!(self.sent, Some((CommitKind::Alone, _)))
+        self.is_query && self.kind == Some(CommitKind::Alone)
     }
 
     /// Appends what the server gets in place of `request`, which is one query or one whole group.
-    pub fn write_request(&mut self, kind: CommitKind, token: CommitToken, request: &[u8], out: &mut Vec<u8>) {
+    /// `has_cursor`: the server has the statements of the `warning_cursor`.
+    pub fn write_request(
+        &mut self,
+        kind: CommitKind,
+        token: Option<CommitToken>,
+        has_cursor: bool,
+        request: &[u8],
+        out: &mut Vec<u8>,
+    ) {
         self.reset();
-        self.sent = Some((kind, token));
+        (self.kind, self.token, self.is_heard) = (Some(kind), token, false);
         self.is_query = request.first() == Some(&b'Q');
         self.request.extend_from_slice(request);
-        write_token(token, out);
+        match token {
+            Some(token) => write_token(token, out),
+            None => self.part = ReplySection::Cursor,
+        }
+        // A function may have deallocated the statement. Only a request with a token could run again.
+        warning_cursor::write_declare(has_cursor && token.is_some(), out);
         if self.is_wrapped() {
             write_as_group(b"BEGIN", out);
             out.extend_from_slice(request);
@@ -178,6 +206,7 @@ impl TrackedCommit {
             }
         }
         out.extend_from_slice(SYNC);
+        warning_cursor::write_proof(has_cursor, out);
     }
 
     /// Takes the server's output from `unread[from..]`, and puts back what the session may see.
@@ -209,7 +238,7 @@ impl TrackedCommit {
         raw.extend_from_slice(output);
         let mut unseen = BytesMut::new();
         for message in super::split_messages(Peer::Server, &raw) {
-            let is_last = message[0] == b'Z' && !self.owes_own_ready();
+            let is_last = message[0] == b'Z' && self.own_ready_count() == 0;
             if is_last || self.is_streaming || self.held.len() + message.len() > MOST_HELD {
                 return;
             }
@@ -224,7 +253,7 @@ impl TrackedCommit {
 
     /// The whole answer, given that the request has committed. `None` if a part of it was lost.
     pub fn build_success_answer(&self) -> Option<Vec<u8>> {
-        if matches!(self.sent, Some((CommitKind::Commit, _))) {
+        if self.kind == Some(CommitKind::Commit) {
             return Some(build_end_answer(&self.request, b"COMMIT"));
         }
         let has_all = if self.is_query {
@@ -270,20 +299,35 @@ impl TrackedCommit {
     fn on_message(&mut self, message: &[u8], out: &mut BytesMut) -> CommitProgress {
         let (tag, body) = (message[0], &message[HEADER..]);
         let report = matches!(tag, b'E' | b'N').then(|| ErrorFields::read(body).ok());
+        let is_before = matches!(
+            self.part,
+            ReplySection::Token | ReplySection::Cursor | ReplySection::Begin
+        );
         match (tag, report.flatten()) {
             // If the server is lost next, the commit is confirmed on the new primary.
-            (b'N', Some(report)) if report.is_unconfirmed_commit() => {
+            (b'N', Some(report)) if report.is_unconfirmed_commit() && self.token.is_some() => {
                 self.warning = message.to_vec();
             }
             (b'E', Some(report)) if report.is_fatal() => out.extend_from_slice(message),
-            (b'N', Some(report)) if self.hides_warnings && is_warning(&report) => (),
+            (b'S' | b'A', _) if self.token.is_none() => self.news.extend_from_slice(message),
+            (b'N', _) if self.token.is_none() => {
+                self.release_held(out);
+                out.extend_from_slice(message);
+            }
             (b'N' | b'S' | b'A', _) => out.extend_from_slice(message),
-            (b'E', report) if matches!(self.part, ReplySection::Token | ReplySection::Begin) => {
+            // The request is skipped, so the error is its answer.
+            (b'E', _) if is_before && self.token.is_none() => {
+                self.part = ReplySection::End;
+                self.hold_back(message);
+            }
+            (b'E', report) if is_before => {
                 self.part = ReplySection::Skipped(match report.as_ref().and_then(ErrorFields::sqlstate) {
                     Some("57014" | "55000") => TokenRefusal::Once,
                     _ => TokenRefusal::Lasting,
                 });
             }
+            // The session reports it, and gives the server up.
+            (b'Z', _) if !matches!(body, [b'I' | b'T' | b'E']) => out.extend_from_slice(message),
             (b'Z', _) => return self.on_ready(message, out),
             _ => self.on_reply(message),
         }
@@ -291,7 +335,7 @@ impl TrackedCommit {
     }
 
     fn on_ready(&mut self, message: &[u8], out: &mut BytesMut) -> CommitProgress {
-        let is_idle = message.last() == Some(&b'I');
+        let status = message[message.len() - 1];
         match self.part {
             ReplySection::Skipped(refusal) => {
                 self.part = ReplySection::Refused;
@@ -302,24 +346,30 @@ impl TrackedCommit {
                 CommitProgress::Waits
             }
             // A cancel request has hit the proxy's COMMIT before it ran.
-            ReplySection::End if !is_idle => {
+            ReplySection::End if self.is_wrapped() && status != b'I' => {
                 self.part = ReplySection::Refused;
                 CommitProgress::Refused(TokenRefusal::Once)
             }
-            _ => {
-                for part in [&self.warning[..], &self.held, message] {
+            ReplySection::Proof(status) => {
+                for part in [&self.warning[..], &self.held, &self.news, &message[..HEADER], &[status]] {
                     out.extend_from_slice(part);
                 }
                 CommitProgress::Over
+            }
+            ReplySection::Refused => CommitProgress::Waits,
+            _ => {
+                self.part = ReplySection::Proof(status);
+                CommitProgress::Waits
             }
         }
     }
 
     fn on_reply(&mut self, message: &[u8]) {
         match (self.part, message[0]) {
-            (ReplySection::Token, b'D') => self.hides_warnings = message.ends_with(b"warning"),
-            (ReplySection::Token, b'C') if self.is_wrapped() => self.part = ReplySection::Begin,
-            (ReplySection::Token | ReplySection::Begin, b'C') => self.part = ReplySection::Request,
+            (ReplySection::Token, b'C') => self.part = ReplySection::Cursor,
+            (ReplySection::Cursor, b'C') if self.is_wrapped() => self.part = ReplySection::Begin,
+            (ReplySection::Cursor | ReplySection::Begin, b'C') => self.part = ReplySection::Request,
+            (ReplySection::Proof(_), _) => self.is_heard = warning_cursor::is_heard_after(message, self.is_heard),
             (ReplySection::Request, _) => self.hold_back(message),
             (ReplySection::End, b'E') if !self.has_failed => {
                 // The commit has failed. A simple query gets no tag then.
@@ -330,6 +380,15 @@ impl TrackedCommit {
             }
             _ => (),
         }
+    }
+
+    /// Releases what precedes a notice. A simple query gets its tag only after its commit.
+    fn release_held(&mut self, out: &mut BytesMut) {
+        let last = super::split_messages(Peer::Server, &self.held).last();
+        let tag = last.filter(|last| last[0] == b'C' && self.is_wrapped());
+        let length = self.held.len() - tag.map_or(0, <[u8]>::len);
+        out.extend_from_slice(&self.held[..length]);
+        self.held.drain(..length);
     }
 
     fn hold_back(&mut self, message: &[u8]) {
@@ -344,17 +403,13 @@ impl TrackedCommit {
     }
 
     fn reset(&mut self) {
-        for buffer in [&mut self.request, &mut self.held, &mut self.warning] {
+        for buffer in [&mut self.request, &mut self.held, &mut self.warning, &mut self.news] {
             buffer.clear();
             buffer.shrink_to(REUSED);
         }
-        (self.sent, self.part) = (None, ReplySection::Token);
-        (self.hides_warnings, self.has_failed, self.is_streaming) = (false, false, false);
+        (self.kind, self.token, self.part) = (None, None, ReplySection::Token);
+        (self.has_failed, self.is_streaming) = (false, false);
     }
-}
-
-fn is_warning(report: &ErrorFields) -> bool {
-    report.field(b'V') == Some(b"WARNING")
 }
 
 fn write_token(token: CommitToken, out: &mut Vec<u8>) {

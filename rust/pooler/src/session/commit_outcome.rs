@@ -52,12 +52,21 @@ impl Session {
         }
     }
 
-    /// How the messages in flight commit, if they are one whole request that can carry a token.
+    /// How the messages in flight commit, if they are one whole request that `TrackedCommit` takes.
     pub fn commit_kind(&self) -> Option<CommitKind> {
         let is_one = self.replies.pending_ready_count() == 1 && !self.replies.is_in_group();
         let is_plain = is_one && self.opened.is_none();
         let texts = self.running.iter().map(|running| &*running.text);
         is_plain.then(|| self.find_commit_kind(texts)).flatten()
+    }
+
+    /// Whether only a COMMIT is in flight, in a failed block or outside a block.
+    pub fn is_empty_commit(&self) -> bool {
+        let mut all = self.sql_in_flight().flat_map(|text| &text.statements);
+        self.replies.tx_status() != TxStatus::Open
+            && self.replies.pending_ready_count() == 1
+            && all.all(|one| one.said == StatementKind::Commit)
+            && self.sql_in_flight().next().is_some()
     }
 
     /// Like `commit_kind`, for a request on the fast path.
@@ -66,7 +75,7 @@ impl Session {
     }
 
     fn find_commit_kind<'a>(&self, mut texts: impl Iterator<Item = &'a ClassifiedSql> + Clone) -> Option<CommitKind> {
-        let kind = match self.replies.tx_status() {
+        match self.replies.tx_status() {
             TxStatus::Open => {
                 let only = (texts.next()?, texts.next());
                 let ([one], None) = (&only.0.statements[..], only.1) else {
@@ -76,11 +85,10 @@ impl Session {
             }
             TxStatus::Idle => {
                 let writes = texts.clone().any(|text| text.effect() == Effect::MayWrite);
-                (writes && texts.all(|text| text.is_data)).then_some(CommitKind::Alone)
+                (writes && texts.all(|text| text.fits_in_block)).then_some(CommitKind::Alone)
             }
             TxStatus::Failed => None,
-        };
-        kind.filter(|_| self.can_change_server())
+        }
     }
 
     /// Like `on_server_lost`, when the commit in flight provably has not happened.

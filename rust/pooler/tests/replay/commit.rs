@@ -17,7 +17,7 @@ fn sent(kind: CommitKind, request: &[u8], is_prepared: bool) -> (TrackedCommit, 
         origin: 1,
         is_prepared,
     };
-    commit.write_request(kind, token, request, &mut out);
+    commit.write_request(kind, Some(token), is_prepared, request, &mut out);
     (commit, out)
 }
 
@@ -25,9 +25,28 @@ fn write() -> TrackedCommit {
     sent(CommitKind::Alone, &query("INSERT"), true).0
 }
 
-/// The answer to the token's statement, and then `rest`.
+/// The answers to the token's statement and to the cursor's, and then `rest`.
 fn output(rest: &[Vec<u8>]) -> Vec<u8> {
-    [bare("2"), row(&[b""]), done("SELECT 1"), rest.concat()].concat()
+    [
+        bare("2"),
+        row(&[b""]),
+        done("SELECT 1"),
+        bare("32"),
+        done("DECLARE CURSOR"),
+        rest.concat(),
+    ]
+    .concat()
+}
+
+/// The end of the request, and a proof that lists these cursors.
+fn end_with(cursors: &[&[u8]]) -> Vec<u8> {
+    let rows: Vec<u8> = cursors.iter().flat_map(|name| row(&[name])).collect();
+    let tag = done(&format!("SELECT {}", cursors.len()));
+    [ready(b'I'), bare("2"), rows, tag, bare("3"), ready(b'I')].concat()
+}
+
+fn heard_end() -> Vec<u8> {
+    end_with(&[b"fm_warnings"])
 }
 
 fn feed(commit: &mut TrackedCommit, bytes: &[u8], seen: &mut BytesMut) -> CommitProgress {
@@ -53,10 +72,10 @@ fn rows() -> Vec<u8> {
 #[test]
 fn the_token_comes_first_in_the_group_of_the_commit() {
     for (kind, request, is_prepared, expected) in [
-        (CommitKind::Commit, query("COMMIT"), false, "CCPBEPBES"),
-        (CommitKind::Commit, group("COMMIT"), true, "BEPBES"),
-        (CommitKind::Alone, query("INSERT"), true, "BEPBEQPBES"),
-        (CommitKind::Alone, group("INSERT"), true, "BEPBEHS"),
+        (CommitKind::Commit, query("COMMIT"), false, "CCPBECCCPBEPBESCCPBECS"),
+        (CommitKind::Commit, group("COMMIT"), true, "BECBEPBESBECS"),
+        (CommitKind::Alone, query("INSERT"), true, "BECBEPBEQPBESBECS"),
+        (CommitKind::Alone, group("INSERT"), true, "BECBEPBEHSBECS"),
     ] {
         let (commit, out) = sent(kind, &request, is_prepared);
         assert_eq!(tags(Peer::Client, &out), expected);
@@ -68,7 +87,7 @@ fn the_token_comes_first_in_the_group_of_the_commit() {
 
 #[test]
 fn output_that_is_cut_at_any_byte_gives_the_same_answer() {
-    let all = [wrapped(rows()), done("COMMIT"), ready(b'I')].concat();
+    let all = [wrapped(rows()), done("COMMIT"), heard_end()].concat();
     let answer = [rows(), ready(b'I')].concat();
     for cut in 0..all.len() {
         let mut commit = write();
@@ -82,7 +101,7 @@ fn output_that_is_cut_at_any_byte_gives_the_same_answer() {
 
 #[test]
 fn the_last_output_of_a_lost_server_completes_the_answer() {
-    let all = [wrapped(rows()), done("COMMIT"), ready(b'I')].concat();
+    let all = [wrapped(rows()), done("COMMIT"), heard_end()].concat();
     for cut in 0..all.len() {
         let mut commit = write();
         sifted(&mut commit, &all[..cut]);
@@ -106,7 +125,7 @@ fn a_refused_token_shows_the_session_nothing() {
 #[test]
 fn a_lone_query_that_fails_keeps_its_own_error() {
     let begun = output(&[bare("12"), done("BEGIN")]);
-    let end = [ready(b'E'), bare("12"), done("ROLLBACK"), ready(b'I')];
+    let end = [ready(b'E'), bare("12"), done("ROLLBACK"), end_with(&[])];
     let all = [begun, error("22012"), end.concat()].concat();
     let answer = [error("22012"), ready(b'I')].concat();
     assert_eq!(sifted(&mut write(), &all), (CommitProgress::Over, answer));
@@ -115,20 +134,49 @@ fn a_lone_query_that_fails_keeps_its_own_error() {
 #[test]
 fn the_client_is_never_left_in_the_block_of_the_proxy() {
     let mut commit = write();
-    assert!(commit.owes_own_ready());
+    assert_eq!(commit.own_ready_count(), 2);
     sifted(&mut commit, &wrapped(rows()));
-    assert!(!commit.owes_own_ready());
+    assert_eq!(commit.own_ready_count(), 1);
     let found = sifted(&mut commit, &[error("57014"), ready(b'E')].concat());
     assert_eq!(found, (CommitProgress::Refused(TokenRefusal::Once), vec![]));
 }
 
 #[test]
-fn a_client_does_not_hear_the_warnings_that_its_token_has_turned_on() {
-    let warning = report(b'N', "WARNING", "01000", "hello");
-    for (value, heard) in [(&b"warning"[..], vec![]), (b"", warning.clone())] {
-        let all = [row(&[b"", value]), done("SELECT 1"), warning.clone()].concat();
-        assert_eq!(sifted(&mut write(), &all).1, heard);
+fn a_commit_is_heard_only_if_the_cursor_of_the_proxy_was_the_only_one() {
+    let (own, other) = (&b"fm_warnings"[..], &b"other"[..]);
+    let cancelled = [ready(b'I'), error("57014"), ready(b'I')].concat();
+    for (end, is_heard) in [
+        (end_with(&[own]), true),
+        (end_with(&[]), false),
+        (end_with(&[other]), false),
+        (end_with(&[other, own]), false),
+        (cancelled, false),
+    ] {
+        let mut commit = write();
+        let found = sifted(&mut commit, &[wrapped(rows()), end].concat());
+        assert_eq!(found, (CommitProgress::Over, [rows(), ready(b'I')].concat()));
+        assert_eq!(commit.is_heard(), is_heard);
     }
+}
+
+#[test]
+fn without_a_token_a_cancelled_cursor_is_the_answer() {
+    let mut commit = TrackedCommit::default();
+    commit.write_request(CommitKind::Commit, None, true, &query("COMMIT"), &mut Vec::new());
+    assert!(commit.is_running() && commit.in_flight().is_none());
+    let answer = [error("57014"), ready(b'E')].concat();
+    let all = [bare("3331"), answer.clone(), error("25P02"), ready(b'E')].concat();
+    assert_eq!(sifted(&mut commit, &all), (CommitProgress::Over, answer));
+}
+
+#[test]
+fn without_a_token_a_notice_keeps_its_place() {
+    let mut commit = TrackedCommit::default();
+    commit.write_request(CommitKind::Alone, None, true, &query("INSERT"), &mut Vec::new());
+    let notice = report(b'N', "NOTICE", "00000", "from a deferred trigger");
+    let begun = [done("DECLARE CURSOR"), done("BEGIN")].concat();
+    let all = [begun, rows(), ready(b'T'), notice, done("COMMIT"), heard_end()].concat();
+    assert_eq!(tags(Peer::Server, &sifted(&mut commit, &all).1), "TDNCZ");
 }
 
 #[test]
@@ -137,8 +185,11 @@ fn a_failed_commit_takes_the_tag_from_a_query_but_not_from_a_group() {
     let mut commit = sent(CommitKind::Alone, &group("INSERT"), true).0;
     sifted(&mut commit, &output(&[answer.concat(), end[0].clone()]));
     assert_eq!(commit.build_success_answer(), None);
-    assert_eq!(sifted(&mut commit, &end[1]).1, [answer, end.clone()].concat().concat());
-    let seen = sifted(&mut write(), &[wrapped(rows()), end.concat()].concat()).1;
+    assert_eq!(
+        sifted(&mut commit, &end_with(&[])).1,
+        [answer, end.clone()].concat().concat()
+    );
+    let seen = sifted(&mut write(), &[wrapped(rows()), error("23503"), end_with(&[])].concat()).1;
     assert_eq!(tags(Peer::Server, &seen), "TDEZ");
 }
 
@@ -147,7 +198,7 @@ fn a_notice_passes_at_once_and_what_follows_the_answer_stays() {
     let (notice, mut commit) = (report(b'N', "NOTICE", "00000", "hello"), write());
     let front = wrapped([notice.clone(), rows()].concat());
     assert_eq!(sifted(&mut commit, &front), (CommitProgress::Waits, notice.clone()));
-    let seen = sifted(&mut commit, &[ready(b'I'), notice[..7].to_vec()].concat()).1;
+    let seen = sifted(&mut commit, &[heard_end(), notice[..7].to_vec()].concat()).1;
     assert_eq!(seen, [rows(), ready(b'I'), notice[..7].to_vec()].concat());
 }
 
@@ -161,7 +212,7 @@ fn a_long_answer_flows_but_its_tag_waits_for_the_commit() {
         }
         assert!(seen == front && commit.is_partly_forwarded() && commit.build_success_answer().is_none());
         let end = [done("X"), ready(b'I')].concat();
-        assert_eq!(sifted(&mut commit, &ready(b'I')), (CommitProgress::Over, end));
+        assert_eq!(sifted(&mut commit, &heard_end()), (CommitProgress::Over, end));
     }
 }
 

@@ -62,15 +62,6 @@ fn an_operator_with_effects_concerns_every_statement() {
 }
 
 #[test]
-fn a_function_or_a_trigger_that_may_turn_warnings_off_is_known() {
-    let quiet = ["b", "quiet", "BEGIN SET client_min_messages = ERROR; END"];
-    let loud = ["b", "loud", "BEGIN SET client_min_messages = notice; END"];
-    let all = routines(&[quiet, loud, ["b", "outer", "SELECT quiet()"]]);
-    assert!(all.mutes_warnings(b"outer") && !all.mutes_warnings(b"loud") && !all.may_mute_implicitly());
-    assert!(routines(&[quiet, ["u", "t", "quiet"]]).may_mute_implicitly());
-}
-
-#[test]
 fn a_name_is_found_as_the_server_stores_it() {
     let all = routines(&[["o", &"n".repeat(63), ""], ["o", "grüße", ""]]);
     assert!(has_effects(&all, &format!("SELECT {}()", "n".repeat(70))));

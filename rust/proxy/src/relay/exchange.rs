@@ -129,9 +129,13 @@ impl Relay {
         }
         self.take_message(length, raw);
         self.on_client_message(raw);
-        if matches!(tag, b'S' | b'Q') {
-            replay::add_commit_token(self);
-            self.track_request();
+        match tag {
+            b'S' | b'Q' | b'F' => {
+                replay::track_commit(self);
+                self.track_request(tag == b'S');
+            }
+            b'c' | b'f' => self.track_copy_end(),
+            _ => (),
         }
         true
     }

@@ -13,7 +13,7 @@ mod server_task;
 mod start_recovery;
 
 use flightmode_pooler::hold::ClientActivity;
-use flightmode_pooler::replay::commit::{is_one_request, CommitProgress, TokenRefusal};
+use flightmode_pooler::replay::commit::{is_one_request, CommitKind, CommitProgress, TokenRefusal};
 use flightmode_pooler::replay::replication_origin::{take_answer, CheckAnswer, CheckFailure, OriginCheck};
 use flightmode_pooler::session::FastRequest;
 use flightmode_pooler::transaction::Effect;
@@ -35,10 +35,16 @@ pub fn active_recorder(phase: &mut Phase) -> Option<&mut Recorder> {
     held.server.recorder.as_deref_mut()
 }
 
-/// Whether a commit with a token is in flight. The client's next request waits for its answer.
+/// Whether a tracked commit is in flight. The client's next request waits for its answer.
 pub fn is_committing(phase: &Phase) -> bool {
     let recorder = phase.server().and_then(|held| held.server.recorder.as_ref());
-    recorder.is_some_and(|one| one.commit.in_flight().is_some())
+    recorder.is_some_and(|one| one.commit.is_running())
+}
+
+/// Whether the last request has committed with its warnings on.
+pub fn is_commit_heard(phase: &Phase) -> bool {
+    let recorder = phase.server().and_then(|held| held.server.recorder.as_ref());
+    recorder.is_some_and(|one| one.is_heard)
 }
 
 /// Whether the proxy keeps a request of the client back. Its socket is not read then, so that the
@@ -48,8 +54,8 @@ pub fn holds_requests(relay: &Relay) -> bool {
         && (is_committing(&relay.phase) || catalog_lookup::is_looking_up(relay) || relay.waits_for_epilogue())
 }
 
-/// Gives the request that was just queued a token, if it commits and can carry one.
-pub fn add_commit_token(relay: &mut Relay) {
+/// Tracks the request that was just queued, if it commits and has a fitting shape.
+pub fn track_commit(relay: &mut Relay) {
     let Some(held) = relay.phase.server_mut() else {
         return;
     };
@@ -60,16 +66,20 @@ pub fn add_commit_token(relay: &mut Relay) {
     let moment = relay.session.activity();
     let is_whole = recorder.recording.has_only_sent(server.unsent.len()) && server.unread.is_empty();
     let is_first = moment == ClientActivity::Commit || !recorder.recording.has_executed();
-    // A marked commit would make each request behind it wait for a round trip.
     let is_last = (relay.source.whole_messages().next()).is_none_or(|next| next[0] == b'X');
-    let fits = is_whole && is_first && is_last && is_one_request(&server.unsent);
+    let fits = is_whole && held.right == AccessMode::Writes && !server.is_standby && is_one_request(&server.unsent);
     match relay.session.commit_kind().filter(|_| fits) {
-        Some(kind) if relay.subscriber.is_none() && held.right == AccessMode::Writes => {
+        Some(kind) => {
+            let is_plain = kind == CommitKind::Commit || relay.session.sql_in_flight().all(|text| text.is_data);
+            let is_portable = relay.session.can_change_server() && relay.subscriber.is_none();
+            let allows_token = is_first && is_last && is_plain && is_portable;
             held.has_unnamed &= server.unsent.first() != Some(&b'Q');
-            recorder.add_commit_token(kind, &mut server.unsent, &mut server.prepared);
+            recorder.track_commit(kind, allows_token, &mut server.unsent, &mut server.prepared);
         }
         _ if matches!(moment, ClientActivity::Write | ClientActivity::Commit) => {
             recorder.committed = CommitSent::WithoutToken;
+            // It writes no commit record, so there is nothing to hear.
+            recorder.is_heard = fits && relay.session.is_empty_commit();
         }
         _ => (),
     }
@@ -179,10 +189,11 @@ pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
     recorder.on_sent(said, relay.session.settings().shared_values());
     let at = recorder.unsent.take();
     let may_write = plain.after == TxStatus::Idle && plain.text.effect() == Effect::MayWrite;
-    if let Some(kind) = relay.session.round_commit_kind(plain) {
+    if let Some(kind) = relay.session.round_commit_kind(plain).filter(|_| !server.is_standby) {
         acquire_buffer(&mut server.unsent);
         server.unsent.extend_from_slice(said);
-        recorder.add_commit_token(kind, &mut server.unsent, &mut server.prepared);
+        let allows_token = relay.session.can_change_server();
+        recorder.track_commit(kind, allows_token, &mut server.unsent, &mut server.prepared);
     } else if may_write {
         recorder.committed = CommitSent::WithoutToken;
     }
@@ -204,7 +215,7 @@ pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
 /// Hides the answer to a check, and holds that to a commit back. Returns whether the server has
 /// output for the session.
 pub fn filter_server_output(relay: &mut Relay) -> bool {
-    let is_busy = |one: &Recorder| one.check.is_some() || one.commit.in_flight().is_some();
+    let is_busy = |one: &Recorder| one.check.is_some() || one.commit.is_running();
     if !active_recorder(&mut relay.phase).is_some_and(|one| is_busy(one)) {
         return true;
     }
@@ -214,11 +225,15 @@ pub fn filter_server_output(relay: &mut Relay) -> bool {
     let Some(server) = relay.phase.server_mut().map(|held| &mut *held.server) else {
         return true;
     };
-    let Some(recorder) = (server.recorder.as_mut()).filter(|one| one.commit.in_flight().is_some()) else {
+    let Some(recorder) = (server.recorder.as_mut()).filter(|one| one.commit.is_running()) else {
         return !server.unread.is_empty();
     };
     let progress = recorder.commit.filter_output(&mut server.unread, recorder.released);
     recorder.released = server.unread.len();
+    if progress == CommitProgress::Over {
+        recorder.is_heard = recorder.commit.is_heard();
+        server.prepared.own.has_cursor = recorder.is_heard;
+    }
     let CommitProgress::Refused(refusal) = progress else {
         return !server.unread.is_empty();
     };

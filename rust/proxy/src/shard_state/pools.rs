@@ -5,6 +5,7 @@ use super::{
     ServerConn, ServerId, ServerInfo, ServerPool, ServerSlot, ShardState, SWEEP_S,
 };
 use crate::client_event::GrantedServer;
+use crate::config::ReplayMode;
 use crate::login_refusal::ConnectError;
 use crate::recorder::Recorder;
 use crate::server::replication_origin;
@@ -276,6 +277,8 @@ async fn open_server(shard: Rc<ShardState>, pool: Rc<ServerPool>, id: ServerId, 
                 Ok(pool.read_at_login(&shard, server).await?)
             };
             target.patience.run_login(within, check).await?;
+        } else {
+            server.recorder = Some(Recorder::new(Rc::clone(&shard.taped), ReplayMode::Off));
         }
         Ok::<_, ConnectError>(server)
     };

@@ -18,12 +18,6 @@ const FRESH_S: f64 = 30.0;
 const MOST_NAMES: usize = 4096;
 /// How long a task waits for another one's reading, whose server may hang.
 const QUEUE_WITHIN: Duration = Duration::from_secs(1);
-/// Says quickly whether the catalog is worth a reading. It is NULL unless a function may turn
-/// warnings off. Otherwise it changes with any function, and with whatever uses one.
-const STAMP: &str = "SELECT CASE WHEN bool_or(prosrc ~* 'min_messages' \
-    OR prosqlbody::text ~ ':funcid 2078 ') THEN concat(sum(xmin::text::int8), ' ', \
-    (SELECT sum(xmin::text::int8) FROM pg_depend WHERE refclassid = 'pg_proc'::regclass)) END \
-    FROM pg_proc WHERE oid >= 16384";
 
 /// When and where the catalog was read.
 #[derive(Clone, Copy, Debug)]
@@ -45,10 +39,6 @@ pub struct RoutineCache {
     /// Many clients lose their servers at once. One reading serves them all.
     queue: Mutex<()>,
     first_login_s: Cell<Option<f64>>,
-    /// The last answer to [`STAMP`].
-    stamp: RefCell<Option<Vec<u8>>>,
-    /// When the pool last asked for the stamp, or read the catalog.
-    looked_s: Cell<f64>,
 }
 
 impl RoutineCache {
@@ -64,23 +54,6 @@ impl RoutineCache {
     /// Whether there is no reading, or a client has changed a function since.
     pub fn is_outdated(&self) -> bool {
         (self.reading.get()).is_none_or(|one| one.changes != self.changes.get())
-    }
-
-    /// Whether it is time to look for changes that did not pass through this proxy.
-    pub fn is_refresh_due(&self, now_s: f64) -> bool {
-        self.reading.get().is_some() && now_s >= self.looked_s.get() + FRESH_S
-    }
-
-    /// Makes the reading outdated if somebody else may have added a way to turn warnings off.
-    pub async fn invalidate_if_changed(&self, server: &mut ServerConn, now_s: f64) -> io::Result<()> {
-        self.looked_s.set(now_s);
-        let answer = server.query_as_login_user(STAMP).await?;
-        let stamp = answer.rows().next().and_then(|row| *row.first()?);
-        let stamp = stamp.map(<[u8]>::to_vec);
-        if self.stamp.replace(stamp.clone()) != stamp || answer.error.is_some() {
-            self.changes.set(self.changes.get() + 1);
-        }
-        Ok(())
     }
 
     /// Whether a reading has had the chance to see this function.
@@ -136,7 +109,6 @@ impl ServerPool {
             });
             *known.routines.borrow_mut() = Rc::new(Routines::new(rows));
             known.reading.set(Some(reading));
-            known.looked_s.set(reading.began_s);
         }
         let mut seen = known.called.borrow_mut();
         if seen.len() > MOST_NAMES {

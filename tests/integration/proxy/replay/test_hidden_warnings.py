@@ -1,10 +1,12 @@
 """A commit that no standby has confirmed is no success, whatever has turned its warning off."""
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.integration.proxy.frames import SYNC, bind, execute, parse, query, words
+from tests.integration.proxy.frames import SYNC, Wire, bind, execute, extended, parse, query, words
+from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import ORDER, Rig, say
 from tests.wait import until_blocking
 
@@ -34,10 +36,39 @@ WAYS = {
     "deferred": (TRIGGER, ["BEGIN", ORDER, "COMMIT"]),
     "chain": (TRIGGER, ["BEGIN", ORDER, "COMMIT AND CHAIN"]),
     "next_block": (TRIGGER, ["BEGIN", ORDER, "COMMIT; BEGIN"]),
+    "next_work": (TRIGGER, ["BEGIN", ORDER, "COMMIT AND CHAIN; SELECT 3"]),
+    "closed_cursor": (TRIGGER.replace(QUIET, f"EXECUTE 'CLOSE ALL'; {QUIET}"), [ORDER]),
+    "own_cursor": (
+        DEFINE.format("int", QUIET),
+        ["BEGIN", ORDER, "DECLARE late CURSOR WITH HOLD FOR SELECT quiet()", "COMMIT"],
+    ),
 }
 """What prepares each way, and the requests. The last one commits."""
 FAST = ("do", "chain")
-OPEN = ("chain", "next_block")
+OPEN = ("chain", "next_block", "next_work")
+COMPUTED = "set_config(reverse('segassem_nim_tneilc'), 'error', true)"
+UNSEEN = {
+    "trigger": TRIGGER.replace(QUIET, f"PERFORM {COMPUTED}"),
+    "default": f"ALTER TABLE orders ADD note text DEFAULT {COMPUTED}",
+}
+"""No reading of the catalog could find these."""
+HEARD = {
+    "commit": (["BEGIN", ORDER], query("COMMIT")),
+    "commit_group": (["BEGIN", ORDER], extended("COMMIT")),
+    "query": ([], query(ORDER)),
+    "group": ([], extended(ORDER)),
+    "pipelined": ([], query(ORDER) + query("SELECT 2")),
+    "second_sync": ([], extended(ORDER) + SYNC),
+    "pinned": (["SELECT pg_advisory_lock(1)", "BEGIN", ORDER], query("COMMIT")),
+    "listener": (["LISTEN news", "SELECT 1"], query(ORDER)),
+}
+SHAPES = HEARD | {
+    "several": ([], query(f"BEGIN; {ORDER}; COMMIT")),
+    "do_and_sync": ([], query(f"DO $$BEGIN {ORDER}; END$$") + SYNC),
+    "chain": (["BEGIN", ORDER], query("COMMIT AND CHAIN")),
+    "next_work": (["BEGIN", ORDER], query("COMMIT; BEGIN; SELECT 3")),
+}
+"""The requests before a commit, and its messages. Those in `HEARD` cost no second commit."""
 WAITS = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 
 
@@ -54,6 +85,15 @@ def await_standbys(rig: Rig, names: str) -> None:
     rig.server.sql("SELECT pg_reload_conf()")
     until_blocking(lambda: rig.value("SHOW synchronous_standby_names") == names, "it is reloaded")
     rig.server.sql("CHECKPOINT")
+
+
+def cancel_waits(rig: Rig, wire: Wire) -> list[str]:
+    """Cancel each wait for the standby at once, also the proxy's own, and return the answer."""
+    with ThreadPoolExecutor(1) as reader:
+        answer = reader.submit(wire.until_ready)
+        until_blocking(lambda: rig.rows(WAITS), "the commit waits")
+        until_blocking(lambda: not rig.rows(WAITS) and answer.done(), "the commit is answered")
+    return words(answer.result())
 
 
 @pytest.mark.parametrize(
@@ -73,11 +113,7 @@ def test_a_cancelled_wait_for_the_standby_is_no_success(rig: Rig, way: str, mode
         say(wire, *before, "SELECT 1")
         await_standbys(rig, "nobody")
         wire.send(query(last), query("SELECT 2"))
-        until_blocking(lambda: rig.rows(WAITS), "the commit waits")
-        if way in FAST:
-            # This ends the proxy's own commit at once. Otherwise the proxy gives it up.
-            until_blocking(lambda: rig.rows(f"{WAITS} AND query ~ 'emit_message'"), "it waits")
-        assert words(wire.until_ready())[-2:] == ["08007", status]
+        assert cancel_waits(rig, wire)[-2:] == ["08007", status]
         assert words(wire.until_ready())[-2:] == ["SELECT 1", status]
 
 
@@ -102,72 +138,70 @@ def test_the_next_block_keeps_its_modes_and_has_no_snapshot(rig: Rig) -> None:
 
 
 @slow
-def test_a_commit_that_the_proxy_cannot_confirm_is_no_success(rig: Rig) -> None:
+@pytest.mark.parametrize("sql", [f"BEGIN; {ORDER}; COMMIT", f"BEGIN; {ORDER}; COMMIT AND CHAIN; SELECT 3"])
+def test_the_proxy_gives_up_a_commit_of_its_own_that_no_standby_confirms(rig: Rig, sql: str) -> None:
     rig.create(TRIGGER)
     with rig.wire() as wire:
-        assert say(wire, "BEGIN", ORDER, f"COMMIT AND CHAIN; {ORDER}")[-2:] == ["08007", "T"]
-
-
-@pytest.mark.parametrize("is_new", [False, pytest.param(True, marks=slow)])
-def test_a_deferred_trigger_runs_after_the_token(rig: Rig, *, is_new: bool) -> None:
-    """Only a COMMIT without a request behind it gets a token."""
-    function, trigger = TRIGGER.split("; CREATE ")
-    rig.create(function if is_new else TRIGGER)
-    with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER, "COMMIT", *[f"CREATE {trigger}"] * is_new, "BEGIN", ORDER)
         await_standbys(rig, "nobody")
-        wire.send(query("COMMIT"))
-        until_blocking(lambda: rig.rows(WAITS), "the commit waits")
-        until_blocking(lambda: rig.rows(f"{WAITS} AND query ~ 'emit_message'"), "it waits")
-        assert words(wire.until_ready())[-2:] == ["08007", "I"]
-
-
-@pytest.mark.parametrize(
-    ("mode", "requests"),
-    [
-        ("full", ["BEGIN", ORDER, "COMMIT"]),
-        pytest.param("full", [ORDER], marks=slow),
-        pytest.param("off", [ORDER], marks=slow),
-        pytest.param("off", ["BEGIN", ORDER, "COMMIT AND CHAIN"], marks=slow),
-    ],
-)
-def test_a_trigger_from_another_connection_hides_nothing(rig: Rig, mode: str, requests: list[str]) -> None:
-    *before, last = requests
-    rig.start(replay=mode)
-    with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER, "COMMIT")
-        rig.create(TRIGGER)
-        say(wire, "SELECT 1", *before)
-        await_standbys(rig, "nobody")
-        wire.send(query(last))
-        is_late = "clock_timestamp() > query_start + '300 ms'"
-        until_blocking(lambda: rig.rows(f"{WAITS} AND {is_late}"), "the commit waits")
-        until_blocking(lambda: rig.rows(f"{WAITS} AND query ~ 'emit_message'"), "it waits")
+        wire.send(query(sql))
+        until_blocking(lambda: rig.rows(f"{WAITS} AND query ~ 'tea'"), "the commit waits")
         assert words(wire.until_ready())[-2] == "08007"
 
 
 @pytest.mark.parametrize(
-    ("mode", "behind"),
+    ("shape", "mode"),
     [
-        ("full", []),
-        pytest.param("full", ["SELECT 2"], marks=slow),
-        pytest.param("off", [], marks=slow),
-        pytest.param("off", ["SELECT 2"], marks=slow),
+        pytest.param(shape, mode, marks=[] if (shape, mode) == ("commit", "strict") else slow)
+        for shape in SHAPES
+        for mode in ("strict", "off")
     ],
 )
-def test_a_computed_name_hides_nothing(rig: Rig, mode: str, behind: list[str]) -> None:
-    """No reading of the catalog could find this."""
-    level = "set_config(reverse('segassem_nim_tneilc'), 'error', true)"
+def test_new_code_with_a_computed_name_hides_nothing(rig: Rig, shape: str, mode: str) -> None:
+    before, last = SHAPES[shape]
     rig.start(replay=mode)
+    for setup in UNSEEN.values():
+        with rig.wire() as wire:
+            say(wire, "BEGIN", ORDER, "COMMIT")
+            rig.create(setup)
+            say(wire, "SELECT 1", *before)
+            await_standbys(rig, "nobody")
+            wire.send(last)
+            if shape in HEARD:
+                until_blocking(lambda: rig.rows(WAITS), "the commit waits")
+                assert words(wire.until_ready())[-2] == "08007"
+            else:
+                assert cancel_waits(rig, wire)[-2] == "08007"
+        await_standbys(rig, "")
+        rig.create("DROP FUNCTION IF EXISTS quiet CASCADE")
+
+
+@slow
+@pytest.mark.parametrize("mode", ["strict", "off"])
+def test_a_usual_request_costs_no_second_commit(rig: Rig, mode: str) -> None:
+    rig.start(replay=mode)
+    second = rig.link.lose(Loss(b"pg_logical_emit_message", "unsent"))
+    others = [
+        (["SELECT gate()", "SELECT pg_advisory_lock(2)"], query("SELECT pg_advisory_unlock(2)")),
+        (["SELECT set_config('app.tenant', '1', false)", "BEGIN", ORDER], query("ROLLBACK")),
+        (["SET work_mem = '5MB'"], query("COMMIT")),
+    ]
+    for before, last in [*HEARD.values(), *others]:
+        with rig.wire() as wire:
+            say(wire, "SELECT 1", *before)
+            wire.send(last)
+            assert "E" not in dict(wire.until_ready()), last
+    rig.link.losses.remove(second)
+    assert second.times == 0
+
+
+@pytest.mark.parametrize("mode", ["strict", pytest.param("off", marks=slow)])
+def test_the_cursor_of_the_proxy_does_not_outlast_a_commit(rig: Rig, mode: str) -> None:
+    rig.start(replay=mode, pool_size=1)
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER, "COMMIT")
-        rig.create(f"ALTER TABLE orders ADD note text DEFAULT {level}")
-        await_standbys(rig, "nobody")
-        wire.send(*map(query, [ORDER, *behind]))
-        is_late = "clock_timestamp() > query_start + '300 ms'"
-        until_blocking(lambda: rig.rows(f"{WAITS} AND {is_late}"), "the commit waits")
-        until_blocking(lambda: rig.rows(f"{WAITS} AND query ~ 'emit_message'"), "it waits")
-        assert words(wire.until_ready())[-2] == "08007"
+        for before, last in [HEARD["commit"], HEARD["query"], HEARD["group"]]:
+            say(wire, "SELECT 1", *before)
+            wire.ask(last)
+            assert say(wire, "SELECT FROM pg_cursors")[-2] == "SELECT 0"
 
 
 def test_a_slow_write_is_a_success(rig: Rig) -> None:

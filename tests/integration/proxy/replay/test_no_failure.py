@@ -35,7 +35,9 @@ def ask_all(wire: Wire) -> list[object]:
 
 
 @pytest.mark.parametrize("level", ["notice", pytest.param("error", marks=pytest.mark.slow)])
-def test_a_lone_query_gets_the_answer_of_a_direct_connection(rig: Rig, level: str) -> None:
+@pytest.mark.parametrize("mode", ["full", pytest.param("off", marks=pytest.mark.slow)])
+def test_a_lone_query_gets_the_answer_of_a_direct_connection(rig: Rig, level: str, mode: str) -> None:
+    rig.start(replay=mode)
     rig.create(SCHEMA)
     rig.server.sql(f"ALTER ROLE app SET client_min_messages = {level}")
     with rig.wire() as wire, client(rig.server.port, user="app") as direct:

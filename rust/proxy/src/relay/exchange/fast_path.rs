@@ -175,13 +175,11 @@ impl Relay {
     pub(super) fn end_round(&mut self) -> bool {
         let may_commit = |held: &HeldServer| match &held.work {
             ServerWork::Round(PendingRound { plain, .. }) => {
-                let is_alone = self.session.replies().tx_status() == TxStatus::Idle;
-                let writes = !is_alone || plain.text.effect() == Effect::MayWrite;
-                plain.after == TxStatus::Idle && writes && !held.server.is_standby
+                plain.after == TxStatus::Idle && plain.text.effect() == Effect::MayWrite && !held.server.is_standby
             }
             _ => false,
         };
-        if self.phase.server().is_some_and(may_commit) && self.needs_catalog_read() {
+        if self.phase.server().is_some_and(may_commit) && !replay::is_commit_heard(&self.phase) {
             self.leave_fast_path();
         }
         let Some(held) = self.phase.server_mut() else {
@@ -244,7 +242,7 @@ impl Relay {
 
     /// Leaves the fast path: records the round's messages in the session.
     pub fn leave_fast_path(&mut self) {
-        let Some(PendingRound { mut said, .. }) = self.phase.take_round() else {
+        let Some(PendingRound { mut said, way, .. }) = self.phase.take_round() else {
             return;
         };
         let unsent = |held: &HeldServer| held.server.unsent.len();
@@ -264,6 +262,6 @@ impl Relay {
             held.server.recorder = recorder;
         }
         release_buffer(&mut said);
-        self.track_request();
+        self.track_request(way != RequestForm::Query);
     }
 }
