@@ -375,6 +375,33 @@ class Standing:
     state: ClusterState | None
 
 
+@dataclass(frozen=True, slots=True)
+class Committed:
+    """A primary acknowledges a commit, in a run whose witness gets WAL."""
+
+    at_s: float
+    node: str
+    row: int
+    is_sync: bool
+    """etcd records mode sync under this leader."""
+    witness_counts: bool
+    """The setting names the witness, for new sessions or for its walsender."""
+    witness_named: bool
+    """The setting names the witness, and the checkpointer has read that."""
+    on_witness: bool
+    on_standby: bool
+    completes_standby: bool
+    """The witness's log leads to this commit, from the end of a standby on this timeline if there is one."""
+
+
+@dataclass(frozen=True, slots=True)
+class TwoDisksPromised:
+    """Until `until_s` the witness is well, so no commit may be on the primary alone."""
+
+    at_s: float
+    until_s: float
+
+
 Fact = (
     StateChanged
     | StateKnown
@@ -404,6 +431,8 @@ Fact = (
     | Unanswered
     | Looked
     | Standing
+    | Committed
+    | TwoDisksPromised
 )
 F = TypeVar("F")
 

@@ -10,11 +10,13 @@ from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.journal import RepeatFilter
 from flightmode.agent.loop import Agent
 from flightmode.agent.observe import NodeIdentity
+from flightmode.agent.wal_order_keeper import WalOrderKeeper
 from flightmode.decide.describe_actions import describe_action
 from flightmode.model.decision import Decision
 from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.model.policy import Policy
 from flightmode.model.view import View
+from flightmode.witness_wal.port import WalSender
 from simulator.fence import FenceProcess, SimFence
 from simulator.heartbeat_port import SimPulse
 from simulator.history import Began, Broke, Extended, History, Stood
@@ -83,6 +85,8 @@ class SimNode:
         self.host = host
         self.server: SimServer | None = None
         self.fence: FenceProcess | None = None
+        self.wal_sender: WalSender | None = None
+        self.waits_for_witness = policy.wait_for_witness
         self.upgrade_disk = Disk()
         self.agent: Agent | None = None
         self.pulse: SimPulse | None = None
@@ -147,9 +151,10 @@ class SimNode:
         placing = SimPlacing(self._etcd, self._gate)
         clock, pulse = self.host.clock, self.pulse
         hands = AgentAdapters(clock, store, CLUSTER, postgres, fence, placing, pulse, refilling=postgres)
-        hands = replace(hands, major=major)
+        wal_orders = None if self.wal_sender is None else WalOrderKeeper(self.wal_sender)
+        hands = replace(hands, major=major, wal_orders=wal_orders)
         identity = NodeIdentity(self.node, f"machine-{self.host.name}", "sim")
-        policy = replace(self._policy, nodes=nodes, ttl_s=self.ttl_s)
+        policy = replace(self._policy, nodes=nodes, ttl_s=self.ttl_s, wait_for_witness=self.waits_for_witness)
         self.agent = Agent(identity, policy, hands, self.journal)
         self.agent_since_s = self.host.loop.time()
         self._history.add(Began(self.agent_since_s, self.name))

@@ -106,7 +106,7 @@ MUTANTS = (
         (
             (
                 "decide/sync_set.py",
-                'alone = (build_swap(view, "degrade", solo), LiftFence(term), SetSyncNames(term, ()))',
+                'alone = (build_swap(view, "degrade", solo), LiftFence(term), build_solo_names(view, term))',
                 'alone = (SetSyncNames(term, ()), build_swap(view, "degrade", solo))',
             ),
         ),

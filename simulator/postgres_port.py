@@ -29,6 +29,7 @@ from flightmode.model.postgres_state import (
     PostgresView,
     ReplicationRow,
     WalReceiver,
+    WalRetention,
 )
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S, StartCommand
 from simulator.data_copy import clone, initdb, refill, rewind
@@ -51,6 +52,7 @@ class SimPostgres:
         self._gate = gate
         self._answered = 0
         self._proof: tuple[tuple[str, ...], Lsn, int] | None = None
+        self._wanted_names: tuple[str, ...] = ()
         self._prepared = 0
 
     async def _takes(self, most_s: float) -> None:
@@ -183,6 +185,7 @@ class SimPostgres:
                 PhysicalSlot(name, name in server.senders, "lost" if slot.lost else "reserved")
                 for name, slot in data.slots.items()
             ),
+            retention=WalRetention(tuple((name, Lsn(slot.held)) for name, slot in data.slots.items() if not slot.lost)),
             oldest_wal=Lsn(data.wal.begin),
             admits_clients=data.admits,
             disk_free=self._disk_free(),
@@ -277,12 +280,34 @@ class SimPostgres:
             self._server.sessions.reload()
         await self._ask(act, self._server.reload_following)
 
+    async def wait_for_witness(self, witness: str) -> None:
+        await self._takes(0.004)
+        self._running()
+        self._proof, self._wanted_names = None, (witness,)
+
+        def name_witness(data: Data) -> None:
+            data.sync_names = (witness,)
+
+        await self._write(name_witness)
+        self._take_the_last_word()
+        await self._ask("names", self._server.sessions.reload)
+
+    async def stop_waiting_for_witness(self, witness: str) -> None:
+        await self._takes(0.004)
+
+        def drop_witness(data: Data) -> None:
+            data.sync_names = tuple(name for name in data.sync_names if name != witness)
+
+        await self._write(drop_witness)
+        self._take_the_last_word()
+        self._server.sessions.reload()
+
     async def set_sync_names(self, names: tuple[str, ...]) -> Lsn:
         await self._takes(0.004)
         server = self._server
         self._running()
         started = server.started
-        self._proof = None
+        self._proof, self._wanted_names = None, names
 
         def counts_them(data: Data) -> None:
             data.sync_names = tuple(sorted(names))
@@ -308,7 +333,7 @@ class SimPostgres:
         server.checkpoint()
         await self._takes(0.002)
         since = self._running(PRIMARY).wal.flushed_end
-        if server.started == started:
+        if server.started == started and self._wanted_names == names:
             self._proof = (names, since, started)
         return since
 

@@ -8,6 +8,7 @@ four seconds.
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from random import Random
+from typing import Protocol
 
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.timeline import TimelineHistory
@@ -26,11 +27,22 @@ _RETRY_S = 0.1
 """wal_retrieve_retry_interval"""
 
 
+class WalTarget(Protocol):
+    """The other end of a walsender's connection."""
+
+    name: str
+
+    def receive(self, records: tuple[Record, ...]) -> None: ...
+
+    def end(self) -> None: ...
+
+
 class Receiver:
     """The standby's side of a connection."""
 
     def __init__(self, server: "Streaming", source: str) -> None:
         self.server = server
+        self.name = server.name
         self.source = source
         self.streaming = False
         self.ended = False
@@ -151,10 +163,10 @@ class Receiver:
 class Sender:
     """The primary's side: one walsender."""
 
-    def __init__(self, server: "Streaming", receiver: Receiver, start: Lsn) -> None:
+    def __init__(self, server: "Streaming", receiver: WalTarget, start: Lsn) -> None:
         self.server = server
         self.receiver = receiver
-        self.name = receiver.server.name
+        self.name = receiver.name
         server.walsenders += 1
         self.pid = server.walsenders
         assert server.data is not None
@@ -165,6 +177,7 @@ class Sender:
         self.ended = False
         self.sync_names = server.sync_names
         """synchronous_standby_names as this process has it."""
+        self.reload_late_s = 0.0
         self.out = Stream(server.network, server.name, self.name)
         self._filled = False
         """The line takes no more for a moment."""
@@ -258,6 +271,8 @@ class Streaming(Processes, ABC):
         self.peer: Callable[[str], Streaming]
         self.heard_wal: Callable[[str], None] = lambda _: None
         """WAL has arrived from there."""
+        self.acknowledged: Callable[[int, int], None] = lambda *_: None
+        """A client is told of a commit: its row, and the end of its record."""
         self.ended_sending: Callable[[SentNoMore], None] = lambda _: None
 
     @property

@@ -11,7 +11,7 @@ import structlog
 
 from flightmode.model.cluster_state import CommitMode, RequestKind
 from flightmode.model.policy import Policy
-from simulator import checkers, rare_faults, schedule
+from simulator import checkers, rare_faults, schedule, witness_faults
 from simulator import conditions as weather
 from simulator.checkers import Violation
 from simulator.conditions import Weather
@@ -34,6 +34,8 @@ _THREE = 0.2
 """How many have a third database node, and no witness."""
 _BACKUPS = 0.5
 """How many have backups."""
+_WITNESS = 0.3
+"""How many of those with a witness send it WAL, and wait for it in mode solo."""
 _QUIET_S = 3.0
 _SWITCHED_S = 3.0
 _CALM_S = 32.0
@@ -66,10 +68,13 @@ class Plan:
     """How long that one fault may stop writes, however long it lasts."""
     backups: bool = False
     """Whether a standby may get WAL from backups."""
+    witness: bool = False
+    """Whether the witness gets WAL, and commits wait for it in mode solo."""
 
     @property
     def policy(self) -> Policy:
-        return replace(_policy(fast=self.fast, three=self.three), backups=self.backups)
+        policy = _policy(fast=self.fast, three=self.three)
+        return replace(policy, backups=self.backups, wait_for_witness=self.witness)
 
 
 def _policy(*, fast: bool, three: bool) -> Policy:
@@ -89,6 +94,18 @@ class Result:
 
 def plan_of(seed: int, *, slow: bool = False) -> Plan:
     """The plan that a seed stands for; `slow`: a lost leader is always waited for to the ttl."""
+    plan, dice = _draw_plan(seed, slow=slow), Random(f"{seed} witness")
+    if plan.three or dice.random() >= _WITNESS:
+        return plan
+    faults = sorted((*plan.faults, *witness_faults.draw_faults(dice, _UP_S, plan.lasts_s)), key=lambda one: one.at_s)
+    plan = replace(plan, witness=True, faults=tuple(faults))
+    if plan.then != "one fault":
+        return plan
+    after, within_s = witness_faults.draw_last_story(dice, plan.policy)
+    return replace(plan, after=after, within_s=within_s)
+
+
+def _draw_plan(seed: int, *, slow: bool) -> Plan:
     dice = Random(f"{seed} plan")
     lasts_s = dice.choice((20.0, 40.0, 70.0))
     # Now and then things go wrong before the cluster is up.
@@ -157,7 +174,7 @@ def run(plan: Plan) -> Result:
 
 async def _play(plan: Plan, history: History) -> float:
     world = World(plan.seed, plan.weather, history, plan.policy)
-    nemesis = Faults(world)
+    nemesis = witness_faults.WitnessFaults(world) if plan.witness else Faults(world)
     world.start()
     nemesis.plan(plan.faults)
     await asyncio.sleep(plan.lasts_s)

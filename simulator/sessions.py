@@ -82,11 +82,12 @@ class Sessions:
         if answer is None:
             return
         if not self.waits or record.end <= self._released:
-            self._done(record.row, answer)
+            self._done(record.end, record.row, answer)
         else:
             self._waiting.append((record.end, record.row, answer))
 
-    def _done(self, row: int, answer: Answer) -> None:
+    def _done(self, end: int, row: int, answer: Answer) -> None:
+        self._server.acknowledged(row, end)
         self.newest = row
         answer("acknowledged", row)
 
@@ -97,8 +98,7 @@ class Sessions:
             return
         self._released = max(self._released, Lsn(max(flushed)))
         while self._waiting and self._waiting[0][0] <= self._released:
-            _, row, answer = self._waiting.popleft()
-            self._done(row, answer)
+            self._done(*self._waiting.popleft())
 
     # ------------------------------------------------------------------ settings
 
@@ -110,7 +110,7 @@ class Sessions:
         server = self._server
         server.later(self._soon_s(), self._visible)
         for sender in server.senders.values():
-            server.later(self._soon_s(), self._sender_reloads, sender)
+            server.later(self._soon_s() + sender.reload_late_s, self._sender_reloads, sender)
         flag_s = self._soon_s()
         if server.chance(server.weather.checkpointer_busy):
             flag_s += server.dice.uniform(0.0, 3.0)
@@ -136,8 +136,8 @@ class Sessions:
         self.waits = bool(self._names())
         if not self.waits:
             waiting, self._waiting = self._waiting, deque()
-            for _, row, answer in waiting:
-                self._done(row, answer)
+            for commit in waiting:
+                self._done(*commit)
 
     # ------------------------------------------------------------------ ends
 

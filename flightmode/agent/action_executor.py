@@ -37,6 +37,9 @@ _log = structlog.get_logger("agent.act")
 # How many changes of leader the history keeps.
 _HISTORY = 200
 
+WITNESS_ACTIONS = (verbs.WaitForWitness, verbs.StopWaitingForWitness)
+"""No other action depends on these. Their failure must not hold up a renewal or a kill."""
+
 
 class ActionNotApplied(AgentError):
     """The action had no effect and never will. After any other failure, that is unknown."""
@@ -96,7 +99,7 @@ class ActionExecutor:
         self._steps = steps or MajorSteps(None, hands.clock, WakeupBell())
 
     async def run_actions(self, decision: Decision, counted_s: float) -> tuple[ActionOutcome, ...]:
-        """Run the actions in order, and stop at the first failure.
+        """Run the actions in order, and stop at the first failure, except one of `WITNESS_ACTIONS`.
 
         `counted_s`: the time from which the decision's deadlines count (see `View.counted_s`).
         """
@@ -107,13 +110,14 @@ class ActionExecutor:
             except FlightmodeError as failure:
                 outcomes.append(ActionOutcome(action, str(failure), isinstance(failure, ActionNotApplied)))
                 _log.info("action failed", action=type(action).__name__, why=str(failure))
-                break
             except Exception as failure:
                 # A file write that hits a full disk must not stop a healthy primary's renewals.
                 outcomes.append(ActionOutcome(action, f"FM699: {type(failure).__name__}: {failure}"))
                 _log.exception("action failed unexpectedly", action=type(action).__name__)
+            else:
+                outcomes.append(ActionOutcome(action, None))
+            if outcomes[-1].error is not None and not isinstance(action, WITNESS_ACTIONS):
                 break
-            outcomes.append(ActionOutcome(action, None))
         return tuple(outcomes)
 
     async def _run_action(self, action: Action, counted_s: float) -> None:
@@ -155,6 +159,11 @@ class ActionExecutor:
             case verbs.SetSyncNames(names=()):
                 self._require_leadership(action.term)
                 await self._postgres.set_sync_names(())
+            case verbs.WaitForWitness():
+                self._require_leadership(action.term)
+                await self._postgres.wait_for_witness(action.witness)
+            case verbs.StopWaitingForWitness():
+                await self._postgres.stop_waiting_for_witness(action.witness)
             case _:
                 self._start_job(action, counted_s)
 
@@ -206,6 +215,8 @@ class ActionExecutor:
                 | verbs.Detach()
                 | verbs.Follow()
                 | verbs.Admit()
+                | verbs.WaitForWitness()
+                | verbs.StopWaitingForWitness()
             ):
                 raise AssertionError(f"{type(action).__name__} is not a job")
             case never:

@@ -7,7 +7,7 @@ from functools import partial
 
 import structlog
 
-from flightmode.agent.action_executor import ActionExecutor, ActionOutcome
+from flightmode.agent.action_executor import WITNESS_ACTIONS, ActionExecutor, ActionOutcome
 from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.etcd_leader_placement_task import keep_etcd_leader_placed
 from flightmode.agent.job_runner import JobRunner
@@ -244,7 +244,9 @@ def next_memory(view: View, decision: Decision, outcomes: tuple[ActionOutcome, .
     after the agent stopped waiting for it. And a standby that was removed from the sync set would
     seem never to have been in it.
     """
-    failed = [done.action for done in outcomes if done.error is not None]
+    failed = [
+        done.action for done in outcomes if done.error is not None and not isinstance(done.action, WITNESS_ACTIONS)
+    ]
     if not failed:
         return decision.memory
     seen = replace(refresh_memory(view).memory, removed=decision.memory.removed)

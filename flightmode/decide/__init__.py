@@ -5,7 +5,7 @@ The node's memory is a value that comes in with the view and goes out with the d
 code runs in production, in the simulator and in `flightmode check-journal`. A decision depends on the
 current state, not on past events, so any action may be lost or repeated.
 
-docs/development/invariants.md defines the numbered rules (S1-S12, I1-I10).
+docs/development/invariants.md defines the numbered rules (S1-S13, I1-I10).
 """
 
 from typing import assert_never
@@ -22,6 +22,7 @@ from flightmode.decide.member_record import add_publish_if_due
 from flightmode.decide.situation import NodeSituation, classify_situation
 from flightmode.decide.update_memory import refresh_memory
 from flightmode.decide.witness import decide_as_witness
+from flightmode.decide.witness_wait import add_witness_step
 from flightmode.model.decision import Decision
 from flightmode.model.view import View
 
@@ -46,6 +47,6 @@ def decide(view: View) -> Decision:
             decision = add_background_step(view, decide_as_follower(view))
         case never:
             assert_never(never)
-    decision = add_publish_if_due(view, report_duplicate_name(view, decision))
+    decision = add_publish_if_due(view, report_duplicate_name(view, add_witness_step(view, decision)))
     check_invariants(view, decision)
     return decision

@@ -33,6 +33,10 @@ def describe_action(action: Action) -> str:
             return "let PostgreSQL run without a deadline: no other node can take over"
         case verbs.FencePostgres():
             return f"stop PostgreSQL at once: {action.why}"
+        case verbs.WaitForWitness():
+            return f"make commits wait for the witness {action.witness}"
+        case verbs.StopWaitingForWitness():
+            return f"stop waiting for the witness {action.witness}"
         case verbs.UpgradeStep():
             return f"upgrade to PostgreSQL {action.major}: {action.step}"
         case _:

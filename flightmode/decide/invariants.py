@@ -1,6 +1,6 @@
 """Checks each decision against its view, independently of the rules that made it.
 
-This is a second statement of the order in S2 and S3, asserted on every decision in production and
+This is a second statement of the order in S2, S3 and S13, asserted on every decision in production and
 in simulation. A failed assertion is a bug in our code. The agent then runs none of that decision's
 actions.
 """
@@ -15,8 +15,10 @@ from flightmode.model.action import (
     Promote,
     SetSyncNames,
     StartPostgres,
+    StopWaitingForWitness,
     SwapState,
     UpgradeStep,
+    WaitForWitness,
 )
 from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.model.decision import Decision
@@ -84,6 +86,7 @@ def _check_change_of_leader(view: View, old: ClusterState, new: ClusterState) ->
 
 
 def _check_sync_set_addition(view: View, decision: Decision, new: ClusterState) -> None:
+    assert view.policy.wal_witness not in new.sync, "the witness is never promotable (S13)"
     assert view.server.sync_names == new.sync, "commits must wait for a standby before it joins the sync set (S2)"
     assert view.server.sync_since is not None, "the wait must be proven before a standby is added (S2)"
     armed = not view.fence.lifted and view.fence.term == new.term
@@ -105,6 +108,14 @@ def _check_action(view: View, action: object) -> None:
         case SetSyncNames(names=()):
             assert state is not None and state.mode is CommitMode.SOLO, "recorded before cleared (S2)"
             assert view.store.in_doubt is None, "the outcome of a swap is still unknown (S1)"
+        case WaitForWitness(witness=witness):
+            assert view.policy.wait_for_witness and witness == view.policy.wal_witness, "nobody asked to wait (S13)"
+            assert state is not None and state.mode is CommitMode.SOLO, "only mode solo waits for the witness (S13)"
+            assert view.store.in_doubt is None, "the outcome of a swap is still unknown (S1)"
+        case StopWaitingForWitness(witness=witness):
+            assert witness not in view.policy.database_nodes, "only etcd ends the wait for a standby (S2)"
+            solo = state is not None and state.mode is CommitMode.SOLO
+            assert solo or view.fence.lifted, "a node that was removed may still be promotable (S2)"
         case Promote() | StartPostgres(role=PostgresRole.PRIMARY):
             assert state is not None and state.leader == view.me.name, "only the leader runs a primary (I1)"
             alone = find_duplicate_machine(view) is None

@@ -245,7 +245,10 @@ def _describe_commit_mode(view: View) -> str:
     state = cluster_state_of(view)
     if state.mode is CommitMode.SYNC:
         return f"primary of term {state.term}; every commit waits for {', '.join(state.sync)}"
-    return f"primary of term {state.term}, alone: no standby holds every commit"
+    awaited = "".join(
+        f"; commits wait for {name}" for name in view.server.sync_names if name == view.policy.wal_witness
+    )
+    return f"primary of term {state.term}, alone: no standby holds every commit{awaited}"
 
 
 def _admit_clients_when_safe(view: View) -> Decision:

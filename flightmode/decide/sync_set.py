@@ -22,6 +22,7 @@ from flightmode.decide.primary_permission import (
     permission_deadline_s,
 )
 from flightmode.decide.successor import find_successor
+from flightmode.decide.witness_wait import build_solo_names
 from flightmode.model.action import Action, LiftFence, SetSyncNames
 from flightmode.model.cluster_state import CommitMode
 from flightmode.model.decision_memory import DecisionMemory, WatchedStandby
@@ -72,7 +73,7 @@ def _maintain_sync_standby(view: View) -> Step:
         # The actions after the swap run only if it is confirmed. They can't wait for the next
         # iteration: etcd may be gone by then, and a leader in mode solo must neither be fenced (I6)
         # nor wait for a standby.
-        alone = (build_swap(view, "degrade", solo), LiftFence(term), SetSyncNames(term, ()))
+        alone = (build_swap(view, "degrade", solo), LiftFence(term), build_solo_names(view, term))
         return why, alone, memory
     if (view.server.sync_names != (holder,) or _is_sync_wait_unproven(view)) and view.job is None:
         why = f"commits must wait for {holder}: setting synchronous_standby_names again"
@@ -176,11 +177,14 @@ def _add_sync_standby(view: View) -> Step:
 
 
 def clear_sync_standby_names(view: View) -> Step:
+    """Stop waiting for a standby. Only `witness_wait.py` ends the wait for the witness."""
+    if view.server.sync_names == (view.policy.wal_witness,):
+        return None
     busy = view.job is not None and not _is_setting_sync_names(view)
     if not view.server.sync_names or busy or not is_solo_confirmed(view):
         return None
     why = "mode solo is recorded: commits no longer wait for a standby"
-    return why, (SetSyncNames(cluster_state_of(view).term, ()),), view.memory
+    return why, (build_solo_names(view, cluster_state_of(view).term),), view.memory
 
 
 def is_standby_alive(view: View, name: str) -> bool:

@@ -10,6 +10,7 @@ from typing import Any, Final
 from flightmode.decide.duplicate_node_name import find_duplicate_machine, record_by_other_machine
 from flightmode.decide.operator_requests import request_for_this_node
 from flightmode.decide.successor import find_successor
+from flightmode.decide.witness_wait import track_witness
 from flightmode.errors import SyncNamesUnproven
 from flightmode.model.cluster_state import CommitMode, RequestKind
 from flightmode.model.decision_memory import DecisionMemory, WatchedStandby
@@ -49,6 +50,7 @@ def refresh_memory(view: View) -> View:
     memory = _track_duplicate_name(view, memory)
     memory = _forget_finished_task(view, memory)
     memory = _track_last_wal_message(view, memory)
+    memory = track_witness(view, memory)
     watched = _track_standbys(view, memory)
     if watched != memory.watched:
         memory = replace(memory, watched=watched)

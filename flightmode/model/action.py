@@ -184,6 +184,21 @@ class SetSyncNames:
 
 
 @dataclass(frozen=True, slots=True)
+class WaitForWitness:
+    """Set synchronous_standby_names to the witness, in mode solo (S13)."""
+
+    term: int
+    witness: str
+
+
+@dataclass(frozen=True, slots=True)
+class StopWaitingForWitness:
+    """Clear synchronous_standby_names if it names this witness. It needs no etcd, so no term (S13)."""
+
+    witness: str
+
+
+@dataclass(frozen=True, slots=True)
 class Admit:
     """Accept clients (pg_hba), only once the recorded sync set holds every visible commit (S8)."""
 
@@ -270,6 +285,8 @@ Action = (
     | Follow
     | Promote
     | SetSyncNames
+    | WaitForWitness
+    | StopWaitingForWitness
     | Admit
     | Prepare
     | Checkpoint

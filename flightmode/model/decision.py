@@ -15,7 +15,7 @@ class Decision:
     why: str
     """One sentence for a person at 3 a.m."""
     actions: tuple[Action, ...]
-    """Run in this order. If an action fails, the rest are skipped."""
+    """Run in this order. If an action fails, the rest are skipped, unless it concerns the witness."""
     memory: DecisionMemory
     wake_s: float
     """The delay until the next iteration, unless an event wakes the loop earlier."""

@@ -24,6 +24,21 @@ class WatchedStandby:
 
 
 @dataclass(frozen=True, slots=True)
+class WatchedWitness:
+    """The streaming witness: its last sign of life, and the WAL that it must flush next."""
+
+    pid: int
+    marker: str
+    flushed: Lsn
+    spoke_s: float
+    due: Lsn
+    """The primary's position at `due_since_s`."""
+    due_since_s: float
+    since_s: float | None = None
+    """Since when it has kept up without a break; None: it does not, or has not answered yet."""
+
+
+@dataclass(frozen=True, slots=True)
 class CatchUpSpeed:
     """A switchover target's progress: its positions at `since_s`, and its speed until then."""
 
@@ -63,7 +78,7 @@ class DecisionMemory:
     offered_since_s: float | None = None
     watched: tuple[WatchedStandby, ...] = ()
     removed: tuple[tuple[str, float], ...] = ()
-    """Standbys removed from the sync set, and when. A flapping standby must wait longer (S2)."""
+    """Nodes for which commits stopped waiting, and when. A flapping one must wait longer (S2, S13)."""
     unfit_since_s: float | None = None
     """Since when the sync standby has been unable to take over."""
     overruled: bool = False
@@ -91,3 +106,8 @@ class DecisionMemory:
     """This standby's WAL position at the last observation."""
     astray_since_s: float | None = None
     """Since when this standby has not been streaming although it should."""
+    witness: WatchedWitness | None = None
+    witness_asked_s: float = -1e9
+    """When empty names were last set to the witness."""
+    unseen_since_s: float | None = None
+    """Since when PostgreSQL has not answered, so that the witness could not be watched."""

@@ -101,6 +101,15 @@ class Postgres(Protocol):
         The new timeline gets none of the `skipped` numbers, which follow the current one (B3).
         """
 
+    async def wait_for_witness(self, witness: str) -> None:
+        """Set synchronous_standby_names to the witness, within `AT_ONCE_S` (S13).
+
+        It proves nothing, because no promotion rests on it.  It voids the proof of `set_sync_names`.
+        """
+
+    async def stop_waiting_for_witness(self, witness: str) -> None:
+        """Clear synchronous_standby_names if it names this witness.  It needs no connection."""
+
     async def set_sync_names(self, names: tuple[str, ...]) -> Lsn:
         """Set synchronous_standby_names (`ANY 1 ("a")`, or empty),
         and prove that it is in force (S2).

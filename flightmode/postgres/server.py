@@ -99,6 +99,7 @@ class PostgresServer:
         self._answered = ""
         """The start time of the postmaster that last answered."""
         self._proof: _SyncProof | None = None
+        self._wanted_names: tuple[str, ...] = ()
         self._prepared = ""
         self._histories = timeline_history.TimelineHistoryCache(config.data_dir)
         self._audited_s = -1e9
@@ -394,9 +395,19 @@ class PostgresServer:
         await self._reload()
         self._admitted = True
 
+    async def wait_for_witness(self, witness: str) -> None:
+        self._proof, self._wanted_names = None, (witness,)
+        await self._rewrite_conf_and_reload(lambda before: replace(before, sync_names=(witness,)))
+
+    async def stop_waiting_for_witness(self, witness: str) -> None:
+        rewrite = partial(self._conf.rewrite, lambda before: before.without_sync_name(witness))
+        await self._writing.write_with_timeout("the settings", rewrite)
+        signal = partial(run_in_thread, postmaster.reload, self._config)
+        await self._writing.write_with_timeout("the reload", signal)
+
     async def set_sync_names(self, names: tuple[str, ...]) -> Lsn:
         # An earlier proof doesn't cover the commits since then (S2).
-        self._proof = None
+        self._proof, self._wanted_names = None, names
         if not names:
             # Sessions that wait for a lost standby may hold every connection there is.
             await self._rewrite_conf_and_reload(lambda before: replace(before, sync_names=()))
@@ -415,7 +426,7 @@ class PostgresServer:
             started = str((await fetch_rows(connection, queries.STARTED, within_s=_ACT_S))[0][0])
             await fetch_rows(connection, queries.CHECKPOINT, within_s=None)
             since = Lsn.parse((await fetch_rows(connection, queries.FLUSHED, within_s=_ACT_S))[0][0])
-        self._proof = _SyncProof(tuple(sorted(names)), since, started)
+        self._proof = _SyncProof(tuple(sorted(names)), since, started) if self._wanted_names == names else None
         return since
 
     # ---------------------------------------------------------------- acts

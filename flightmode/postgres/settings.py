@@ -123,6 +123,9 @@ class ReplicationSettings:
     following: str | None
     sync_names: tuple[str, ...]
 
+    def without_sync_name(self, name: str) -> "ReplicationSettings":
+        return ReplicationSettings(self.following, tuple(each for each in self.sync_names if each != name))
+
 
 def minimum_settings(standbys: int) -> dict[str, int]:
     """Return the minimum settings for that many standbys.  A clone takes two connections."""

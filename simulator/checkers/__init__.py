@@ -31,6 +31,7 @@ from simulator.checkers.switchover import (
     writes_stop_for_who_is_near,
 )
 from simulator.checkers.timeline_used_once import a_timeline_is_used_once
+from simulator.checkers.witness import awaited_witness_has_commits, sync_mode_ignores_witness, two_disks_hold_commits
 from simulator.history import History
 
 ALL: tuple[Checker, ...] = (
@@ -60,6 +61,9 @@ ALL: tuple[Checker, ...] = (
     nothing_happens_by_itself,
     no_copy_is_thrown_away,
     a_timeline_is_used_once,
+    sync_mode_ignores_witness,
+    awaited_witness_has_commits,
+    two_disks_hold_commits,
     nothing_of_ours_breaks,
 )
 

@@ -106,3 +106,12 @@ async def test_a_statement_on_its_way_from_a_distant_proxy_is_awaited() -> None:
     notice.update_proxy_roster(ProxyRoster((("web", replace(busy, idle=True)),), complete=True))
     await asyncio.wait_for(stop, WAIT_S)
     assert machine.happened == ["settle within 0.5 s", "fast"]
+
+
+async def test_the_witness_is_dismissed_between_the_last_commit_and_the_signal() -> None:
+    machine = Machine()
+    fence = MemoryFence(machine.now_s, machine.wall_s, machine)
+    await fence.start_postgres(FenceStartRequest(None, PostgresRole.STANDBY, 3, None))
+    action = StopPostgres(3, fast=True, patience_s=2.0, settle_s=0.5)
+    await stop_postgres(action, machine, fence, machine, dismiss_witness=lambda: machine.happened.append("dismiss"))
+    assert machine.happened == ["settle within 0.5 s", "dismiss", "fast"]

@@ -1,0 +1,32 @@
+"""S13: commits wait for the witness only in mode solo, and are then on its disk."""
+
+from collections.abc import Iterator
+
+from flightmode.model.policy import Policy
+from simulator.checkers.checker import Violation
+from simulator.history import Committed, History, TwoDisksPromised
+
+
+def sync_mode_ignores_witness(history: History, policy: Policy) -> Iterator[Violation]:
+    """S2: while a standby is promotable, the witness neither delays a commit nor releases one."""
+    for commit in history.of(Committed):
+        if commit.is_sync and commit.witness_counts:
+            yield Violation(commit.at_s, "S2", f"{commit.node} counts the witness in mode sync (row {commit.row})")
+            return
+
+
+def awaited_witness_has_commits(history: History, policy: Policy) -> Iterator[Violation]:
+    """S13: only a standby that counted a moment ago may have confirmed a commit in its place."""
+    for commit in history.of(Committed):
+        if commit.witness_named and not (commit.on_witness or commit.on_standby):
+            yield Violation(commit.at_s, "S13", f"the witness is waited for, and lacks row {commit.row}")
+            return
+
+
+def two_disks_hold_commits(history: History, policy: Policy) -> Iterator[Violation]:
+    """S13: beside a sound witness, a standby has each commit or can be completed with it."""
+    for promise in history.of(TwoDisksPromised):
+        commits = (each for each in history.of(Committed) if promise.at_s <= each.at_s <= promise.until_s)
+        alone = next((each for each in commits if not (each.on_standby or each.completes_standby)), None)
+        if alone is not None:
+            yield Violation(alone.at_s, "S13", f"row {alone.row} would be lost with the disk of {alone.node}")

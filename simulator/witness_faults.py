@@ -1,0 +1,97 @@
+"""What goes wrong with the witness's WAL, and what must hold meanwhile."""
+
+from random import Random
+
+from flightmode.model.policy import Policy
+from simulator.fault import Fault
+from simulator.fault_plan import Faults
+from simulator.history import Struck, TwoDisksPromised
+from simulator.single_fault import LASTS_S
+from simulator.witness import SimWitness
+from simulator.world import World
+
+_TROUBLES = ("hang witness", "crash witness", "fill witness", "slow witness")
+# A witness that has just flapped is not waited for until then.
+_STEADY_S = 12.0
+
+
+def draw_faults(dice: Random, begin_s: float, end_s: float) -> tuple[Fault, ...]:
+    """Troubles of the witness, most of them while the standby is away."""
+    faults: list[Fault] = []
+    for _ in range(dice.randint(1, 3)):
+        at_s = dice.uniform(begin_s, end_s - 6.0)
+        if dice.random() < 0.8:
+            faults.append(Fault(at_s, "cut", "standby", dice.uniform(3.0, 12.0), other="leader"))
+        kind = dice.choice((*_TROUBLES, "replace witness", "stop waiting", "delay walsender"))
+        faults.append(Fault(at_s + dice.uniform(0.0, 6.0), kind, "", dice.uniform(0.2, 10.0), amount=dice.random()))
+    return tuple(faults)
+
+
+def draw_last_story(dice: Random, policy: Policy) -> tuple[tuple[Fault, ...], float]:
+    """A healthy cluster loses its standby, and then its witness.  Also: how long writes may stop."""
+    left_s, kind = LASTS_S - _STEADY_S, dice.choice((*_TROUBLES, "power"))
+    faults = (
+        Fault(_STEADY_S, "expect two disks", lasts_s=5.9),
+        Fault(_STEADY_S, dice.choice(("power", "cut")), "standby", left_s),
+        Fault(_STEADY_S + 6.0, kind, "wit", left_s - 6.0, amount=0.5),
+    )
+    # Without etcd, each look at the witness waits a second for etcd too.
+    return faults, policy.standby_silent_s + 3.0
+
+
+class WitnessFaults(Faults):
+    """The faults of a run whose witness gets WAL."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._witness = SimWitness(world)
+
+    def _trouble(self, fault: Fault, trouble: str) -> None:
+        self._witness.troubles.append(trouble)
+        self._for(fault, lambda: self._witness.troubles.remove(trouble))
+
+    def _hang_witness(self, fault: Fault, node: str) -> None:
+        self._trouble(fault, "hung")
+
+    def _fill_witness(self, fault: Fault, node: str) -> None:
+        """It answers, and flushes nothing."""
+        self._trouble(fault, "full")
+
+    def _slow_witness(self, fault: Fault, node: str) -> None:
+        """Each record takes `amount` seconds."""
+        self._witness.slow_s = fault.amount
+        self._trouble(fault, "slow")
+
+    def _crash_witness(self, fault: Fault, node: str) -> None:
+        self._trouble(fault, "down")
+        self._witness.close_connections()
+
+    def _replace_witness(self, fault: Fault, node: str) -> None:
+        self._crash_witness(fault, node)
+        self._witness.logs.clear()
+
+    def _delay_walsender(self, fault: Fault, node: str) -> None:
+        """The witness's walsender reads a new setting `amount` seconds late."""
+        self._witness.reload_late_s = fault.amount
+        self._for(fault, lambda: setattr(self._witness, "reload_late_s", 0.0))
+
+    def _stop_waiting(self, fault: Fault, node: str) -> None:
+        """The setting is turned off on the leader, which restarts its agent."""
+        sim = self._world.nodes[self.who("leader")]
+
+        def restart(*, waits: bool) -> None:
+            sim.waits_for_witness = waits
+            sim.kill_agent()
+            sim.start_agent()
+
+        restart(waits=False)
+        self._for(fault, lambda: restart(waits=True))
+
+    def _expect_two_disks(self, fault: Fault, node: str) -> None:
+        now_s = self._world.loop.time()
+        self._world.history.add(TwoDisksPromised(now_s, now_s + fault.lasts_s))
+
+    def _expect_writes(self, fault: Fault, node: str) -> None:
+        """No pause of writes may be longer than `amount`."""
+        now_s = self._world.loop.time()
+        self._world.history.add(Struck(now_s, now_s + fault.lasts_s, "the witness's trouble", fault.amount))
