@@ -1,7 +1,7 @@
 """Copies the checkout into a directory that looks like an installed release.
 
 `provision` from a checkout compiles the Rust crates again, which takes minutes.  From an installed
-release it packs the hosts' wheel with the extension and the fence that it finds there.  The copies
+release it packs the hosts' wheel with the extension and the programs that it finds there.  The copies
 are cached outside the checkout, under a digest of their content.
 """
 
@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from flightmode import version
-from flightmode.provision.release.binaries_and_platforms import FENCE
+from flightmode.provision.release.binaries_and_platforms import FENCE, WAL
 from flightmode.provision.release.read_installed_source import hash_files
 from hosts.commands import HostsFailed, run
 from hosts.image import CACHE, made_once
@@ -26,7 +26,7 @@ VERSION = f"{version.NEXT}.dev0+stories"
 KEEP_S = 86400.0
 """How long a copy stays after its last use."""
 
-_EXTENSION, _FENCE = "flightmode/_native.abi3.so", f"bin/{FENCE}"
+_EXTENSION = "flightmode/_native.abi3.so"
 
 
 @dataclass(frozen=True)
@@ -64,10 +64,10 @@ def _files() -> dict[str, bytes]:
             if path.suffix not in (".pyc", ".so"):
                 files[str(path.relative_to(CHECKOUT))] = path.read_bytes()
     extension = next((CHECKOUT / "flightmode").glob("_native*.so"), None)
-    fence = Path(sysconfig.get_path("scripts"), FENCE)
-    if extension is None or not fence.exists():
-        raise HostsFailed(f"{CHECKOUT} has no built extension or fence: run ./dev setup")
-    return {**files, _EXTENSION: extension.read_bytes(), _FENCE: fence.read_bytes()}
+    programs = {f"bin/{name}": Path(sysconfig.get_path("scripts"), name) for name in (FENCE, WAL)}
+    if extension is None or not all(path.exists() for path in programs.values()):
+        raise HostsFailed(f"{CHECKOUT} has no built extension or programs: run ./dev setup")
+    return files | {name: path.read_bytes() for name, path in {_EXTENSION: extension, **programs}.items()}
 
 
 def _write(files: dict[str, bytes], site: Path) -> None:

@@ -100,6 +100,8 @@ async def plan_all_hosts(
     right = clocks_disproving_ours([clock for _, clock in found])
     # If the local clock is wrong, compare each host with a host whose clock is right.
     true = right[0].ahead if right else ClockOffset(0.0, 0.0)
+    looked = [(each, facts) for each, (facts, _) in zip(hosts, found, strict=True)]
+    empty = {each.name for each, facts in looked if facts.serves is None and not facts.has_data}
     plans = [
         plan_host_steps(
             config,
@@ -108,10 +110,10 @@ async def plan_all_hosts(
             facts.release if release is None else release.name,
             facts.clock_s - clock.ahead.relative_to(true).minimum_offset_s,
             fence_too=fence_too,
+            is_new_cluster=empty >= config.nodes.keys(),
         )
         for each, (facts, clock) in zip(hosts, found, strict=True)
     ]
-    looked = [(each, facts) for each, (facts, _) in zip(hosts, found, strict=True)]
     problems = [describe_wrong_local_clock(right)] if right else []
     problems += [f"{each.name} {problem}" for each in plans for problem in each.unfit]
     problems += [f"{name} {problem}" for name, problem in list_adoption_obstacles(config, looked)]

@@ -53,6 +53,10 @@ AGENT = "flightmode-agent.service"
 STEWARD = "flightmode-steward.service"
 STAND_IN = "flightmode-agent-stand-in.service"
 """Runs only while the agent restarts."""
+WAL_SENDER = "flightmode-wal-sender.service"
+WAL_STORE = "flightmode-wal-store.service"
+WAL_UNITS = (WAL_SENDER, WAL_STORE)
+"""No command waits for these two, because the cluster works without them."""
 FIREWALL = "flightmode-firewall.service"
 PROXY = "flightmode-proxy.service"
 PROXY_SOCKET = "flightmode-proxy.socket"
@@ -154,6 +158,8 @@ class DesiredHost:
     """A directory that the proxy needs, and that its sandbox closes unless its unit opens it."""
     named: tuple[NamedFile, ...] = ()
     """The user's files that it reads.  `referenced_files_plan.py` adds them to `files`."""
+    wal_dir: str = ""
+    """The directory of a witness's copy of the WAL."""
 
     @property
     def has_entry(self) -> bool:

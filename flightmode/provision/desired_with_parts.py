@@ -12,6 +12,7 @@ from flightmode.provision.proxy_files_units import add_proxy_file_units
 from flightmode.provision.proxy_socket_dir import add_socket_dir
 from flightmode.provision.referenced_files_plan import with_named_files
 from flightmode.provision.user_separation import separate_users
+from flightmode.provision.witness_wal_units import add_wal_units
 
 
 def add_extension_packages(config: Config, host: DesiredHost, _bundle: HostBundle) -> DesiredHost:
@@ -31,6 +32,7 @@ _ORDER: Final[tuple[AddToState | StateStage, ...]] = (
     add_auto_update_guards,
     with_named_files,
     add_proxy_file_units,
+    add_wal_units,
     StateStage.LAST,
 )
 """Files are written, and units start, in the order in which they are added."""

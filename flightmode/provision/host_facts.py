@@ -27,6 +27,8 @@ from flightmode.provision.desired_state import (
     CONGESTION,
     KERNEL,
     TOML,
+    UNITS,
+    WAL_UNITS,
     DesiredFile,
     DesiredHost,
     HostRole,
@@ -157,6 +159,9 @@ class HostFacts:
     """Whether the installed release refuses the table `[api]`."""
     predates_node_group: bool = False
     """Whether the installed release needs PostgreSQL to read the node's own certificate."""
+    predates_wal: bool = False
+    """Whether the installed release lacks `flightmode-wal`, and refuses its settings."""
+    has_stored_wal: bool = False
     lacks_landlock: bool = False
     proxy_user: str = ""
     """The user of the running proxy.  Empty if none runs."""
@@ -292,7 +297,8 @@ _EXTENSIONS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/extension
 _UNKNOWN_KEYS = f"""\
 [ ! -e {CURRENT} ] || grep -qs ReplayMode {_PROXY_KEYS} || echo unreplayed
 [ ! -e {CURRENT} ] || ls {_EXTENSIONS} >/dev/null 2>&1 || echo unextended
-[ ! -e {CURRENT} ] || ls {_API_KEYS} >/dev/null 2>&1 || echo unguarded"""
+[ ! -e {CURRENT} ] || ls {_API_KEYS} >/dev/null 2>&1 || echo unguarded
+[ ! -e {CURRENT} ] || [ -e {CURRENT}/bin/flightmode-wal ] || echo unwitnessed"""
 _USERS = f"""\
 [ ! -e {CURRENT} ] || ls {_NODE_USERS} >/dev/null 2>&1 || echo ungrouped
 perl -e 'exit(syscall({CREATE_RULESET}, 0, 0, 1) < {LEAST_VERSION})' || echo nolandlock
@@ -303,7 +309,7 @@ echo "pooler $(stat -c %U "/proc/${{pid:-0}}" 2>/dev/null)" """
 def _paths_to_probe(wanted: DesiredHost) -> Iterable[str]:
     """The files and directories whose state matters."""
     files = (file.path for file in (*wanted.files, *wanted.app_files))
-    unwanted = (*wanted.unwanted, *list_unwanted_files(wanted), *nat.PATHS)
+    unwanted = (*wanted.unwanted, *list_unwanted_files(wanted), *nat.PATHS, *(f"{UNITS}/{n}" for n in WAL_UNITS))
     named = referenced_files_plan.list_paths_to_probe(wanted)
     return dict.fromkeys([*wanted.directories, *files, *unwanted, *named, KERNEL, AGENT_S, JOB_SETTINGS])
 
@@ -329,9 +335,9 @@ done"""
 
 
 def _render_data_dir_probe(wanted: DesiredHost) -> str:
-    """Check whether the data directory has content, and whether its parent is usable."""
+    """Check whether the data directory or a witness's store has content, and whether the data's parent is usable."""
     if not wanted.data_dir:
-        return ""
+        return f'[ -z "$(ls -A {shlex.quote(wanted.wal_dir)} 2>/dev/null)" ] || echo wal' if wanted.wal_dir else ""
     data, user = shlex.quote(wanted.data_dir), shlex.quote(wanted.postgres_user)
     return f"""[ ! -d {data} ] || [ -z "$(run_in {data} ls -A 2>&1)" ] || echo data
 above=$(dirname {data})
@@ -446,6 +452,8 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
         predates_replay="unreplayed" in found,
         predates_access="unguarded" in found,
         predates_node_group="ungrouped" in found,
+        predates_wal="unwitnessed" in found,
+        has_stored_wal="wal" in found,
         lacks_landlock="nolandlock" in found,
         proxy_user=one("pooler", ""),
         above_data=ParentDirState(one("above", ParentDirState.THEIRS)),

@@ -12,7 +12,7 @@ from flightmode.provision import ufw_and_firewalld
 from flightmode.provision.adopt_obstacles import find_cluster_to_adopt, move_data_aside_command
 from flightmode.provision.block_automatic_restarts import MAIN_APT
 from flightmode.provision.clock_check import CLOCK_OFF_S
-from flightmode.provision.desired_state import PROXY, PROXY_SOCKET, DesiredHost, HostRole
+from flightmode.provision.desired_state import PROXY, PROXY_SOCKET, WAL_STORE, DesiredHost, HostRole
 from flightmode.provision.forbidden_config_edits import find_forbidden_edits
 from flightmode.provision.host_facts import DebianCluster, HostFacts, ParentDirState
 from flightmode.provision.supported_distros import NAMED, find_distro_release
@@ -79,8 +79,10 @@ def list_host_problems(config: Config, wanted: DesiredHost, facts: HostFacts, no
     if facts.is_unit_active(PROXY_SOCKET):
         ours.add("systemd")
     adopts = find_cluster_to_adopt(wanted, facts) is not None
+    # `witness_wal_units.py` only warns of a program on the store's port.
+    spared = config.nodes[wanted.name].wal_port if WAL_STORE in wanted.units else None
     for port, name in facts.listeners.items():
-        if not (_is_our_listener(facts, name, ours) or (adopts and name == "postgres")):
+        if not (port == spared or _is_our_listener(facts, name, ours) or (adopts and name == "postgres")):
             problems.append(
                 f"has another program, {name}, listening on port {port}: stop it, or choose "
                 "another port in flightmode.toml"

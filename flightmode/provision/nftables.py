@@ -7,6 +7,7 @@ from flightmode.config import Config
 from flightmode.model.member import NodeKind
 
 _ADMITS = re.compile(r"saddr \{ (.*) \} (tcp|udp) dport \{ (.*) \} accept")
+_END = "  }\n}\n"
 
 
 def render_node_firewall(config: Config, name: str, let_into_etcd: Collection[str] = ()) -> str:
@@ -39,10 +40,19 @@ def render_node_firewall(config: Config, name: str, let_into_etcd: Collection[st
         "    ct state established,related accept\n"
         + "".join(f"    {rule}\n" for group in rules for rule in group)
         + f"    tcp dport {{ {', '.join(map(str, closed))} }} drop\n"
-        f"    udp dport {me.heartbeat_port} drop\n"
-        "  }\n"
-        "}\n"
+        f"    udp dport {me.heartbeat_port} drop\n" + _END
     )
+
+
+def add_guarded_port(rules: str, port: int, hosts: list[str]) -> str:
+    """Add a TCP port that only these hosts may reach to a node's rules."""
+    lines = (*render_allow_rules((port,), hosts), f"tcp dport {{ {port} }} drop")
+    return rules.removesuffix(_END) + "".join(f"    {line}\n" for line in lines) + _END
+
+
+def remove_guarded_port(rules: str, port: int) -> str:
+    """The reverse of `add_guarded_port`."""
+    return "".join(line for line in rules.splitlines(keepends=True) if f"tcp dport {{ {port} }}" not in line)
 
 
 def render_allow_rules(ports: tuple[int, ...], hosts: list[str], over: str = "tcp") -> list[str]:

@@ -2,6 +2,7 @@
 
 import os.path
 from collections.abc import Sequence
+from dataclasses import replace
 from shlex import join, quote
 
 from flightmode.config import Config
@@ -31,6 +32,7 @@ from flightmode.provision.desired_state import (
     PROXY_SOCKET,
     STEWARD,
     TOML,
+    WAL_UNITS,
     DesiredFile,
     DesiredHost,
     HostRole,
@@ -61,6 +63,7 @@ from flightmode.provision.restart_commands import (
 from flightmode.provision.settings_old_release_refuses import list_unknown_settings
 from flightmode.provision.step import HostPlan as HostPlan
 from flightmode.provision.step import ProvisionStep as ProvisionStep
+from flightmode.provision.witness_wal_units import adapt_wal_units, list_wal_cautions, plan_wal_cleanup
 from flightmode.repository.pgbackrest_settings import PROGRAM
 
 TAKEOVER = f"{PROXY}: hand the clients over to a new process"
@@ -71,7 +74,14 @@ CLOSE_S = 0.1
 
 
 def plan_host_steps(
-    config: Config, wanted: DesiredHost, facts: HostFacts, release: str, now_s: float, *, fence_too: bool = False
+    config: Config,
+    wanted: DesiredHost,
+    facts: HostFacts,
+    release: str,
+    now_s: float,
+    *,
+    fence_too: bool = False,
+    is_new_cluster: bool = False,
 ) -> HostPlan:
     """Plan one host. `release`: the name of Flightmode's wheels; `now_s`: our wall clock.
 
@@ -84,7 +94,8 @@ def plan_host_steps(
     unfit = _list_obstacles(config, wanted, facts, release, now_s, present) + unfit
     if unfit:
         return HostPlan(wanted.name, unfit, ())
-    wanted = keep_refusing_unsigned(wanted, facts)
+    cautions = list_wal_cautions(config, wanted, facts)
+    wanted = adapt_wal_units(config, keep_refusing_unsigned(wanted, facts), facts, release)
     wanted = memory_requirements.adapt_to_memory(add_file_copies(wanted, present), facts.memory_mb)
     wanted, parts = nat.adapt_to_nat(wanted) if facts.behind_nat else wanted, load_host_hooks()
     for part in parts:
@@ -98,6 +109,7 @@ def plan_host_steps(
         *_plan_directories(wanted, facts),
         *_plan_data_dir_parent(wanted, facts),
         *_plan_settings_check(config, wanted, facts),
+        *plan_wal_cleanup(wanted, facts, is_new_cluster=is_new_cluster),
         *(each for each in writes if each not in late),
         *_plan_certificate_reload(wanted, facts),
         *_plan_kernel_settings(wanted, facts),
@@ -111,9 +123,8 @@ def plan_host_steps(
         *user_separation.plan_secrets_lockdown(config, wanted, facts),
     ]
     firewall = ufw_and_firewalld.describe_suspect_firewalls(facts.front)
-    plan = HostPlan(
-        wanted.name, (), tuple(steps), role=wanted.role, has_database=facts.serves is not None, firewall=firewall
-    )
+    plan = HostPlan(wanted.name, (), tuple(steps), role=wanted.role, has_database=facts.serves is not None)
+    plan = replace(plan, firewall=firewall, cautions=cautions)
     for part in parts:
         plan = part.finish_plan(plan, wanted, facts)
     return plan
@@ -399,7 +410,7 @@ def _list_units_to_restart(wanted: DesiredHost, facts: HostFacts, changed: set[s
     names |= list_units_using_removed(wanted, facts, release)
     names |= {
         name
-        for name in (AGENT, STEWARD, PROXY, CONTROLLER)
+        for name in (AGENT, STEWARD, PROXY, CONTROLLER, *WAL_UNITS)
         if facts.release != release or _is_unit_older_than_file(name, CURRENT, facts)
     }
     # A restart can leave an old release running, however recently the process started.

@@ -8,8 +8,10 @@ from ipaddress import ip_address
 from flightmode.config import Config
 from flightmode.model.cache import PROXY as CACHE_PROXY
 from flightmode.model.cache import SENTINEL, SERVER
-from flightmode.provision.desired_state import DesiredHost, HostRole
+from flightmode.provision.desired_state import WAL_STORE, DesiredHost, HostRole
 from flightmode.provision.port_probe import PortProbeReport, ProbedPort
+
+_OF_WAL = "the copy of the WAL, without which the cluster works too"
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +101,8 @@ def _list_ports_between(config: Config, source: DesiredHost, target: DesiredHost
         yield ProbedPort(node.api_port), "the API"
         if target.role is HostRole.DATABASE and (source.role is HostRole.DATABASE or source.has_proxy):
             yield ProbedPort(node.postgres_port), "PostgreSQL"
+        if WAL_STORE in target.units and source.role is HostRole.DATABASE:
+            yield ProbedPort(node.wal_port), _OF_WAL
     if {SENTINEL, CACHE_PROXY} & {*source.units}:
         ports = target.cache_ports.items()
         yield from ((ProbedPort(port), "the cache") for port, unit in ports if unit in (SENTINEL, SERVER))
@@ -143,7 +147,10 @@ def judge_all_probes(needs: Sequence[RequiredPort], seen: Mapping[str, PortProbe
     for need in needs:
         source, target = need.source.name, need.target.name
         outcomes.append(judge_probe(need, numbers[source], seen[source], seen[target]))
-        pairs.setdefault((source, target), {}).setdefault(outcomes[-1], []).append(need)
+        if need.purpose != _OF_WAL:
+            pairs.setdefault((source, target), {}).setdefault(outcomes[-1], []).append(need)
+        elif outcomes[-1] not in (ProbeOutcome.OPEN, *UNKNOWN):
+            cautions.append(_describe_closed_ports([need], outcomes[-1]))
     for (source, target), found in pairs.items():
         need = next(iter(found.values()))[0]
         told = refusals if seen[source].is_new or seen[target].is_new else cautions

@@ -10,7 +10,7 @@ from flightmode.config import Config
 from flightmode.model.entry_controller_settings import HAPROXY
 from flightmode.model.host_process_releases import RELEASES
 from flightmode.provision.app_login_passwords import proxy_host
-from flightmode.provision.desired_state import ETC, DesiredHost
+from flightmode.provision.desired_state import ETC, WAL_UNITS, DesiredHost
 from flightmode.provision.hooks import load_host_hooks
 
 PYTHON = f"{RELEASES}/current/bin/python3"
@@ -51,7 +51,7 @@ except psycopg.Error as wrong:
 def render_service_check(config: Config, wanted: DesiredHost) -> str:
     """A shell command that prints a line for each thing that does not serve, and then `end`."""
     # Skip socket units: one may wait for the previous proxy to exit.  The proxy is probed directly.
-    units = [name for name in wanted.units if not name.endswith(".socket")]
+    units = [name for name in wanted.units if not name.endswith(".socket") and name not in WAL_UNITS]
     lines = [
         f"for unit in {' '.join(map(shlex.quote, units))}; do",
         '    state=$(systemctl show --property=ActiveState --value "$unit")',

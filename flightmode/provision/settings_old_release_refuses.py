@@ -38,6 +38,10 @@ def list_unknown_settings(config: Config, facts: HostFacts, release: str) -> tup
     guards = list_access_settings(config)
     if guards and facts.predates_access and facts.release == release:
         unfit += (f"runs a release that knows no {', '.join(guards)}: run `flightmode upgrade`",)
+    of_wal = ["[witness]"] if "witness" in config.model_fields_set else []
+    of_wal += [f"nodes.{name}.wal_port" for name, node in config.nodes.items() if "wal_port" in node.model_fields_set]
+    if of_wal and facts.predates_wal and facts.release == release:
+        unfit += (f"runs a release that knows no {', '.join(of_wal)}: run `flightmode upgrade`",)
     newer = _list_newer_settings(config)
     if newer and facts.app.predates_staging_site and facts.release == release != "":
         unfit += (f"runs a release that knows no {', '.join(newer)}: run `flightmode upgrade`",)

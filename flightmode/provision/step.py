@@ -72,6 +72,8 @@ class HostPlan:
     """`parts/app/operations/apply_app_settings.py` does this.  An upgrade leaves it undone."""
     firewall: str = ""
     """Words about a firewall there that is not ours, for an error.  Empty if it has none."""
+    cautions: tuple[str, ...] = ()
+    """What the operator should change, though the run goes on.  Each sentence continues after the name."""
     role: HostRole | None = field(default=None, compare=False)
     """Decides whose binaries the host may get.  A plan that installs a release must have it."""
 

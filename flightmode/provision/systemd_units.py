@@ -12,10 +12,12 @@ from flightmode.model.api_and_ssh_address import bracket_ipv6
 from flightmode.model.drill_fault import NODE_RUNNER, SOCKET_VARIABLE, fault_runner_socket
 from flightmode.model.member import NodeKind
 from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
+from flightmode.witness_wal.commands import send_arguments, serve_arguments
 
 PROXY_HOME = "/etc/flightmode/pooler"
 PROXY_RUN_DIR = "/run/flightmode-pooler"
 PROGRAM = "/opt/flightmode/current/bin/flightmode"
+WAL_PROGRAM = f"{PROGRAM}-wal"
 
 _WATCHDOG = "/dev/watchdog"
 _ETCD_DATA = Path("/var/lib/flightmode-etcd")
@@ -297,6 +299,46 @@ User={escape_specifiers(user)}
 ExecStart={PROGRAM} agent --stand-in --node {quote_argument(node)}
 TimeoutStartSec=infinity
 {_render_agent_options(config, node)}"""
+
+
+def wal_sender_unit(config: Config, node: str) -> str:
+    """Render the unit of a database node's sender.  Its user logs in to PostgreSQL, and reads the agent's order."""
+    places = locations_of(config, node)
+    sandbox = render_sandbox_options((places.tls_dir, places.secrets_dir, places.socket_dir), (places.run_dir,))
+    options = sandbox + NO_PRIVILEGES + OPENS_SECRETS
+    return _render_wal_unit("sends the WAL to the witness", config.postgres.user, send_arguments(config, node), options)
+
+
+def wal_store_unit(config: Config, node: str, user: str, listen_host: str) -> str:
+    """Render the unit of the witness's store."""
+    places = locations_of(config, node)
+    make = f"ExecStartPre=-/bin/mkdir -p -m 0700 {quote_argument(str(places.witness_wal_dir))}\n"
+    options = _BEHIND_FIREWALL + make + render_sandbox_options((places.tls_dir,), (places.state_dir,)) + NO_PRIVILEGES
+    return _render_wal_unit("keeps a copy of the WAL", user, serve_arguments(config, node, listen_host), options)
+
+
+def _render_wal_unit(what: str, user: str, arguments: Iterable[str], options: str) -> str:
+    """Commits may wait for either.  After a return to a release without the program, neither starts."""
+    return f"""[Unit]
+Description=Flightmode: {what}
+{_AFTER_NETWORK}After=flightmode-firewall.service
+Before=flightmode-fence.service
+ConditionFileIsExecutable={WAL_PROGRAM}
+{_ALWAYS}
+[Service]
+Type=simple
+User={escape_specifiers(user)}
+ExecStart={WAL_PROGRAM} {" ".join(map(quote_argument, arguments))}
+Restart=always
+RestartSec=1
+TimeoutStopSec=5
+Nice=-5
+CPUWeight=1000
+{options}ProtectProc=invisible
+
+[Install]
+WantedBy=multi-user.target
+"""
 
 
 FIREWALL_OFF = "nft delete table inet flightmode_firewall"

@@ -28,6 +28,7 @@ from flightmode.provision.desired_state import (
     STAND_IN,
     STATE,
     UNITS,
+    WAL_UNITS,
     DesiredHost,
     HostRole,
 )
@@ -57,6 +58,8 @@ def plan_uninstall(wanted: DesiredHost, found: Collection[str] = ()) -> HostPlan
     if wanted.role is not HostRole.APP:
         # Stop it before the agent, or it would continue in the agent's place.
         units = (STAND_IN, *units)
+        # flightmode.toml may have lost its witness since.
+        units += tuple(each for each in WAL_UNITS if each not in units)
     files = [f"{UNITS}/{name}" for name in sorted(units)]
     ours = [*files, ETCD_DROP_INS, KERNEL, LOGROTATE, LOGROTATE_TIMES, ETC, f"{STATE}-etcd"]
     ours += [f"{STATE}/backup", RELEASES, "/run/flightmode", "/usr/local/bin/flightmode"]
@@ -183,6 +186,7 @@ rm -f {state}/journal.jsonl {state}/journal.jsonl.[0-9]*
 rm -f {state}/postgres.log {state}/postgres.log.[0-9]*
 [ ! -d {state}/record ] || find {state}/record -maxdepth 1 -name 'record.sqlite*' -delete
 [ ! -d {state}/record ] || [ -L {state}/record ] || rmdir --ignore-fail-on-non-empty {state}/record
+[ ! -d {state}/wal ] || [ -L {state}/wal ] || rmdir --ignore-fail-on-non-empty {state}/wal
 [ ! -d {state} ] || rmdir --ignore-fail-on-non-empty {state}
 for path in {state}/* {state}-etcd.* {f"{data} {data}.*" if data_dir else ""}; do
     [ ! -e "$path" ] || echo "$path"

@@ -125,7 +125,7 @@ def try_cells(me: Founder, conninfo: str, deputy_password: str) -> dict[str, set
 def check_sandboxes(me: Founder) -> None:
     """systemd's own score, the agent's children, and the application's way out."""
     node = me.primary
-    for unit in ("agent", "steward", "proxy", "etcd"):
+    for unit in ("agent", "steward", "proxy", "etcd", "wal-sender"):
         said = me.hosts.ssh(node, f"systemd-analyze security flightmode-{unit} | tail -n 1")
         print(said.strip())
         assert float(re.findall(r": ([\d.]+)", said)[0]) < 4

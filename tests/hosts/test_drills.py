@@ -121,7 +121,7 @@ def a_killed_command_changes_nothing(me: Founder) -> None:
     assert (last["verdict"], last["figures"]["rows_lost"]) == ("passed", 0), last
     assert me.primary != target
     journal = me.hosts.ssh(target, "journalctl --identifier=systemd --output=cat")
-    for name in ("steward", "agent", "fence", "etcd"):
+    for name in ("steward", "agent", "fence", "etcd", "wal-sender"):
         assert f"flightmode-{name}.service: Main process exited, code=killed, status=9" in journal
 
 

@@ -87,7 +87,7 @@ async def net(tmp_path: Path) -> AsyncIterator[Net]:
 async def test_open_ports_pass_and_every_pair_is_timed(net: Net) -> None:
     for _ in range(2):
         trips = await net.check()
-        assert net.said[0] == "ports between the machines: 37 of 37 open"
+        assert net.said[0] == "ports between the machines: 39 of 39 open"
     assert len(trips) == 9
     assert all(each.samples_ms and min(each.samples_ms) > 0 for each in trips)
 

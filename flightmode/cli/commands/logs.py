@@ -63,6 +63,7 @@ def logs(
     proxy: Annotated[bool, _make_flag("proxy", "the database proxy")] = False,
     cache: Annotated[bool, _make_flag("cache", "the cache")] = False,
     etcd: Annotated[bool, _make_flag("etcd", "etcd")] = False,
+    wal: Annotated[bool, _make_flag("wal", "the copy of the WAL to the witness")] = False,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Show new lines until Ctrl-C.")] = False,
     since: Since = None,
     lines: Lines = None,
@@ -76,7 +77,7 @@ def logs(
     """
     flags = {"app": app or staging or worker is not None, "jobs": jobs, "postgres": postgres}
     flags |= {"fence": fence, "steward": steward, "entry": entry, "proxy": proxy}
-    flags |= {"cache": cache, "etcd": etcd}
+    flags |= {"cache": cache, "etcd": etcd, "wal": wal}
     chosen = [name for name, is_set in flags.items() if is_set] or ["agent"]
     if chosen[1:]:
         text = f"choose only one of these logs: {', '.join(chosen)}"

@@ -15,7 +15,7 @@ from flightmode.model.app_paths import STAGING
 from flightmode.model.entry_controller_settings import CONTROLLER, HAPROXY
 from flightmode.model.member import NodeKind
 from flightmode.operations.logs import postgres_file
-from flightmode.provision.desired_state import AGENT, ETCD, FENCE, PROXY, STEWARD
+from flightmode.provision.desired_state import AGENT, ETCD, FENCE, PROXY, STEWARD, WAL_UNITS
 from flightmode.remote.system_python import module_source_argv
 
 ANCHOR: Final = b"anchor "
@@ -59,6 +59,7 @@ def find_source(config: Config, name: str, worker: str | None = None) -> LogSour
         "agent": (nodes, (AGENT,)),
         "steward": (nodes, (STEWARD,)),
         "etcd": (nodes, (ETCD,)),
+        "wal": (nodes, WAL_UNITS),
         "fence": (databases, (FENCE,)),
         "postgres": (databases, ()),
         "proxy": (proxies or databases, (PROXY,)),

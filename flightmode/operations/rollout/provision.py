@@ -278,6 +278,8 @@ async def _connect_and_plan(
         report(f"checking {', '.join(names)} and building the Flightmode packages")
         release = await asyncio.to_thread(build_release)
         plans = await plan_all_hosts(config, hosts, remotes, release)
+        for words in (f"{each.name} {words}" for each in plans for words in each.cautions):
+            report(Caution(words))
         await check_etcd_data_present(cluster_dir, known, remotes)
         await check_ports(config, hosts, remotes, report)
         plans = await plan_locales(config, plans, remotes, report)

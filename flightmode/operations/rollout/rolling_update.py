@@ -38,7 +38,7 @@ from flightmode.operations.local.progress_events import Report
 from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, end_drains, finish_rollout
 from flightmode.provision.apply import prepare_release_for_plans, run_plans
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired_state import WAL_UNITS, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import HostPlan
@@ -178,7 +178,7 @@ class RollingUpdate:
         The next machine's etcd must not stop before this one serves.
         Raises StepFailed, RequestUnfinished.
         """
-        services = tuple(name for name in host.units if name.endswith(".service"))
+        services = tuple(name for name in host.units if name.endswith(".service") and name not in WAL_UNITS)
         units = " ".join(services)
         all_active = f"for unit in {units}; do systemctl is-active $unit; done"
         command = f"timeout {self._wait_s:.0f} sh -c {shlex.quote(_render_wait_for_units(services))}"

@@ -9,16 +9,17 @@ from flightmode.model.host_process_releases import AGENT, PROXY
 from flightmode.operations.checks.node_identity import check_no_node_moved
 from flightmode.operations.checks.verify_running_releases import read_running_releases, verify_release
 from flightmode.operations.checks.wait_for_proxy_reports import wait_for_proxies
+from flightmode.operations.checks.witness_wal_port import warn_of_unreachable_store
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress_events import Report
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
 from flightmode.operations.rollout.close_etcd_to_apps import close_etcd_to_apps
 from flightmode.operations.rollout.rolling_update import RollingUpdate, find_primary
 from flightmode.operations.rollout.signing_key_rotation import require_signed_orders
 from flightmode.provision import apt_upgrade
 from flightmode.provision.apply import plan_all_hosts, run_plans
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired_state import WAL_SENDER, DesiredHost
 from flightmode.provision.plan import HostPlan, proxy_takeover_step
 from flightmode.provision.probe_process_releases import HostProcesses
 from flightmode.provision.release.wheels import NOTHING_NEW, build_release
@@ -41,9 +42,13 @@ async def prepare_release_upgrade(
     await find_primary(cluster_dir)
     report("building the Flightmode packages")
     release = await asyncio.to_thread(build_release)
+    warned = set[str]()
 
     async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:
         plans = await plan_all_hosts(cluster_dir.config, hosts, remotes, release, fence_too=True)
+        for words in sorted({f"{each.name} {words}" for each in plans for words in each.cautions} - warned):
+            warned.add(words)
+            report(Caution(words))
         return [replace(each, app=AppWork.NOTHING) for each in plans]
 
     return RollingUpdate(cluster_dir, planner, release, wait_s=wait_s, report=report), release.name
@@ -92,6 +97,9 @@ async def upgrade_and_verify(
     await verify_release(cluster_dir, [rolling.desired_host(name) for name in cluster_dir.machines], release, report)
     steps += await require_signed_orders(cluster_dir, wait_s, report)
     await wait_for_proxies(cluster_dir, cluster_dir.machines, wait_s, report)
+    senders = [each for each in map(rolling.desired_host, cluster_dir.config.nodes) if WAL_SENDER in each.units]
+    async with connect_to_hosts(cluster_dir, senders) as remotes:
+        await warn_of_unreachable_store(cluster_dir.config, remotes, report)
     return steps
 
 

@@ -1,4 +1,4 @@
-"""The two compiled parts of Flightmode, and the kinds of host that can run them.  Pure."""
+"""The compiled parts of Flightmode, and the kinds of host that can run them.  Pure."""
 
 import io
 import re
@@ -9,8 +9,10 @@ from typing import Self
 
 from flightmode.provision.supported_distros import SYSTEMS
 
-EXTENSION, FENCE = "lib_native.so", "flightmode-fence"
+EXTENSION, FENCE, WAL = "lib_native.so", "flightmode-fence", "flightmode-wal"
 """The names that cargo gives them."""
+OUTPUTS = (EXTENSION, FENCE, WAL)
+"""In the order of the fields of `Binaries`."""
 
 _PROCESSORS = {"x86_64": (62, b"/lib64/ld-linux-x86-64.so.2"), "aarch64": (183, b"/lib/ld-linux-aarch64.so.1")}
 """The `e_machine` of an ELF header (elf(5)), and the path of the dynamic loader."""
@@ -50,35 +52,36 @@ KINDS = tuple(
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Binaries:
-    """The proxy's extension module and the fence.  Both serve every Python from 3.11 on."""
+    """The proxy's extension module, the fence and `flightmode-wal`.  They serve every Python from 3.11 on."""
 
     extension: bytes
     fence: bytes
+    wal: bytes
 
     def can_run_on(self, kind: HostPlatform) -> bool:
-        """Whether such a host can run both.
+        """Whether such a host can run them all.
 
         The files themselves decide.  A wheel's tag `linux_x86_64` does not say that it was built
         with musl, on NixOS, or with a newer glibc than the host's.
         """
         machine, loader = _PROCESSORS[kind.machine]
-        for content in (self.extension, self.fence):
+        for content in (self.extension, self.fence, self.wal):
             if content[:4] != b"\x7fELF" or int.from_bytes(content[18:20], "little") != machine:
                 return False
             needed = [int(minor) for minor in re.findall(rb"\0GLIBC_2\.(\d+)", content)]
             if not needed or max(needed) > kind.glibc_version:
                 return False
-        return b"\0" + loader + b"\0" in self.fence
+        return all(b"\0" + loader + b"\0" in program for program in (self.fence, self.wal))
 
     def to_tar(self) -> bytes:
-        """Return a tar archive of both."""
-        return tar({EXTENSION: self.extension, FENCE: self.fence})
+        """Return a tar archive of them."""
+        return tar({EXTENSION: self.extension, FENCE: self.fence, WAL: self.wal})
 
     @classmethod
     def from_tar(cls, archive: bytes) -> Self:
         """The reverse of `to_tar`."""
         files = untar(archive)
-        return cls(files[EXTENSION], files[FENCE])
+        return cls(*(files[name] for name in OUTPUTS))
 
 
 def tar(files: Mapping[str, bytes]) -> bytes:

@@ -1,4 +1,4 @@
-"""Compiles the proxy and the fence on this machine, if Flightmode runs from a checkout."""
+"""Compiles Flightmode's Rust on this machine, if Flightmode runs from a checkout."""
 
 import os
 import platform
@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from flightmode.errors import RequestWrong, StepFailed
-from flightmode.provision.release.binaries_and_platforms import EXTENSION, FENCE, Binaries, HostPlatform
+from flightmode.provision.release.binaries_and_platforms import OUTPUTS, Binaries, HostPlatform
 from flightmode.provision.release.read_installed_source import Files, read_cargo_workspace
 
 PROFILE = "SETUPTOOLS_RUST_CARGO_PROFILE"
@@ -27,8 +27,8 @@ def chosen_profile() -> str:
 
 
 def cargo_argv(profile: str) -> list[str]:
-    """Return the command that compiles both parts, in the workspace's directory."""
-    packages = ["--package", "flightmode-py", "--package", "flightmode-fence"]
+    """Return the command that compiles all parts, in the workspace's directory."""
+    packages = ["--package", "flightmode-py", "--package", "flightmode-fence", "--package", "flightmode-wal"]
     return ["cargo", "build", "--locked", "--profile", profile, "--target-dir", "target", *packages]
 
 
@@ -48,7 +48,7 @@ def can_compile_locally_for(kind: HostPlatform) -> bool:
 
 def compile_locally(checkout: Path, sources: Files, profile: str) -> Binaries:
     """Compile in the checkout, which must still have these sources.  Raises StepFailed."""
-    outputs = [checkout / cargo_output_dir(profile) / name for name in (EXTENSION, FENCE)]
+    outputs = [checkout / cargo_output_dir(profile) / name for name in OUTPUTS]
     # Otherwise old binaries could pass for new ones.  Cargo links them again, even if up to date.
     for path in outputs:
         path.unlink(missing_ok=True)

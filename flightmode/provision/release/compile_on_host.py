@@ -1,4 +1,4 @@
-"""Has one host compile the proxy and the fence, with its distribution's Rust.
+"""Has one host compile Flightmode's Rust, with its distribution's Rust.
 
 The host may serve clients meanwhile.  So cargo runs in a systemd unit with the lowest priority and
 a memory limit, and the kernel kills it first if memory runs out.  The unit outlives a lost SSH
@@ -20,7 +20,7 @@ from dataclasses import dataclass
 
 from flightmode.errors import HostUnfit, StepFailed
 from flightmode.provision.apt_install import UPDATE, locked_apt_command
-from flightmode.provision.release.binaries_and_platforms import EXTENSION, FENCE, Binaries, HostPlatform, tar
+from flightmode.provision.release.binaries_and_platforms import OUTPUTS, Binaries, HostPlatform, tar
 from flightmode.provision.release.cargo import cargo_argv, cargo_output_dir
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.supported_distros import NAMED, SYSTEMS, DistroRelease
@@ -130,12 +130,12 @@ async def compile_on_host(
     status, log = await _wait_for_build(builder, remote, home, unit, tell)
     if status != "0":
         raise StepFailed(_describe_build_failure(builder, status, log, home))
-    fetch = f"tar -cz -C {home}/target {EXTENSION} {FENCE} >{home}/result"
+    fetch = f"tar -cz -C {home}/target {' '.join(OUTPUTS)} >{home}/result"
     encoded = await _run_or_fail(builder, remote, f"{fetch} && base64 {home}/result")
     try:
         binaries = Binaries.from_tar(base64.b64decode(encoded))
     except (KeyError, ValueError, tarfile.TarError):
-        raise StepFailed(f"{builder.name}'s build did not leave two plain files") from None
+        raise StepFailed(f"{builder.name}'s build did not leave three plain files") from None
     if not binaries.can_run_on(builder.kind):
         raise StepFailed(f"{builder.name} compiled programs that do not fit {builder.kind}")
     return binaries
@@ -154,7 +154,7 @@ def _render_build_script(system: DistroRelease, profile: str, jobs: int) -> str:
 export CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=100 CARGO_TERM_COLOR=never
 export RUSTC=/usr/bin/rustc{system.rust_suffix}
 /usr/bin/{cargo}{system.rust_suffix} {shlex.join(arguments)} --jobs {jobs} &&
-    cp {cargo_output_dir(profile)}/{EXTENSION} {cargo_output_dir(profile)}/{FENCE} target/
+    cp {" ".join(f"{cargo_output_dir(profile)}/{name}" for name in OUTPUTS)} target/
 printf "\\n{_ENDED}%s\\n" $?
 """
 
@@ -180,7 +180,7 @@ install -d -m 700 {BUILDS}
 mkdir -p {home}/target {home}/cargo
 cd {home}
 tar -x --warning=no-timestamp
-rm -rf log target/{EXTENSION} target/{FENCE}
+rm -rf log {" ".join(f"target/{name}" for name in OUTPUTS)}
 chmod -R a+rwX target cargo
 {render_systemd_run(f"{home}/log", *properties)} --unit={unit} /bin/sh build.sh"""
 

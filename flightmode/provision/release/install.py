@@ -21,7 +21,7 @@ def unpack_command(release: str) -> str:
     """Return a shell command that installs a tar of wheels, and makes the release the current one.
 
     It needs no package index, and ignores the host's pip settings, which could offer other wheels.
-    A release whose proxy or fence does not run never becomes current.
+    A release whose compiled parts do not all run never becomes current.
     The previous release stays.  Older ones are removed, unless something still runs from them, as a
     fence may for years.  A complete release is not installed again.  A damaged current one is
     installed beside itself, because it may be in use.  The command takes the lock only after the
@@ -61,6 +61,7 @@ if ! whole "$home"; then
         --no-cache-dir --disable-pip-version-check --pre --find-links "$0" flightmode
     "$home/bin/python3" -I -c "import flightmode._native"
     "$home/bin/flightmode-fence" --version >/dev/null
+    "$home/bin/flightmode-wal" --help >/dev/null
     sync -f "$home"
     : > "$home/{COMPLETE}"
     sync -f "$home"

@@ -13,7 +13,7 @@ from importlib.metadata import Distribution
 from pathlib import Path
 
 from flightmode import version
-from flightmode.provision.release.binaries_and_platforms import FENCE, Binaries
+from flightmode.provision.release.binaries_and_platforms import FENCE, WAL, Binaries
 
 Files = Mapping[str, bytes]
 """Contents by relative path."""
@@ -98,11 +98,15 @@ def _read_package_metadata(installed: Distribution, number: str) -> Files:
     return {name: text.encode() for name, text in texts.items() if text is not None}
 
 
-def _find_installed_binaries(package: Path, installed: Distribution) -> Binaries | None:
-    recorded = [Path(str(each.locate())) for each in installed.files or () if each.name == FENCE]
+def _find_installed_program(package: Path, installed: Distribution, name: str) -> Path | None:
+    recorded = [Path(str(each.locate())) for each in installed.files or () if each.name == name]
     # `pip install --target` puts programs beside the package, and records another place.
-    fences = [path for path in (package.parent / "bin" / FENCE, *recorded) if path.is_file()]
+    return next((path for path in (package.parent / "bin" / name, *recorded) if path.is_file()), None)
+
+
+def _find_installed_binaries(package: Path, installed: Distribution) -> Binaries | None:
+    fence, wal = (_find_installed_program(package, installed, name) for name in (FENCE, WAL))
     extensions = sorted(package.glob("_native*.so"))
-    if not fences or not extensions:
+    if fence is None or wal is None or not extensions:
         return None
-    return Binaries(extensions[0].read_bytes(), fences[0].read_bytes())
+    return Binaries(extensions[0].read_bytes(), fence.read_bytes(), wal.read_bytes())

@@ -19,7 +19,7 @@ import flightmode
 from flightmode.errors import RequestWrong, StepFailed, shell_quote
 from flightmode.provision.desired_state import HostRole
 from flightmode.provision.release import cache
-from flightmode.provision.release.binaries_and_platforms import FENCE, Binaries, HostPlatform, tar, untar
+from flightmode.provision.release.binaries_and_platforms import FENCE, WAL, Binaries, HostPlatform, tar, untar
 from flightmode.provision.release.cargo import chosen_profile
 from flightmode.provision.release.download_dependency_wheels import download_wheels, list_lock_mismatches
 from flightmode.provision.release.package_lock import LOCK, parse_lock
@@ -153,20 +153,21 @@ def _read_prebuilt_binaries(wheel: Path, source: ReleaseSource) -> Binaries:
             files = {name: archive.read(name) for name in archive.namelist() if name[-1] != "/"}
     except (OSError, zipfile.BadZipFile) as wrong:
         raise refused(f"can't be read as a wheel ({wrong})") from None
-    fences = [name for name in files if name.endswith(f".data/scripts/{FENCE}")]
-    if not fences or _IN_WHEEL not in files:
+    programs = {name.partition(".data/scripts/")[2]: content for name, content in files.items()}
+    if FENCE not in programs or _IN_WHEEL not in files:
         raise refused("lacks the compiled proxy and fence")
-    if extract_rust_files(files) != source.rust_files:
+    if WAL not in programs or extract_rust_files(files) != source.rust_files:
         raise refused(f"was built from other Rust sources than this Flightmode ({source.version})")
-    return Binaries(files[_IN_WHEEL], files[fences[0]])
+    return Binaries(files[_IN_WHEEL], programs[FENCE], programs[WAL])
 
 
 def _build_wheel(source: ReleaseSource, binaries: Binaries, machine: str) -> Files:
     """Return Flightmode's wheel under its file name (PyPA, "Binary distribution format")."""
     stem, tag = f"flightmode-{source.version}", f"cp311-abi3-linux_{machine}"
-    fence, record = f"{stem}.data/scripts/{FENCE}", f"{stem}.dist-info/RECORD"
+    programs = {f"{stem}.data/scripts/{FENCE}": binaries.fence, f"{stem}.data/scripts/{WAL}": binaries.wal}
+    record = f"{stem}.dist-info/RECORD"
     header = f"Wheel-Version: 1.0\nGenerator: flightmode\nRoot-Is-Purelib: false\nTag: {tag}\n"
-    files = {**source.package, _IN_WHEEL: binaries.extension, fence: binaries.fence}
+    files = {**source.package, _IN_WHEEL: binaries.extension, **programs}
     for name, content in {**source.about, "WHEEL": header.encode()}.items():
         files[f"{stem}.dist-info/{name}"] = content
     lines = [f'"{name}",{_wheel_record_hash(content)},{len(content)}\n' for name, content in files.items()]
@@ -175,7 +176,7 @@ def _build_wheel(source: ReleaseSource, binaries: Binaries, machine: str) -> Fil
     with zipfile.ZipFile(buffer, "w") as archive:
         for name, content in files.items():
             info = zipfile.ZipInfo(name)
-            info.external_attr = (0o100755 if name == fence else 0o100644) << 16
+            info.external_attr = (0o100755 if name in programs else 0o100644) << 16
             archive.writestr(info, content, zipfile.ZIP_DEFLATED)
     return {f"{stem}-{tag}.whl": buffer.getvalue()}
 

@@ -103,6 +103,7 @@ def test_our_roles_enter_from_the_peers_only_and_encrypted() -> None:
     lines = settings.render_hba(CONFIG, admit=True).splitlines()
     ours = [line for line in lines if "flightmode_replication" in line]
     assert ours == [
+        "local replication flightmode_replication peer map=flightmode",
         "hostssl replication flightmode_replication 10.0.0.2/32 scram-sha-256",
         "hostssl replication flightmode_replication fd00::3/128 scram-sha-256",
         "host all flightmode_replication,flightmode_rewind,flightmode_monitor,flightmode_stand_in,"

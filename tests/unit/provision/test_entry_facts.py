@@ -12,7 +12,7 @@ from flightmode.model.entry_controller_settings import CONTROLLER, DIRECTORY, HA
 from flightmode.model.optional_part_host_facts import EntryHostFacts, PortHolder
 from flightmode.parts.entry.provision import host_facts
 from flightmode.provision import probe_process_releases, service_health_scripts, ufw_and_firewalld
-from flightmode.provision.desired_state import AGENT, PROXY, PROXY_SOCKET, STEWARD, UNITS, DesiredHost
+from flightmode.provision.desired_state import AGENT, PROXY, PROXY_SOCKET, STEWARD, UNITS, WAL_SENDER, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import FileState, HostFacts
 from flightmode.provision.plan import TAKEOVER, HostPlan, plan_host_steps, summarize_plans
@@ -108,7 +108,7 @@ def test_nothing_but_a_start_ever_touches_haproxy() -> None:
 
 def test_a_new_release_replaces_the_controller_and_a_node_s_proxy_last() -> None:
     others, proxy = split_off_proxy_takeover(planned("ams", running("ams"), "newer"))
-    assert others.step_titles[1:] == [f"restart {each}" for each in (AGENT, STEWARD, CONTROLLER)]
+    assert others.step_titles[1:] == [f"restart {each}" for each in (AGENT, STEWARD, CONTROLLER, WAL_SENDER)]
     assert proxy.step_titles == [TAKEOVER]
 
 

@@ -22,7 +22,7 @@ from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
 from flightmode.parts.app.provision.firewall import render_guard_script
 from flightmode.parts.app.provision.units import SLICE
 from flightmode.pki import CertificateAuthority, write_private
-from flightmode.provision.desired_state import AGENT, PROXY, STAND_IN, STEWARD, UNITS, DesiredHost
+from flightmode.provision.desired_state import AGENT, PROXY, STAND_IN, STEWARD, UNITS, WAL_SENDER, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import FileState, HostFacts
 from flightmode.provision.host_file_bundle import load_host_bundle
@@ -82,7 +82,7 @@ def test_only_the_agent_and_the_steward_can_open_the_secrets(toml: Path) -> None
     units = list_contents(host, UNITS)
     for line in (f"SupplementaryGroups={NODE_GROUP}", f"AmbientCapabilities={SHIELD}"):
         have_it = {name for name, text in units.items() if line.encode() in text}
-        assert have_it == {AGENT, STAND_IN, STEWARD}
+        assert have_it == {AGENT, STAND_IN, STEWARD, WAL_SENDER}
     assert f"\nUser={PROXY_USER}\n".encode() in units[PROXY]
     assert set(list_contents(host, f"{PROXY_HOME}/secrets")) == {"app"}
 

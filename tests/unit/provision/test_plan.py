@@ -130,6 +130,7 @@ def test_a_bare_database_host_gets_everything_and_debian_s_services_never_start(
         "flightmode-staging.socket",
         "flightmode-fault.socket",
         "flightmode-steward.service",
+        "flightmode-wal-sender.service",
     ]
 
 
@@ -171,7 +172,7 @@ def test_members_of_etcd_restart_one_after_the_other_and_are_waited_for() -> Non
 
 
 WRITTEN_S = 1_764_000_000.0
-AGENT, STEWARD = (f"restart flightmode-{name}.service" for name in ("agent", "steward"))
+AGENT, STEWARD, SENDER = (f"restart flightmode-{name}.service" for name in ("agent", "steward", "wal-sender"))
 
 
 @pytest.mark.parametrize(
@@ -180,7 +181,8 @@ AGENT, STEWARD = (f"restart flightmode-{name}.service" for name in ("agent", "st
         ("/etc/flightmode/flightmode.toml", [AGENT, STEWARD]),
         ("/etc/flightmode/tls/node.crt", [AGENT, STEWARD]),
         ("/etc/flightmode/etcd-tls/node.crt", ["restart flightmode-etcd.service"]),
-        ("/opt/flightmode/current", [AGENT, STEWARD]),
+        ("/opt/flightmode/current", [AGENT, STEWARD, SENDER]),
+        ("/etc/flightmode/tls/ca.crt", [AGENT, STEWARD, SENDER]),
         ("/etc/flightmode/firewall.nft", ["reload flightmode-firewall.service"]),
     ],
 )
@@ -204,7 +206,7 @@ def test_no_file_makes_a_fence_begin_anew() -> None:
     told = titles("ams", replace(done(host), written_s=written_s, began_s=began_s))
     first = ["reload flightmode-firewall.service", "restart flightmode-etcd.service"]
     sockets = ["restart flightmode-staging.socket", "restart flightmode-fault.socket"]
-    assert told == [*first, AGENT, *sockets, STEWARD]
+    assert told == [*first, AGENT, *sockets, STEWARD, SENDER]
 
 
 def test_a_unit_that_was_written_and_not_read_by_systemd_is_read_by_the_next_run() -> None:
@@ -235,7 +237,7 @@ def test_a_key_and_its_certificate_are_put_in_place_in_one_step(name: str) -> No
 
 def test_another_release_restarts_what_can_be_restarted() -> None:
     older = replace(done(want("ams")), release="0.0.9-old")
-    assert titles("ams", older) == [f"install {RELEASE}", AGENT, STEWARD]
+    assert titles("ams", older) == [f"install {RELEASE}", AGENT, STEWARD, SENDER]
 
 
 def test_a_service_that_has_stopped_is_started() -> None:
@@ -357,7 +359,7 @@ def test_what_is_to_be_done_is_told_once_for_all_hosts() -> None:
     assert "start flightmode-fence.service: ams" in lines
     older = replace(done(want("ams")), release="0.0.9-old")
     told = summarize_plans([planned("ams", older)])
-    assert told[-2:] == [f"{STEWARD}: ams", f"{AGENT}, one host after the other: ams"]
+    assert told[-3:] == [f"{STEWARD}: ams", f"{SENDER}: ams", f"{AGENT}, one host after the other: ams"]
 
 
 # ------------------------------------------------------------------------------ the script

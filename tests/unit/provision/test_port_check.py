@@ -20,7 +20,7 @@ def test_each_machine_needs_only_the_ports_that_it_uses() -> None:
         found.setdefault(f"{each.source.name} {each.target.name}", []).append(str(each.port))
     of_nodes = ["8009/tcp", "8009/udp", "2379/tcp", "2380/tcp", "8008/tcp"]
     assert found["ams fra"] == found["fra ams"] == [*of_nodes, "5432/tcp"]
-    assert found["ams wit"] == found["wit ams"] == of_nodes
+    assert (found["ams wit"], found["wit ams"]) == ([*of_nodes, "8010/tcp"], of_nodes)
     assert (found["web ams"], found["web wit"]) == (["8008/tcp", "5432/tcp"], ["8008/tcp"])
     assert len(found) == 9
 

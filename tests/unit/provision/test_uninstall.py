@@ -150,7 +150,8 @@ def test_a_socket_is_closed_before_what_it_would_start_again() -> None:
     text = plan_uninstall(want("web")).steps[0].command
     assert "for unit in flightmode-proxy.socket flightmode-proxy.service; do" in text
     text = plan_uninstall(want("ams")).steps[0].command
-    last_first = (f"flightmode-{n}.service" for n in ("steward", "agent", "fence", "etcd", "firewall"))
+    names = ("wal-sender", "steward", "agent", "fence", "etcd", "firewall", "wal-store")
+    last_first = (f"flightmode-{name}.service" for name in names)
     first = "flightmode-agent-stand-in.service flightmode-staging.socket flightmode-fault.socket"
     assert f"for unit in {first} {' '.join(last_first)}; do" in text
 

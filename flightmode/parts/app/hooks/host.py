@@ -5,7 +5,7 @@ from dataclasses import replace
 from flightmode.parts.app.provision import plan, removal
 from flightmode.parts.app.provision.desired_state import add_app, add_environment
 from flightmode.parts.app.provision.facts import SCRIPT, parse_app_facts
-from flightmode.parts.app.provision.firewall import add_app_firewall
+from flightmode.parts.app.provision.firewall import add_app_firewall, guard_host_ports
 from flightmode.parts.app.provision.staging_site_state import add_staging_site
 from flightmode.parts.app.provision.worker_monitoring import add_worker_watch
 from flightmode.provision.hooks import HostHooks, StateStage, UninstallStage
@@ -20,7 +20,9 @@ HOOKS = HostHooks(
     },
     render_facts=lambda _host: SCRIPT,
     parse_facts=lambda facts, answer: replace(facts, app=parse_app_facts(answer)),
-    adapt_state=plan.merge_idle_app_files,
+    adapt_state=lambda config, host, facts, release: plan.merge_idle_app_files(
+        config, guard_host_ports(host), facts, release
+    ),
     plan_removal=removal.plan_site_removal,
     plan_after_start=plan.plan_app_steps,
     finish_plan=lambda made, host, facts: replace(made, app=plan.find_remaining_work(host, facts)),

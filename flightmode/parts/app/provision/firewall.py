@@ -17,6 +17,7 @@ from flightmode.provision.systemd_units import quote_argument
 GUARD: Final = "flightmode-guard.service"
 RULES: Final = f"{app_paths.DIRECTORY}/firewall.nft"
 _TABLE: Final = "inet flightmode_app"
+_DENY: Final = "SocketBindDeny=tcp:"
 _LOAD: Final = f"/usr/sbin/nft -f {RULES}"
 
 REMOVAL: Final = f"""[ ! -e {UNITS}/{GUARD} ] || systemctl disable --quiet --now {GUARD}
@@ -29,16 +30,21 @@ def add_app_firewall(_config: Config, host: DesiredHost, _: HostBundle) -> Desir
     """Add the rules and their unit.  All parts that have ports must be there already."""
     if not host.app_files:
         return host
-    ports = sorted({*host.ports, *host.entry_ports, *host.cache_ports})
-    denied = "".join(f"SocketBindDeny=tcp:{each}\n" for each in ports).encode()
-    limits = f"{UNITS}/{SLICE}"
-    files = (
-        *(replace(each, content=each.content + denied) if each.path == limits else each for each in host.files),
-        DesiredFile(RULES, render_rules(ports).encode(), PUBLIC, (GUARD,), judge="nft -c -f -"),
-        *unit_files({GUARD: _render_unit(ports)}),
-    )
+    files = (*host.files, DesiredFile(RULES, b"", PUBLIC, (GUARD,), judge="nft -c -f -"), *unit_files({GUARD: ""}))
     packages = tuple(dict.fromkeys((*host.packages, "nftables", "iproute2")))
-    return replace(host, packages=packages, files=files, units=(*host.units, GUARD))
+    return guard_host_ports(replace(host, packages=packages, files=files, units=(*host.units, GUARD)))
+
+
+def guard_host_ports(host: DesiredHost) -> DesiredHost:
+    """Write the host's ports into the guard's files.  A plan may have left a port to the application."""
+    if GUARD not in host.units:
+        return host
+    ports = sorted({*host.ports, *host.entry_ports, *host.cache_ports})
+    texts = {RULES: render_rules(ports), f"{UNITS}/{GUARD}": _render_unit(ports)}
+    for limits in (each for each in host.files if each.path == f"{UNITS}/{SLICE}"):
+        texts[limits.path] = limits.content.decode().partition(_DENY)[0] + "".join(f"{_DENY}{n}\n" for n in ports)
+    files = (replace(each, content=texts[each.path].encode()) if each.path in texts else each for each in host.files)
+    return replace(host, files=tuple(files))
 
 
 def render_rules(ports: list[int]) -> str:

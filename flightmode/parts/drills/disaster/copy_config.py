@@ -57,6 +57,7 @@ LEFT_OUT: Final = frozenset(
         "postgres.staging_user",
         "timing",
         "guards",
+        "witness",
         "tls",
         "secrets",
         "paths",

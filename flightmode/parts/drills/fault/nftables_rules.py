@@ -15,7 +15,7 @@ REMOVE: Final = f"add table {TABLE}; delete table {TABLE}"
 def render_isolation_rules(config: "Config", node: str) -> str:
     """Render rules that drop nothing until `render_timed_isolation` fills their set.
 
-    They silence the node's own ports, and keep it from the others' etcd and heartbeats.  SSH, a web
+    They silence the node's own ports, and keep it from the others' etcd, heartbeats and WAL store.  SSH, a web
     entry and the cache are left alone, and a proxy on this machine still reaches the other nodes.
     """
     me = config.nodes[node]
@@ -28,6 +28,13 @@ def render_isolation_rules(config: "Config", node: str) -> str:
             ports = _format_port_set({other.etcd_client_port, other.etcd_peer_port, other.heartbeat_port})
             inward.append(f"{family} saddr {{ {other.host} }} th sport {ports}")
             outward.append(f"{family} daddr {{ {other.host} }} th dport {ports}")
+            # Only between the nodes, because another program may have that port.
+            if other.kind is NodeKind.WITNESS:
+                inward.append(f"{family} saddr {{ {other.host} }} th sport {other.wal_port}")
+                outward.append(f"{family} daddr {{ {other.host} }} th dport {other.wal_port}")
+            elif me.kind is NodeKind.WITNESS:
+                inward.append(f"{family} saddr {{ {other.host} }} th dport {me.wal_port}")
+                outward.append(f"{family} daddr {{ {other.host} }} th sport {me.wal_port}")
     return f"""# Made by `flightmode provision`.  Only a drill loads it.
 table {TABLE}
 delete table {TABLE}

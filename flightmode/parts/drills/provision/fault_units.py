@@ -25,6 +25,7 @@ from flightmode.provision.desired_state import (
     STAND_IN,
     STEWARD,
     UNITS,
+    WAL_UNITS,
     DesiredFile,
     DesiredHost,
     HostBundle,
@@ -35,6 +36,8 @@ from flightmode.provision.systemd_units import escape_specifiers, quote_argument
 
 RULES: Final = f"{ETC}/fault.nft"
 
+_ANY_WAL_UNIT: Final = "flightmode-wal-*.service"
+"""A node may have none.  systemctl fails for a missing unit, but not for a pattern without a match."""
 _MARKER: Final = "/run/%n.on"
 """Each connection has a unit of its own name, so one that only looks undoes nothing."""
 _HUNG_AFTER_S: Final = LONGEST_S + 30
@@ -71,10 +74,10 @@ def _runners_for_host(host: DesiredHost) -> list[_Runner]:
     found = []
     if host.role is HostRole.DATABASE:
         faults = (DrillFaultKind.PRIMARY, DrillFaultKind.HOST, DrillFaultKind.LINK, DrillFaultKind.STANDBY)
-        units = (STEWARD, STAND_IN, AGENT, FENCE, ETCD)
+        units = (STEWARD, STAND_IN, AGENT, FENCE, ETCD, _ANY_WAL_UNIT)
         found.append(_Runner(NODE_RUNNER, STEWARD, NODE_GROUP, faults, units))
     elif host.role is HostRole.WITNESS:
-        dying = (STEWARD, STAND_IN, AGENT, ETCD)
+        dying = (STEWARD, STAND_IN, AGENT, ETCD, _ANY_WAL_UNIT)
         found.append(_Runner(NODE_RUNNER, STEWARD, OWN_USER, (DrillFaultKind.WITNESS,), dying))
     if host.has_entry:
         user = entry_controller_settings.USER
@@ -107,8 +110,10 @@ def _render_service_unit(runner: _Runner) -> str:
     """
     words = ["--faults", *runner.faults, "--units", *runner.units, "--marker", _MARKER]
     words += ["--rules", RULES] if runner.cuts else []
-    starts = [each for each in reversed(runner.units) if each != STAND_IN]
+    starts = [each for each in reversed(runner.units) if each not in (STAND_IN, _ANY_WAL_UNIT)]
     back = [join(("/usr/sbin/nft", REMOVE))] if runner.cuts else []
+    if _ANY_WAL_UNIT in runner.units:
+        back += [f"systemctl start --no-block {unit} 2>/dev/null" for unit in WAL_UNITS]
     back += [join(("systemctl", "start", "--no-block", *starts)), 'rm "$0"']
     undo = f"""[ ! -e "$0" ] || {{ {"; ".join(back)}; }}"""
     return f"""[Unit]

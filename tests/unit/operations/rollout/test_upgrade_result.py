@@ -10,7 +10,7 @@ import pytest
 from flightmode.errors import StepFailed
 from flightmode.operations.checks import verify_running_releases
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
-from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.operations.local.progress_events import Caution, Report, ignore_progress
 from flightmode.operations.rollout import upgrade_release_or_os as upgrade
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.pki import app_certificates
@@ -30,11 +30,14 @@ class Host:
     runs: dict[str, str]
     """The release of each process."""
     installed: str = "new"
+    reaches_store: bool = True
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
         if command == proxy_takeover_step().command:
             self.runs["proxy"] = self.installed
             return RemoteCommandResult(0, "", "")
+        if "flightmode-wal list" in command and not self.reaches_store:
+            return RemoteCommandResult(1, "", "no answer within 5s")
         lines = [f"installed /opt/flightmode/{self.installed}"]
         for name, release in self.runs.items():
             unit, words = ("agent", "-m flightmode.daemon.api") if name == "API" else (name, "")
@@ -64,12 +67,12 @@ class Cluster:
         self.proxy_when_rolling.append(self.hosts["web"].runs["proxy"])
         return 0
 
-    async def upgrade(self) -> int:
+    async def upgrade(self, report: Report = ignore_progress) -> int:
         async def no_plans(*_: object) -> list[HostPlan]:
             return []
 
         rolling = RollingUpdate(self.cluster_dir, no_plans, NOTHING_NEW, wait_s=1, report=ignore_progress)
-        return await upgrade.upgrade_and_verify(self.cluster_dir, rolling, "new", wait_s=1, report=ignore_progress)
+        return await upgrade.upgrade_and_verify(self.cluster_dir, rolling, "new", wait_s=1, report=report)
 
 
 @pytest.fixture
@@ -93,6 +96,14 @@ async def test_it_fails_and_names_each_process_of_a_host_that_stayed_behind(clus
     assert [line.strip() for line in failed.value.message.splitlines()[1:]] == [
         f"{name}: its {process} runs old, not new" for process in PROCESSES[name]
     ]
+
+
+async def test_a_closed_port_of_the_witness_s_store_is_only_a_warning(cluster: Cluster) -> None:
+    cluster.hosts["fra"].reaches_store, told = False, list[object]()
+    assert await cluster.upgrade(told.append) == 0
+    (caution,) = (str(each) for each in told if isinstance(each, Caution) and "WAL" in str(each))
+    assert "copy its WAL to wit (no answer within 5s)" in caution
+    assert "Open port 8010/tcp" in caution
 
 
 async def test_it_replaces_a_stranded_proxy_before_the_nodes_and_succeeds(cluster: Cluster) -> None:

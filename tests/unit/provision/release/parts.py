@@ -19,7 +19,7 @@ def elf(machine: int = 62, needs: str = "GLIBC_2.34", loader: str = "") -> bytes
 
 
 def binaries(machine: int = 62, needs: str = "GLIBC_2.34") -> Binaries:
-    return Binaries(elf(machine, needs) + b"proxy", elf(machine, needs) + b"fence")
+    return Binaries(elf(machine, needs) + b"proxy", elf(machine, needs) + b"fence", elf(machine, needs) + b"wal")
 
 
 def source(code: str = "", rust: str = "", compiled: Binaries | None = None, lock: str = "") -> ReleaseSource:

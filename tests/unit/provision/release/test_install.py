@@ -36,6 +36,7 @@ ls "$2/a.whl" >/dev/null || exit 1
 [ -z "$CUT" ] || exit 1
 echo code > "$(dirname "$0")/../flightmode"
 [ "$LACKS" = fence ] || ln -s /bin/true "$(dirname "$0")/flightmode-fence"
+[ "$LACKS" = wal ] || ln -s /bin/true "$(dirname "$0")/flightmode-wal"
 """
 SYNC = """#!/bin/sh
 echo "$2: $(ls -A "$2" | tr '\\n' ' ')" >> "$HERE/synced"
@@ -114,7 +115,7 @@ def test_a_release_is_current_when_it_is_whole_and_on_the_disk(host: Host) -> No
     assert renamed.endswith(f" {RELEASE} current "), renamed
 
 
-@pytest.mark.parametrize("part", ["flightmode._native", "fence"])
+@pytest.mark.parametrize("part", ["flightmode._native", "fence", "wal"])
 def test_a_release_whose_proxy_or_fence_does_not_run_is_never_current(host: Host, part: str) -> None:
     assert host.installs("before") == 0
     assert host.installs(LACKS=part) != 0

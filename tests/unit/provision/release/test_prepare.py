@@ -55,6 +55,7 @@ class Host:
         made = binaries(62 if machine == "x86_64" else 183)
         files = {f"bin/{name}": f"#!/bin/sh\n{text}\n".encode() for name, text in PROGRAMS.items()}
         files |= {"made/lib_native.so": made.extension, "made/flightmode-fence": made.fence}
+        files["made/flightmode-wal"] = made.wal
         for name, content in files.items():
             (here / name).parent.mkdir(parents=True, exist_ok=True)
             (here / name).write_bytes(content)
@@ -256,6 +257,7 @@ async def test_a_node_compiles_for_itself_although_a_witness_with_an_older_glibc
     newer, release = binaries(needs="GLIBC_2.39"), release_from_source(source())
     (tmp_path / "ams/made/lib_native.so").write_bytes(newer.extension)
     (tmp_path / "ams/made/flightmode-fence").write_bytes(newer.fence)
+    (tmp_path / "ams/made/flightmode-wal").write_bytes(newer.wal)
     await prepare_all(release, hosts, print)
     assert release.binaries_for(TRIXIE, HostRole.DATABASE) == newer
     assert release.binaries_for(INTEL, HostRole.WITNESS) == binaries()
@@ -272,9 +274,9 @@ async def test_a_node_that_has_the_release_compiles_for_a_new_witness(tmp_path: 
 
 async def test_a_link_in_place_of_a_result_is_not_followed(tmp_path: Path) -> None:
     host = Host(tmp_path / "ams")
-    (host.cluster_dir / "bin/cp").write_text('#!/bin/sh\nln -s "$HERE"/made/* "$3"\n')
+    (host.cluster_dir / "bin/cp").write_text('#!/bin/sh\nln -s "$HERE"/made/* "$4"\n')
     (host.cluster_dir / "bin/cp").chmod(0o755)
-    with pytest.raises(StepFailed, match="did not leave two plain files"):
+    with pytest.raises(StepFailed, match="did not leave three plain files"):
         await prepare_all(release_from_source(source()), {"ams": host}, print)
 
 

@@ -42,10 +42,14 @@ def edited(*names: str) -> list[HostPlan]:
 def test_what_restarts_agents_and_etcd_comes_after_all_else() -> None:
     (plan,) = edited("ams")
     at_once, later = split_off_restarts(plan)
-    assert [step.title for step in at_once.steps] == ["install 0.1.0-abc", STEWARD]
+    assert [step.title for step in at_once.steps] == [
+        "install 0.1.0-abc",
+        STEWARD,
+        "restart flightmode-wal-sender.service",
+    ]
     assert [step.title for step in later.steps] == [AGENT]
-    assert (at_once.done, at_once.of) == (0, 3), "they are numbered through"
-    assert (later.done, later.of) == (2, 3)
+    assert (at_once.done, at_once.of) == (0, 4), "they are numbered through"
+    assert (later.done, later.of) == (3, 4)
 
 
 def test_a_cluster_that_does_not_exist_yet_is_made_on_all_machines_at_once() -> None:
