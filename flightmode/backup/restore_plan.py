@@ -63,15 +63,7 @@ def plan_restore(catalog: BackupCatalog, wall_s: float | None, before: Lsn | Non
     # Only a later commit proves that a time lies on its branch, and an LSN target needs none.
     assert wall_s is None or before is None
     branch, size = branch_at_time(catalog.lineage, wall_s), catalog.contents.segment_bytes
-    causes = gap_cause_by_segment(branch.gaps, size)
-    foreign = frozenset(number for number, cause in causes.items() if cause is ArchiveGapCause.FOREIGN)
-    stored = (WalSegment.parse(name, size) for name, file in catalog.files.items() if file.checksum)
-    ends = (
-        each.end_lsn(size)
-        for each in stored
-        if each == segment_in_history(branch.history, each.number, size) and each.number not in foreign
-    )
-    end = max(ends, default=NOWHERE)
+    foreign, end = _find_foreign_numbers(branch, size), find_stored_end(catalog, branch)
     backups = _backups_before_target(catalog, branch, wall_s, end if before is None else Lsn(min(end, before)))
     if not backups:
         raise MomentUnreachable("there is no backup from before that moment")
@@ -89,6 +81,24 @@ def plan_restore(catalog: BackupCatalog, wall_s: float | None, before: Lsn | Non
         is_live=branch is catalog.lineage.live_branch,
         next_wall_s=next(later, None),
     )
+
+
+def _find_foreign_numbers(branch: LineageBranch, size: int) -> frozenset[int]:
+    causes = gap_cause_by_segment(branch.gaps, size)
+    return frozenset(number for number, cause in causes.items() if cause is ArchiveGapCause.FOREIGN)
+
+
+def find_stored_end(catalog: BackupCatalog, branch: LineageBranch) -> Lsn:
+    """Return the end of the newest stored segment of a branch's history."""
+    size = catalog.contents.segment_bytes
+    foreign = _find_foreign_numbers(branch, size)
+    stored = (WalSegment.parse(name, size) for name, file in catalog.files.items() if file.checksum)
+    ends = (
+        each.end_lsn(size)
+        for each in stored
+        if each == segment_in_history(branch.history, each.number, size) and each.number not in foreign
+    )
+    return max(ends, default=NOWHERE)
 
 
 def _backups_before_target(

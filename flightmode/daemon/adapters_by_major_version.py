@@ -37,7 +37,9 @@ class CurrentMajor:
     def _rebuild_adapters(self, config: PostgresConfig) -> None:
         self.config = config
         self._server = PostgresServer(config, self._reread)
-        self._refilling = BackupWalRefiller(config, self._reread.build_backup_client)
+        self._refilling = BackupWalRefiller(
+            config, self._reread.build_backup_client, second=self._reread.build_second_backup_client
+        )
         self._self_test = ReadinessChecker(config)
 
     def __getattr__(self, name: str) -> Any:

@@ -30,6 +30,7 @@ from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import PASSPHRASE, SECOND_FILES, ArchiveConfig, required_secret_names
 from flightmode.repository.stanza_ancestry_file import read_passphrase_stanzas
+from flightmode.repository.storage_pair import CopiedWal
 from flightmode.store.etcd import EtcdStore
 
 if TYPE_CHECKING:
@@ -137,6 +138,11 @@ class ConfigReloader:
         """
         found = archive_config(self._read(), self._node)
         return PgBackRest(replace(found, home=found.home.with_name(f"{found.home.name}.refill")))
+
+    def build_second_backup_client(self) -> PgBackRest | None:
+        """Like `build_backup_client`, for the second storage.  None: there is none."""
+        found = second_archive_config(self._read(), self._node)
+        return found and CopiedWal(replace(found, home=found.home.with_name(f"{found.home.name}.refill")))
 
 
 def _non_reloadable_settings(config: "Config", section: str) -> object:

@@ -3,13 +3,14 @@
 import json
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractContextManager, asynccontextmanager
+from dataclasses import replace
 from functools import partial
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import etcd_endpoints
 from flightmode.config.derived_values import ssh_login_for_host
-from flightmode.daemon.factories import archive_config, postgres_config
-from flightmode.errors import RequestWrong
+from flightmode.daemon.factories import archive_config, postgres_config, second_archive_config
+from flightmode.errors import ConfigError, RequestWrong
 from flightmode.model.backup_archive import Lineage
 from flightmode.model.staging_copy_record import SETTINGS
 from flightmode.operations.backups.choose_stanza import StanzaChooser
@@ -19,6 +20,7 @@ from flightmode.operations.backups.commit_after_restore_target import (
     request_marker_commit,
 )
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
+from flightmode.operations.backups.restore_from_either_storage import PairedRestore
 from flightmode.operations.backups.restore_into_empty_node import (
     RestoredDatabase,
     read_cluster_state,
@@ -26,7 +28,7 @@ from flightmode.operations.backups.restore_into_empty_node import (
 )
 from flightmode.operations.clients.submit_and_await_request import operator_tls_context
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress_events import Report
+from flightmode.operations.local.progress_events import Caution, Report, ignore_progress
 from flightmode.parts.staging.operations import manage_copies
 from flightmode.parts.staging.operations.manage_copies import StagingCopyManager
 from flightmode.parts.staging.postgres.build_copy import ReadyStagingCopy, StagingCopyBuilder
@@ -39,6 +41,8 @@ from flightmode.process.drop_root_file_rights import limit_writes_to_user
 from flightmode.provision.systemd_units import PROGRAM
 from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.pgbackrest_settings import ArchiveConfig
+from flightmode.repository.storage_pair import PairedStanzaFinder
 from flightmode.store.etcd import EtcdStore
 
 
@@ -66,7 +70,8 @@ def build_read_only_restore(cluster_dir: ClusterDir, name: str, report: Report) 
 
 
 def build_restore_into(scratch: ScratchServer, cluster_dir: ClusterDir, name: str, report: Report) -> NodeRestore:
-    archive = PgBackRest(archive_config(cluster_dir.config, name))
+    first, second = _load_storages(cluster_dir, name, report)
+    archive = PgBackRest(first)
     server = LocalWal(postgres_config(cluster_dir.config, name))
 
     async def mark(within_s: float) -> None:
@@ -82,16 +87,37 @@ def build_restore_into(scratch: ScratchServer, cluster_dir: ClusterDir, name: st
             return await is_storage_taken(store, cluster_dir.config.cluster.name)
 
     elsewhere = build_backup_chooser(cluster_dir, name, scratch, report).find_other_archive
-    return NodeRestore(
+    restoring = PairedRestore(
         archive, server, scratch, report, mark=mark, reported=reported, elsewhere=elsewhere, is_taken=is_taken
     )
+    return restoring if second is None else replace(restoring, second=PgBackRest(second))
+
+
+def _load_storages(cluster_dir: ClusterDir, name: str, report: Report) -> tuple[ArchiveConfig, ArchiveConfig | None]:
+    """Return the storages whose keys this node has.  One is enough.  Raises like `archive_config`."""
+    config, risk = cluster_dir.config, "which may lack the latest changes"
+    try:
+        second = second_archive_config(config, name)
+    except ConfigError as failure:
+        first = archive_config(config, name)
+        report(Caution(f"reading only the first storage, {risk}: {failure.message}"))
+        return first, None
+    try:
+        return archive_config(config, name), second
+    except ConfigError as failure:
+        if second is None:
+            raise
+        report(Caution(f"reading only the second storage, {risk}: {failure.message}"))
+        return second, None
 
 
 def build_backup_chooser(
     cluster_dir: ClusterDir, name: str, scratch: ScratchServer, report: Report, named: str | None = None
 ) -> StanzaChooser:
     """Build the choice of the cluster whose backups are restored into `scratch`."""
-    return StanzaChooser(StanzaFinder(archive_config(cluster_dir.config, name), scratch.data_dir), report, named)
+    (first, second), into = _load_storages(cluster_dir, name, ignore_progress), scratch.data_dir
+    stanzas = StanzaFinder(first, into) if second is None else PairedStanzaFinder(first, second, into)
+    return StanzaChooser(stanzas, report, named)
 
 
 async def restore_node(

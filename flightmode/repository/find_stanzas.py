@@ -45,12 +45,16 @@ class StanzaFinder:
         found = await self._open_read_only(birth.stanza).read_stored_ancestry()
         return found if found is not None and found[-1].stanza == birth.stanza else (birth,)
 
-    async def list_stored_clusters(self) -> list[StoredCluster]:
+    async def read_major_version(self, stanza: str) -> int | None:
+        """Return the version of PostgreSQL that wrote a stanza, if the storage tells."""
+        return (await self.open_for_restore(stanza).read_contents()).pg_major
+
+    async def list_stored_clusters(self, *, exact: bool = False) -> list[StoredCluster]:
         """Look at every stanza.  One that can't be read is an error: it may be the right one."""
         births = await self.list_stanzas()
         ancestries = [await self.read_ancestry(each) for each in births]
         begun = (each for each in ancestries if not each[-1].is_pending)
-        return [await self._inspect_cluster(each, exact=len(births) > 1) for each in begun]
+        return [await self._inspect_cluster(each, exact=exact or len(births) > 1) for each in begun]
 
     async def _inspect_cluster(self, ancestry: Ancestry, *, exact: bool) -> StoredCluster:
         """Without `exact`, the last write is the last backup: listing all WAL takes long."""

@@ -114,12 +114,18 @@ class NodeRestore:
 
     async def archive_latest_wal(self, within_s: float) -> None:
         """Finish this primary's segment, and wait until it is stored.  Raises ArchiveError."""
-        segments = {await self.server.finish_segment()}
+        await self._await_segments({await self.server.finish_segment()}, within_s)
+
+    async def _await_segments(self, segments: set[str], within_s: float) -> None:
         try:
             async with asyncio.timeout(within_s):
                 await self._wait_until_archived(segments, None)
         except TimeoutError:
             raise ArchiveUnreachable(f"the upload took more than {within_s:g} s") from None
+
+    async def read_wal_sources(self) -> list[tuple[BackupArchive, BackupCatalog]]:
+        """Return each storage that can be read, with what it holds."""
+        return [(self.archive, await self.read_backup_catalog())]
 
     async def read_backup_catalog(self) -> BackupCatalog:
         """Look at the repository, with all that the running cluster knows of its history."""

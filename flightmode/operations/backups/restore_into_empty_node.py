@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import tzinfo
 from functools import partial
+from typing import Final
 
 from flightmode.backup.stanza_naming import new_cluster_ancestry
 from flightmode.backup.time_parsing import format_full_time
@@ -26,6 +27,11 @@ from flightmode.repository import stanza_ancestry_file
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 
+_REPAIR_FIRST: Final = (
+    "new backups need a first storage that works: check it with `flightmode backup list`. If it is gone for good, "
+    "make the second one the first now: flightmode explain storage-is-gone"
+)
+
 
 @dataclass(frozen=True, slots=True)
 class RestoredDatabase:
@@ -41,12 +47,15 @@ class RestoredDatabase:
     """The clusters that were made from `source` too, and never finished a backup."""
     leader: str | None = None
     """The leader in etcd, if etcd has survived."""
+    storage_notes: Sequence[str] = ()
+    """What the operator must know about the two storages."""
 
     def describe(self, zone: tzinfo) -> list[str]:
         """Say what was restored, so that the operator knows what to reconcile."""
         last = format_full_time(self.restored_wall_s, zone)
         found = [f"restored the backups of {self.source} up to {last}: later changes are missing"]
         found += [f"{each} never finished a backup: its changes are missing" for each in self.lost]
+        found += self.storage_notes
         if self.leader is not None:
             return [*found, f"etcd still knows the cluster, and names {self.leader} as its leader"]
         return [*found, f"the new cluster stores its own backups as {self.stanza}"]
@@ -81,16 +90,17 @@ async def restore_into_empty_node(
         source, lost = await choosing.choose_for_new_cluster(wall_s)
     else:
         source, lost = await choosing.choose_for_known_cluster(known.system_identifier, wall_s), ()
-    _check_major_version(source, (await stanzas.open_for_restore(source).read_contents()).pg_major, scratch.own_major)
+    _check_major_version(source, await stanzas.read_major_version(source), scratch.own_major)
     doing.report(f"reading the backups of the cluster {source}")
     reported = None if known is None else doing.reported
     restored = await replace(
         doing.with_archive(stanzas.open_for_restore(source)), reported=reported
     ).start_scratch_server(wall_s)
+    notes = (*restored.storage_notes, *((_REPAIR_FIRST,) if restored.is_first_unusable else ()))
     try:
         if known is not None:
             await scratch.move_into_data_dir()
-            return RestoredDatabase(source, source, restored.wall_s, leader=known.leader)
+            return RestoredDatabase(source, source, restored.wall_s, leader=known.leader, storage_notes=notes)
         parent = stanza_ancestry_file.read_ancestry(scratch.data_dir, stanzas.name)
         recorded = await stanzas.read_ancestry(ClusterOrigin(source))
         if any(each.sealed_passphrase for each in recorded):
@@ -98,7 +108,7 @@ async def restore_into_empty_node(
             parent = recorded
         ancestry = new_cluster_ancestry(parent, time.time(), restored.wall_s, wall_s)
         await scratch.move_into_data_dir(partial(_assign_new_identity, ancestry))
-        return RestoredDatabase(source, ancestry[-1].stanza, restored.wall_s, lost)
+        return RestoredDatabase(source, ancestry[-1].stanza, restored.wall_s, lost, storage_notes=notes)
     finally:
         await scratch.remove()
 

@@ -101,9 +101,10 @@ class BackupWalRefiller:
         backups: Callable[[], WalArchiveReader],
         leader: Callable[[PostgresConfig, str], UpstreamServer] = LeaderQueries,
         stored_within_s: float = _STORED_WITHIN_S,
+        second: Callable[[], WalArchiveReader | None] = lambda: None,
     ) -> None:
-        """`backups` is called for each use, because keys and flightmode.toml can change."""
-        self._config, self._backups, self._leader = config, backups, leader
+        """`backups` and `second` are called for each use, because keys and flightmode.toml can change."""
+        self._config, self._backups, self._second, self._leader = config, backups, second, leader
         self._stored_within_s = stored_within_s
 
     async def fetch_missing_wal(self, member: str) -> None:
@@ -135,13 +136,24 @@ class BackupWalRefiller:
         numbers = range(last.number - 1, begins)
         lack = _MissingWal(tuple(WalSegment(timeline, number) for number in numbers), size, replayed)
         within_s = await self._estimate_clone_time_s(leader, lack)
+        try:
+            await self._install_from(backups, leader, lack, within_s)
+        except ArchiveError as failure:
+            if (second := await run_in_thread(self._second)) is None:
+                raise
+            _log.warning("the first storage can't serve the WAL: trying the second", why=failure.message)
+            await self._install_from(second, leader, lack, within_s)
+
+    async def _install_from(
+        self, backups: WalArchiveReader, leader: UpstreamServer, lack: _MissingWal, within_s: float
+    ) -> None:
         began_s = time.monotonic()
         try:
             async with asyncio.timeout(within_s):
                 await self._fetch_segments(backups, leader, lack)
         except TimeoutError:
             raise ArchiveError(f"WAL did not arrive within {within_s:.0f} s: a copy is quicker") from None
-        await run_in_thread(_verify_and_install, config, lack)
+        await run_in_thread(_verify_and_install, self._config, lack)
         took_s = round(time.monotonic() - began_s, 1)
         _log.info("fetched WAL from the backups", segments=len(lack.segments), took_s=took_s)
 

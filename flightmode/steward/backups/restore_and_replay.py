@@ -56,6 +56,10 @@ class CompletedRestore:
     backup: BaseBackup
     last_commit_wall_s: float | None
     """The time of the last transaction in the restored data.  None: it ended before the backup."""
+    storage_notes: tuple[str, ...] = ()
+    """What the operator must know about the choice between two storages."""
+    is_first_unusable: bool = False
+    """The second storage has served because the first could not."""
 
     @property
     def wall_s(self) -> float:

@@ -25,6 +25,7 @@ from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.port import BackupArchive
 
 _LEAD_S: Final = 60.0
 """Reading begins this much earlier, for open transactions and for the storage's clock."""
@@ -71,7 +72,9 @@ class PrimaryWal:
     def __init__(self, config: PostgresConfig, restoring: NodeRestore, written: WalWritePosition) -> None:
         self._config, self._restoring, self.written = config, restoring, written
         self._size = written.segment_bytes
-        self._catalog: BackupCatalog | None = None
+        self._sources: list[tuple[BackupArchive, BackupCatalog]] = []
+        """The storages that can be read.  One that stops answering leaves the list."""
+        self._is_listed = False
         self._silence: ArchiveError | None = None
         self._times: dict[int, float] = {}
         """For each segment that can be had, a time after its last commit."""
@@ -101,14 +104,14 @@ class PrimaryWal:
 
     async def _index_archived_wal(self) -> None:
         """List the stored WAL, once.  A recent mistake is found without the storage."""
-        if self._catalog is not None or self._silence is not None:
+        if self._is_listed or self._silence is not None:
             return
         try:
-            self._catalog = await self._restoring.read_backup_catalog()
+            self._sources, self._is_listed = await self._restoring.read_wal_sources(), True
         except ArchiveError as failure:
             self._silence = failure
             return
-        for name, file in self._catalog.files.items():
+        for name, file in (each for _, catalog in self._sources for each in catalog.files.items()):
             if file.checksum is not None:
                 self._record_segment_time(name, file.wall_s)
 
@@ -118,22 +121,30 @@ class PrimaryWal:
         if await asyncio.to_thread(copy_segment, self._config, source, into, begin):
             return None
         await self._index_archived_wal()
-        if self._catalog is None or isinstance(self._silence, ArchiveUnreachable):
-            return f"the backups can't be read: {self._silence and self._silence.message}"
-        if (
-            gap_cause_by_segment(self._catalog.lineage.live_branch.gaps, self._size).get(number)
-            is ArchiveGapCause.FOREIGN
-        ):
+        whys = []
+        for archive, catalog in tuple(self._sources):
+            if (why := await self._fetch_stored_segment(archive, catalog, number, into)) is None:
+                return None
+            whys.append(why)
+        return whys[0] if whys else f"the backups can't be read: {self._silence and self._silence.message}"
+
+    async def _fetch_stored_segment(
+        self, archive: BackupArchive, catalog: BackupCatalog, number: int, into: Path
+    ) -> str | None:
+        name = self._segment_name(number)
+        if gap_cause_by_segment(catalog.lineage.live_branch.gaps, self._size).get(number) is ArchiveGapCause.FOREIGN:
             return f"the stored segment {name} is another cluster's"
-        if (file := self._catalog.files.get(name)) is None:
+        if (file := catalog.files.get(name)) is None:
             return f"the segment {name} is not stored"
         pauses_s = list(_PAUSES_S)
         while True:
             try:
-                await self._restoring.archive.fetch_segment(name, into, file.checksum)
+                await archive.fetch_segment(name, into, file.checksum)
             except ArchiveError as failure:
                 if not pauses_s:
                     self._silence = failure
+                    if isinstance(failure, ArchiveUnreachable):
+                        self._sources = [each for each in self._sources if each[0] is not archive]
                     return f"the segment {name} can't be read: {failure.message}"
                 await asyncio.sleep(pauses_s.pop(0))
             else:
@@ -203,7 +214,7 @@ class PrimaryWal:
             first = earlier
         unread = [self._gap_to_period(each) for each in holes]
         begins_s = times[0] if times and not older and times[0] > question.since_wall_s else None
-        if begins_s is not None and self._catalog is None and self._silence is not None:
+        if begins_s is not None and not self._is_listed and self._silence is not None:
             why = f"the backups can't be read: {self._silence.message}"
             unread, begins_s = ([UnreadWalPeriod(question.since_wall_s, begins_s, why), *unread], None)
         unread = [each for each in unread if each.to_wall_s >= lead_s]

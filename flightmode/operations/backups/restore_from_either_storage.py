@@ -1,0 +1,140 @@
+"""Restores from the first storage or the second, whichever can serve the moment."""
+
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Final
+
+from flightmode.backup.choose_storage import StorageChoice, StorageLooks, StorageRole, choose_storage, forget_stored_end
+from flightmode.errors import ArchiveError, MomentUnreachable
+from flightmode.model.backup_archive import BackupCatalog, Lineage
+from flightmode.model.format_duration import humanize_duration
+from flightmode.model.lsn import Lsn
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
+from flightmode.operations.local.progress_events import Caution
+from flightmode.polling import Poll
+from flightmode.repository.port import BackupArchive
+from flightmode.repository.storage_pair import PairedStanza, ask_both_storages, join_storage_errors
+from flightmode.steward.backups.restore_and_replay import CompletedRestore
+
+_POLL_S: Final = 2.0
+_LAST_LOOK_S: Final = 10.0
+
+
+@dataclass(frozen=True)
+class PairedRestore(NodeRestore):
+    """A `NodeRestore` that also has the second storage.  Each try reads only one of them."""
+
+    second: BackupArchive | None = None
+    failures: Mapping[StorageRole, ArchiveError] = field(default_factory=dict)
+    """The storages that this command has already given up."""
+    highest: int = 1
+    """The highest timeline in either storage.  A restored server must not reuse a number (B3)."""
+
+    def with_archive(self, archive: BackupArchive) -> NodeRestore:
+        apart = super().with_archive(archive)
+        assert isinstance(apart, PairedRestore)
+        if isinstance(archive, PairedStanza):
+            return replace(apart, second=archive.second, failures=archive.failures)
+        return replace(apart, second=None)
+
+    async def read_backup_catalog(self) -> BackupCatalog:
+        found = await super().read_backup_catalog()
+        return replace(found, lineage=replace(found.lineage, highest=max(found.lineage.highest, self.highest)))
+
+    async def read_wal_sources(self) -> list[tuple[BackupArchive, BackupCatalog]]:
+        if self.second is None:
+            return await super().read_wal_sources()
+        looks = await self._look_at_both()
+        failures = {role: each for role, each in looks.items() if isinstance(each, ArchiveError)}
+        if len(failures) == len(looks):
+            raise join_storage_errors(failures)
+        for role, failure in failures.items():
+            self.report(Caution(f"reading only the {role.other} storage. The {role}: {failure.message}"))
+        return [(self._narrow_to(role).archive, x) for role, x in looks.items() if isinstance(x, BackupCatalog)]
+
+    async def start_scratch_server(self, wall_s: float | None, before: Lsn | None = None) -> CompletedRestore:
+        if self.second is None:
+            return await super().start_scratch_server(wall_s, before)
+        if self.elsewhere is not None and (other := await self.elsewhere(wall_s)) is not None:
+            return await self.with_archive(other).start_scratch_server(wall_s, before)
+        choice = choose_storage(await self._look_at_both(), wall_s, before)
+        failed: dict[StorageRole, ArchiveError] = {}
+        for role in choice.order:
+            notes = _explain_choice(role, {**choice.obstacles, **failed})
+            for each in notes:
+                self.report(Caution(each))
+            one = replace(self._narrow_to(role), highest=choice.highest)
+            if role is StorageRole.SECOND and wall_s is None and before is None and self.reported is not None:
+                one = replace(one, reported=self._read_reported_branches)
+            try:
+                restored = await one.start_scratch_server(wall_s, before)
+            except ArchiveError as failure:
+                failed[role] = failure
+                continue
+            if wall_s is None and before is None:
+                notes += await self._warn_if_stale(role, choice, restored)
+            is_first_unusable = StorageRole.FIRST in {**choice.obstacles, **failed}
+            return replace(restored, storage_notes=tuple(notes), is_first_unusable=is_first_unusable)
+        raise join_storage_errors({**failed, **choice.obstacles})
+
+    async def archive_latest_wal(self, within_s: float) -> None:
+        """Either storage will do: the one that has it can restore it."""
+        if self.second is None:
+            return await super().archive_latest_wal(within_s)
+        segments = {await self.server.finish_segment()}
+        try:
+            await self._await_segments(segments, within_s)
+        except ArchiveError as failure:
+            try:
+                await self._narrow_to(StorageRole.SECOND)._await_segments(segments, _LAST_LOOK_S)
+            except ArchiveError:
+                raise failure from None
+
+    def _narrow_to(self, role: StorageRole) -> "PairedRestore":
+        """Return a restore that reads only this storage."""
+        alone = replace(self, second=None, elsewhere=None)
+        if role is StorageRole.FIRST:
+            return alone
+        assert self.second is not None
+        mark = None if self.mark is None else partial(self._await_marker_in, self.second)
+        return replace(alone, archive=self.second, mark=mark)
+
+    async def _look_at_both(self) -> StorageLooks:
+        return await ask_both_storages(lambda role: self._narrow_to(role).read_backup_catalog(), self.failures)
+
+    async def _read_reported_branches(self) -> Lineage | None:
+        assert self.reported is not None
+        return forget_stored_end(await self.reported())
+
+    async def _await_marker_in(self, second: BackupArchive, within_s: float) -> None:
+        """Ask for an end marker, and watch the second storage.  The leader only confirms it for the first."""
+        assert self.mark is not None
+        known = set(await second.list_segments())
+        with suppress(MomentUnreachable):
+            await self.mark(0.0)
+        async for _ in Poll(within_s, _POLL_S):
+            if set(await second.list_segments()) - known:
+                return
+        text = f"The primary's latest changes did not reach the second storage within {within_s:g} s"
+        raise MomentUnreachable(text, hint="flightmode status")
+
+    async def _warn_if_stale(self, role: StorageRole, choice: StorageChoice, restored: CompletedRestore) -> list[str]:
+        """A primary has waited until the storage had all of its WAL, so its result is never stale."""
+        if role not in choice.maybe_stale or await self._read_wal_position() is not None:
+            return []
+        age = humanize_duration(max(time.time() - restored.wall_s, 0.0))
+        text = f"the last restored commit is {age} old: the {role.other} storage may have got later ones"
+        self.report(Caution(text))
+        return [text]
+
+
+def _explain_choice(role: StorageRole, obstacles: Mapping[StorageRole, ArchiveError]) -> list[str]:
+    """Return the line about a restore that does not simply read the first storage."""
+    if (obstacle := obstacles.get(role.other)) is None:
+        return ["reading the second storage: the first is behind it"] if role is StorageRole.SECOND else []
+    if role is StorageRole.FIRST and isinstance(obstacle, MomentUnreachable):
+        return []
+    return [f"reading the {role} storage. The {role.other} can't serve: {' '.join(obstacle.message.split())}"]
