@@ -88,9 +88,13 @@ def _last_good_backup_age_s(kept: BackupReport | None, wall_s: float) -> float:
 
 
 def _failed_rehearsal_signals(rehearsed: RehearsalReport | None, wall_s: float) -> tuple[AlertSignal, ...]:
-    if rehearsed is None or rehearsed.problem is None:
-        return ()
-    ago = humanize_duration(wall_s - rehearsed.wall_s)
-    cause = f"A test restore of the backups failed {ago} ago: {rehearsed.problem}"
-    command = "flightmode backup rehearse"
-    return (AlertSignal(BackupsUnsound.code, "", AlertLevel.WARNING, CUSTOMERS_UNAFFECTED, cause, command),)
+    results = (
+        ("", "of the backups", rehearsed),
+        ("second storage", "from the second storage", rehearsed and rehearsed.second),
+    )
+    code, command, signals = BackupsUnsound.code, "flightmode backup rehearse", []
+    for subject, source, last in results:
+        if last is not None and last.problem is not None:
+            cause = f"A test restore {source} failed {humanize_duration(wall_s - last.wall_s)} ago: {last.problem}"
+            signals.append(AlertSignal(code, subject, AlertLevel.WARNING, CUSTOMERS_UNAFFECTED, cause, command))
+    return tuple(signals)

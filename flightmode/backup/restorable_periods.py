@@ -64,11 +64,16 @@ def usable_backups(branch: LineageBranch, backups: Iterable[BaseBackup]) -> tupl
     )
 
 
-def last_rehearsal(tried: RehearsalReport | None, kept: BackupReport | None) -> RehearsalReport | None:
+def last_rehearsal(
+    tried: RehearsalReport | None, kept: BackupReport | None, place: str | None = None
+) -> RehearsalReport | None:
     """Return the last rehearsal, unless it has passed with backups that are no longer there.
 
     A backup that has passed never expires, so the storage is another one, or was emptied.
+    A rehearsal of another storage than `place` does not count either.
     """
+    if tried is not None and place and tried.place and tried.place != place:
+        return None
     if tried is None or tried.passed is None or tried.problem is not None or kept is None:
         return tried
     backups = (*kept.backups, *kept.abandoned)

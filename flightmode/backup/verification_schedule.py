@@ -10,12 +10,32 @@ from itertools import groupby
 from typing import Final
 
 from flightmode.backup.wal_gaps import ALARM_S
-from flightmode.model.backup_archive import BackupReadBack, BaseBackup, RehearsalReport, RepositoryContents
+from flightmode.model.backup_archive import (
+    BackupReadBack,
+    BaseBackup,
+    RehearsalReport,
+    RepositoryContents,
+    SecondRehearsal,
+)
 
 _CHAINS: Final = 2
 """How many chains a scheduled rehearsal reads.  One new chain comes each week by default."""
+REHEARSE_AGAIN_S: Final = 6 * 3600.0
+"""The delay after a failed rehearsal."""
 
 Chain = tuple[BaseBackup, ...]
+
+
+def is_second_rehearsal_due(
+    first: RehearsalReport, last: SecondRehearsal | None, every_s: float, wall_s: float
+) -> bool:
+    """Whether it is the second storage's turn: each `every_s`, halfway between two of the first's."""
+    if not every_s or last is None:
+        return bool(every_s)
+    age_s = wall_s - last.wall_s
+    if last.problem is not None:
+        return age_s >= min(REHEARSE_AGAIN_S, every_s)
+    return age_s >= every_s or (age_s >= every_s / 2 and every_s / 2 <= wall_s - first.wall_s < every_s * 3 / 4)
 
 
 def list_backup_chains(contents: RepositoryContents) -> list[Chain]:

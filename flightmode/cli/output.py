@@ -9,6 +9,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from flightmode.backup.second_storage_state import describe_second_shortfall
 from flightmode.cli.app_status_lines import render_app_lines
 from flightmode.cli.terminal import err, out
 from flightmode.errors import BackupsDamaged, PagesDamaged
@@ -255,7 +256,21 @@ def render_backup_status(found: dict[str, Any]) -> list[Text]:
         lines.append(Text(f"backups: {damage}. Next: {PagesDamaged.hint}", style="bold red"))
     if lost is not None:
         lines.append(Text(f"backups: {lost}. Next: {BackupsDamaged.hint}", style="bold red"))
-    return [*lines, *_render_backup_gaps(found["spans"]), *_render_last_rehearsal(found)]
+    lines += [*_render_backup_gaps(found["spans"]), *_render_last_rehearsal(found, "backups", found["wall_s"])]
+    return [*lines, *_render_second_storage(found)]
+
+
+def _render_second_storage(found: dict[str, Any]) -> Iterable[Text]:
+    """Yield the second storage's age, whether it has everything, and its last rehearsal."""
+    if (second := found.get("second")) is None:
+        return
+    title, shortfall = "second storage", describe_second_shortfall(found)
+    if second["newest_wall_s"] is not None:
+        age = humanize_duration(max(found["wall_s"] - second["newest_wall_s"], 0.0))
+        yield Text(f"{title}: the latest restorable point is {age} old")
+    style = "" if shortfall is None else "yellow" if second["problem"] is None else "bold red"
+    yield Text(f"{title}: {shortfall or 'it has everything that the first has'}", style=style)
+    yield from _render_last_rehearsal(second, title, found["wall_s"])
 
 
 def _render_backup_gaps(spans: Sequence[dict[str, float]]) -> Iterable[Text]:
@@ -266,17 +281,17 @@ def _render_backup_gaps(spans: Sequence[dict[str, float]]) -> Iterable[Text]:
         yield Text(text, style="yellow")
 
 
-def _render_last_rehearsal(found: dict[str, Any]) -> Iterable[Text]:
+def _render_last_rehearsal(found: dict[str, Any], title: str, wall_s: float) -> Iterable[Text]:
     """Yield the result of the last rehearsal, if there was one."""
-    if found["rehearsed_wall_s"] is None:
+    if found.get("rehearsed_wall_s") is None:
         return
-    ago = humanize_duration(found["wall_s"] - found["rehearsed_wall_s"])
+    ago = humanize_duration(wall_s - found["rehearsed_wall_s"])
     if found["rehearsal_problem"] is not None:
         why = found["rehearsal_problem"]
-        yield Text(f"backups: a test restore failed {ago} ago: {why}", style="bold red")
+        yield Text(f"{title}: a test restore failed {ago} ago: {why}", style="bold red")
     elif found["newest_wall_s"] is not None:
         took = humanize_duration(found["rehearsal_took_s"])
-        yield Text(f"backups: restored and verified {ago} ago, in {took}")
+        yield Text(f"{title}: restored and verified {ago} ago, in {took}")
 
 
 def render_decision(told: dict[str, Any]) -> Text:

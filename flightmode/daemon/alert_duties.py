@@ -92,6 +92,7 @@ def build_alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty,
             tuple(config.dependencies),
             deputies=delivery.deputies,
             websites=tuple(config.websites),
+            has_second_storage=config.backup.second is not None,
             has_heartbeat=ping_url is not None,
             has_entry=bool(config.entry.domains),
         )

@@ -4,14 +4,13 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from flightmode.backup.schedule import BackupSchedule
-from flightmode.backup.stanza_naming import list_earlier_stanzas
 from flightmode.config import locations_of
 from flightmode.config.backup import name_storage
 from flightmode.daemon.factories import archive_config, postgres_config
-from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY
+from flightmode.daemon.rehearsal_duty import build_rehearsal_duty
+from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY
 from flightmode.model.deletion_protection_report import PROTECTION_DUTY
 from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal
-from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.wal.detect_idle_primary import IdleAwarePrimary
 from flightmode.postgres.wal.gradual_segment_padding import pad_segment
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
@@ -27,7 +26,6 @@ from flightmode.steward.backups import (
     pad_wal,
     probe_deletion_protection,
     publish_highest_timeline,
-    restore_rehearsal,
     retain_wal,
 )
 from flightmode.steward.backups.find_legacy_forced_failovers import read_forced_failovers
@@ -69,21 +67,14 @@ def build_backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty
     back_up = base_backup.BaseBackupDuty(server, archive, plan)
     hold = retain_wal.RetainWalDuty(server)
     lend = archive_from_standby.StandbyArchiveDuty(server, archive)
-    every_s = config.backup.rehearse_every_days * 86400
-    scratch = ScratchServer(own, room.with_name(f"{room.name}.rehearsal"))
     highest = partial(publish_highest_timeline.publish_highest_timeline, config.cluster.name, store)
     ancestry = partial(stanza_ancestry_file.read_full_ancestry, storage)
-
-    def list_old_versions() -> list[PgBackRest]:
-        return [archive.read_only_client(each, scratch.data_dir) for each in list_earlier_stanzas(ancestry())]
-
-    rehearse = restore_rehearsal.RehearsalDuty(archive, scratch, every_s, list_old_versions)
     old = archive_pre_upgrade_wal.OldVersionDuty(old_wal, archive, archive.old_stanza_client, ancestry, plan)
     alone = partial(old.run_if_upgrade_final, keep.work_without_etcd)
     padding = partial(pad_wal.pad_ending_segment, lambda: keep.ending, partial(pad_segment, own))
     trial = probe_deletion_protection.ProtectionCheckDuty(archive.check_delete_protection)
     return (
-        Duty(REHEARSAL_DUTY, DutyPlacement.STANDBY, 15.0, rehearse.work),
+        build_rehearsal_duty(config, node, store),
         Duty(ARCHIVE_DUTY, DutyPlacement.LEADER, 5.0, keep.work, alone=alone, urgent=back_up.is_awaiting_proof),
         Duty(pad_wal.NAME, DutyPlacement.EVERYWHERE, 5.0, padding),
         Duty(archive_pre_upgrade_wal.NAME, DutyPlacement.EVERYWHERE, 5.0, old.work),

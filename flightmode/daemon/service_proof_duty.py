@@ -8,12 +8,14 @@ from typing import TYPE_CHECKING, Final
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
+from flightmode.config.backup import name_storage
 from flightmode.daemon.alert_duties import build_alert_channels, read_heartbeat_url
-from flightmode.daemon.factories import archive_config
+from flightmode.daemon.factories import archive_config, second_archive_config
 from flightmode.errors import ArchiveError, FlightmodeError, NotDelivered, StoreError
 from flightmode.hooks import load_hooks
 from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport, RepositoryContents
 from flightmode.model.member import NodeKind
+from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
 from flightmode.notify.port import NotificationChannel
 from flightmode.notify.smtp_connection_check import try_connection
 from flightmode.repository.pgbackrest import PgBackRest
@@ -48,6 +50,9 @@ def list_required_services(config: "Config", node: str, now_s: Callable[[], floa
     is_database = config.nodes[node].kind is NodeKind.DATABASE
     if config.backup.kind is not None and is_database:
         yield RequiredService("use the backup storage", EVERY_S, _build_storage_proof(config, node, now_s))
+    if config.backup.second is not None and is_database:
+        prove = _build_storage_proof(config, node, now_s, is_second=True)
+        yield RequiredService("use the second backup storage", EVERY_S, prove)
     # Two people may have one name, and would then share a proof.  Their keys differ.
     for key in config.people:
         channels = tuple(build_alert_channels(key, secrets_dir))
@@ -66,8 +71,10 @@ def probe_interval_s(channels: Sequence[NotificationChannel]) -> float:
     return MAIL_S if any(x.label.lower().startswith("mailto") for x in channels) else EVERY_S
 
 
-def _build_storage_proof(config: "Config", node: str, now_s: Callable[[], float]) -> Prove:
+def _build_storage_proof(config: "Config", node: str, now_s: Callable[[], float], *, is_second: bool = False) -> Prove:
     try:
+        if is_second and (second := second_archive_config(config, node)) is not None:
+            return SecondStorageProof(PgBackRest(second, _STORAGE_S), now_s, name_storage(second.place)).prove
         return StorageProof(PgBackRest(archive_config(config, node), _STORAGE_S), now_s).prove
     except FlightmodeError as failure:
         why = failure.message
@@ -96,6 +103,31 @@ class StorageProof:
             raise ArchiveError(f"it is empty here, but {report.node} has seen backups in it")
         if before_s is None or self._now_s() - before_s >= THOROUGH_S:
             _check_newest_backup(await self._archive.read_contents(), report)
+            await self._archive.write_test_file(context.me)
+            before_s = self._now_s()
+        self._thorough_s = before_s
+
+
+class SecondStorageProof:
+    """Like `StorageProof`, but it compares with the report on the second storage, which may lag."""
+
+    def __init__(self, archive: PgBackRest, now_s: Callable[[], float], place: str) -> None:
+        self._archive, self._now_s, self._place = archive, now_s, place
+        self._thorough_s: float | None = None
+
+    async def prove(self, context: DutyContext) -> None:
+        before_s, self._thorough_s = self._thorough_s, None
+        report = None
+        with suppress(StoreError):  # A silent etcd says nothing of the storage.
+            report = await context.reports.read_report(SecondStorageReport, SECOND_DUTY)
+        seen = report if report is not None and report.place == self._place and report.newest_backup else None
+        if not await self._archive.list_stanzas() and seen is not None:
+            raise ArchiveError(f"it is empty here, but {seen.node} has seen backups in it")
+        if before_s is None or self._now_s() - before_s >= THOROUGH_S:
+            ends_s = [each.ended_wall_s for each in (await self._archive.read_contents()).complete]
+            # Without any, this node may look at another stanza, as during a major upgrade.
+            if seen is not None and ends_s and max(ends_s) < (seen.backup_wall_s or 0.0):
+                raise ArchiveError(f"here it lacks the backup {seen.newest_backup}, which {seen.node} has seen")
             await self._archive.write_test_file(context.me)
             before_s = self._now_s()
         self._thorough_s = before_s

@@ -151,6 +151,7 @@ class FlightFacts:
     limits: Sequence[FlightCheck] = ()
     """The lines about things that run out, from `resource_limit_checks.py`."""
     parts: Sequence[PartReadiness] = ()
+    second_storage: Sequence[FlightCheck] = ()
     theft: Sequence[FlightCheck] = ()
     """The line about the storage's key, from `stolen_key_check.py`."""
     notes: Sequence[tuple[str, str]] = ()
@@ -458,6 +459,7 @@ _CHECKS: Final[tuple[Callable[[FlightFacts], Iterator[FlightCheck]], ...]] = (
     _check_recent_incidents,
     _check_standby_capacity,
     _check_backups,
+    lambda facts: iter(facts.second_storage),
     lambda facts: iter(facts.theft),
     _check_disk_space,
     lambda facts: iter(facts.limits),

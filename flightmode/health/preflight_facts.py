@@ -11,6 +11,7 @@ from flightmode.health.machine_load_history import HourlyPeak, MachineReadings
 from flightmode.health.outside_heartbeat_rules import HeartbeatPing
 from flightmode.health.preflight import CALM_S, BackupFacts, DependencyState, ExpiringToken, FlightFacts
 from flightmode.health.resource_limit_checks import check_resource_limits
+from flightmode.health.second_storage_checks import check_second_storage
 from flightmode.health.stolen_key_check import check_stolen_key_risk
 from flightmode.model.cluster_state import is_planned_change
 from flightmode.model.resource_limits import LimitsReport
@@ -65,6 +66,7 @@ class FlightExpectations:
     has_heartbeat: bool = False
     broken_buttons: Sequence[str] = ()
     has_entry: bool = False
+    has_second_storage: bool = False
 
 
 def build_flight_facts(
@@ -95,6 +97,7 @@ def build_flight_facts(
         limits=check_resource_limits(answers.limits, list(ends), wall_s, until_wall_s, born_s),
         parts=answers.parts,
         backups=None if answers.backups is None else _parse_backup_facts(answers.backups),
+        second_storage=tuple(check_second_storage(answers.backups, wall_s, is_configured=expected.has_second_storage)),
         theft=check_stolen_key_risk(answers.backups),
         readings={} if found is None else fresh_readings(found["nodes"], wall_s),
         databases=databases,

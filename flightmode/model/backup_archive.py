@@ -320,8 +320,20 @@ class BackupReadBack:
 
 
 @dataclass(frozen=True, slots=True)
+class SecondRehearsal:
+    """The result of the second storage's last rehearsal.  `RehearsalReport` explains the fields."""
+
+    place: str
+    wall_s: float
+    took_s: float = 0.0
+    problem: str | None = None
+    wish: str | None = None
+    read: tuple[BackupReadBack, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class RehearsalReport:
-    """The result of the last rehearsal, which is a test restore of the backups."""
+    """The result of the last rehearsal, which is a test restore from the first storage."""
 
     node: str
     wall_s: float
@@ -336,6 +348,9 @@ class RehearsalReport:
     """The label of the newest full backup that has passed a rehearsal, now or earlier."""
     read: tuple[BackupReadBack, ...] = ()
     """What this rehearsal and earlier ones have read back of the kept backups."""
+    place: str | None = None
+    """Names the storage that was restored.  An older release names none."""
+    second: SecondRehearsal | None = None
 
 
 @dataclass(frozen=True, slots=True)

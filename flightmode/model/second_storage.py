@@ -1,10 +1,14 @@
 """The report on the second storage of the backups."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 SECOND_DUTY: Final = "second-storage"
 """The duty that publishes a `SecondStorageReport`."""
+
+BackupsAnswer = Mapping[str, Any]
+"""The JSON of GET /backups.  An older release lacks `second` and `place`."""
 
 
 @dataclass(frozen=True, slots=True)

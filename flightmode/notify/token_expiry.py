@@ -16,6 +16,7 @@ from flightmode.notify.ntfy import Ntfy
 
 if TYPE_CHECKING:
     from flightmode.config import Config
+    from flightmode.config.backup import BackupStorage
 
 _NEVER = "never"
 
@@ -25,9 +26,9 @@ async def list_expiring_tokens(config: "Config", addresses: Mapping[str, Sequenc
 
     `addresses` has each person's addresses, or none if this machine lacks them.
     """
-    found = [_token_from_expiry_date("the key of the backup storage", config.backup.key_ends)]
-    if config.backup.kind is BackupStorageKind.S3 and not config.backup.key_ends:
-        found = [ExpiringToken("the key of the backup storage", None, "backup.key_ends is not set")]
+    found = [_find_storage_token("the key of the backup storage", "backup", config.backup)]
+    if config.backup.second is not None:
+        found.append(_find_storage_token("the key of the second storage", "backup.second", config.backup.second))
     for key, person in config.people.items():
         what = f"the token for alerts to {person.name or key}"
         if person.token_ends:
@@ -35,6 +36,12 @@ async def list_expiring_tokens(config: "Config", addresses: Mapping[str, Sequenc
             continue
         found += [each async for each in _query_ntfy_expiries(what, key, addresses.get(key, ()))]
     return tuple(each for each in found if each is not None)
+
+
+def _find_storage_token(what: str, table: str, storage: "BackupStorage") -> ExpiringToken | None:
+    if storage.kind is BackupStorageKind.S3 and not storage.key_ends:
+        return ExpiringToken(what, None, f"{table}.key_ends is not set")
+    return _token_from_expiry_date(what, storage.key_ends)
 
 
 def _token_from_expiry_date(what: str, ends: str) -> ExpiringToken | None:

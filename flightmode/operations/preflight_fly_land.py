@@ -73,6 +73,7 @@ async def run_preflight_checks(
         _app_certificate_expiries(cluster_dir),
         deputies,
         websites=tuple(config.websites),
+        has_second_storage=config.backup.second is not None,
         has_heartbeat=_has_secret(cluster_dir, HEARTBEAT_SECRET),
         broken_buttons=tuple((await find_broken_bot_buttons(cluster_dir, people)).values()),
     )

@@ -108,6 +108,10 @@ class SecondStorageStatus(ApiAnswer):
         description="When it last had all that the first storage had, with the older history; null: never yet."
     )
     problem: str | None = Field(description="Why the last attempt to copy failed.")
+    place: str | None = Field(default=None, description="Names this storage.")
+    rehearsed_wall_s: float | None = Field(default=None, description="When it was last rehearsed; null: never.")
+    rehearsal_took_s: float | None = None
+    rehearsal_problem: str | None = Field(default=None, description="Why that rehearsal failed.")
 
 
 class Backups(ApiAnswer):
@@ -155,6 +159,7 @@ class Backups(ApiAnswer):
     destroyable_reason: str = Field(description="What the daily trial of that key has seen.")
     backup_duty: DutyStatus
     rehearsal_duty: DutyStatus
+    place: str | None = Field(default=None, description="Names the first storage. The fields above describe only it.")
     second: SecondStorageStatus | None = Field(
         default=None, description="null: [backup.second] is not configured, or no steward has reported on it yet."
     )
@@ -175,7 +180,7 @@ async def build_backups_answer(store: Store, cluster: str, wall_s: float) -> Bac
     backups = ours if lineage is None else usable_backups(lineage.live_branch, ours)
     present = [each.to_wall_s for each in offered if not each.abandoned]
     hindrance = (stored.problem if stored else None) or (report.hindrance if report else None)
-    last = last_rehearsal(tried, report)
+    last = last_rehearsal(tried, report, stored and stored.place)
     trial = codec.load_from_snapshot(ProtectionReport, taken, keys.duty_report(cluster, PROTECTION_DUTY))
     destroyable, reason = judge_protection_report(trial, wall_s)
     return Backups(
@@ -210,14 +215,18 @@ async def build_backups_answer(store: Store, cluster: str, wall_s: float) -> Bac
         destroyable_reason=reason,
         backup_duty=_build_duty_status(BackupRequest, taken, cluster, BACKUP_DUTY),
         rehearsal_duty=_build_duty_status(RehearsalRequest, taken, cluster, REHEARSAL_DUTY),
-        second=_build_second_status(taken, cluster),
+        place=stored and stored.place,
+        second=_build_second_status(taken, cluster, tried),
     )
 
 
-def _build_second_status(taken: StoreSnapshot, cluster: str) -> SecondStorageStatus | None:
+def _build_second_status(
+    taken: StoreSnapshot, cluster: str, tried: RehearsalReport | None
+) -> SecondStorageStatus | None:
     report = codec.load_from_snapshot(SecondStorageReport, taken, keys.duty_report(cluster, SECOND_DUTY))
     if report is None:
         return None
+    last = tried.second if tried and tried.second and tried.second.place == report.place else None
     return SecondStorageStatus(
         heard_wall_s=report.wall_s,
         newest_backup=report.newest_backup,
@@ -225,6 +234,10 @@ def _build_second_status(taken: StoreSnapshot, cluster: str) -> SecondStorageSta
         newest_wall_s=report.newest_wall_s,
         complete_wall_s=report.complete_wall_s,
         problem=report.problem,
+        place=report.place,
+        rehearsed_wall_s=None if last is None else last.wall_s,
+        rehearsal_took_s=None if last is None else last.took_s,
+        rehearsal_problem=None if last is None else last.problem,
     )
 
 

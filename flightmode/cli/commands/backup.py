@@ -51,7 +51,7 @@ def listed(config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: 
         print_json(found)
     else:
         _print_backups(found, cluster_dir.config.backup.price_per_gb)
-    if not found["backups"]:
+    if not found["backups"] and not (found.get("second") or {}).get("newest_backup"):
         raise typer.Exit(1)
 
 
@@ -88,6 +88,7 @@ def rehearsed(
 ) -> None:
     """Test the newest backup: restore it on a standby, then delete the copy.
 
+    It waits for the first storage's result. A second storage is rehearsed right after it.
     The cluster also does this automatically: see rehearse_every_days in flightmode.toml.
     """
     cluster_dir = load_cluster_dir(config)
@@ -98,6 +99,8 @@ def rehearsed(
             return await request_rehearsal(cluster, wait_s=wait, report=make_progress_printer(json=json, words=err))
 
     found = asyncio.run(go())
+    if found.get("second") is not None:
+        err.print("this has proven the first storage. The second is rehearsed next: flightmode backup list")
     if json:
         print_json(found)
     else:
@@ -123,6 +126,8 @@ def _print_backups(found: dict[str, Any], price: float) -> None:
         out.print(words)
     for line in render_backup_status(found):
         out.print(line)
+    if (second := found.get("second")) is not None and second["newest_backup"] is not None:
+        out.print(f"second storage: its newest backup is {second['newest_backup']}")
     # An older node doesn't report this.
     stored = found.get("stored_bytes")
     if stored:

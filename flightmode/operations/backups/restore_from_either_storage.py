@@ -19,6 +19,8 @@ from flightmode.repository.port import BackupArchive
 from flightmode.repository.storage_pair import PairedStanza, ask_both_storages, join_storage_errors
 from flightmode.steward.backups.restore_and_replay import CompletedRestore
 
+READS_SECOND: Final = "reading the second storage"
+"""Begins the line that says so."""
 _POLL_S: Final = 2.0
 _LAST_LOOK_S: Final = 10.0
 
@@ -134,7 +136,7 @@ class PairedRestore(NodeRestore):
 def _explain_choice(role: StorageRole, obstacles: Mapping[StorageRole, ArchiveError]) -> list[str]:
     """Return the line about a restore that does not simply read the first storage."""
     if (obstacle := obstacles.get(role.other)) is None:
-        return ["reading the second storage: the first is behind it"] if role is StorageRole.SECOND else []
+        return [f"{READS_SECOND}: the first is behind it"] if role is StorageRole.SECOND else []
     if role is StorageRole.FIRST and isinstance(obstacle, MomentUnreachable):
         return []
     return [f"reading the {role} storage. The {role.other} can't serve: {' '.join(obstacle.message.split())}"]

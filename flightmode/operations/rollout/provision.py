@@ -28,6 +28,7 @@ from flightmode.operations.checks.missing_locales import plan_locales
 from flightmode.operations.checks.node_identity import check_etcd_data_present, check_no_node_moved
 from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.operations.checks.stale_local_passwords import is_directory_current
+from flightmode.operations.checks.storage_change import check_new_storage
 from flightmode.operations.checks.verify_running_releases import verify_release
 from flightmode.operations.checks.wait_for_proxy_reports import wait_for_proxies
 from flightmode.operations.clients.api import StatusAnswer
@@ -281,6 +282,8 @@ async def _connect_and_plan(
         for words in (f"{each.name} {words}" for each in plans for words in each.cautions):
             report(Caution(words))
         await check_etcd_data_present(cluster_dir, known, remotes)
+        if any(each.has_database and each.steps for each in plans):
+            await check_new_storage(cluster_dir, report)
         await check_ports(config, hosts, remotes, report)
         plans = await plan_locales(config, plans, remotes, report)
         yield _PlannedRun(hosts, remotes, release, plans)

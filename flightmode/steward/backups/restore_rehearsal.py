@@ -15,6 +15,7 @@ import structlog
 from flightmode.backup.restorable_periods import last_rehearsal
 from flightmode.backup.restore_plan import plan_restore
 from flightmode.backup.verification_schedule import (
+    REHEARSE_AGAIN_S,
     choose_chains_to_verify,
     describe_unreadable,
     list_backup_chains,
@@ -28,6 +29,7 @@ from flightmode.model.backup_archive import (
     REHEARSAL_DUTY,
     BackupCatalog,
     BackupReport,
+    Lineage,
     RehearsalReport,
     RehearsalRequest,
     WalReport,
@@ -44,8 +46,6 @@ _log = structlog.get_logger("steward.rehearsing")
 T = TypeVar("T")
 
 _FAILURES: Final = (ArchiveError, PostgresError, ProgramMissing, OSError)
-_AGAIN_S: Final = 6 * 3600.0
-"""The delay after a failed rehearsal."""
 _SETTLED_S: Final = 3600.0
 """The age of the first backup at the first rehearsal.  A new cluster has more urgent work."""
 
@@ -76,37 +76,56 @@ class RehearsalDuty:
         self._every_s = every_s
 
     async def work(self, context: DutyContext) -> None:
+        """Run the duty of a cluster with one storage.  It forgets the result of a former second one."""
+        before = await context.reports.read_report(RehearsalReport, REHEARSAL_DUTY)
+        if before is not None and before.second is not None:
+            await context.reports.publish(replace(before, second=None))
+        else:
+            await self.rehearse_if_due(context)
+
+    async def rehearse_if_due(self, context: DutyContext) -> bool:
+        """Return whether it has rehearsed, and published the result."""
         stored = await context.reports.read_report(WalReport, ARCHIVE_DUTY)
         kept = await context.reports.read_report(BackupReport, BACKUP_DUTY)
         before = await context.reports.read_report(RehearsalReport, REHEARSAL_DUTY)
         if stored is None or stored.newest_wall_s is None or kept is None or not kept.backups:
-            return
+            return False
         carried_out = None if before is None else before.wish
         request = await context.reports.read_request(RehearsalRequest, REHEARSAL_DUTY)
         wanted = request is not None and request.id != carried_out
-        if not (wanted or self._is_due(context.wall_s, kept, last_rehearsal(before, kept))):
-            return
+        if not (wanted or self._is_due(context.wall_s, kept, last_rehearsal(before, kept, stored.place))):
+            return False
         size = kept.backups[-1].database_bytes
-        done = RehearsalReport(context.me, context.wall_s, stored.newest_wall_s, size)
+        done = RehearsalReport(context.me, context.wall_s, stored.newest_wall_s, size, place=stored.place or None)
         done = replace(done, wish=carried_out if request is None else request.id)
         if before is not None:
-            done = replace(done, passed=before.passed, read=before.read)
-        _log.info("a rehearsal begins", moment_wall_s=stored.newest_wall_s)
+            is_same_storage = before.place in (None, done.place)
+            done = replace(
+                done, passed=before.passed, read=before.read if is_same_storage else (), second=before.second
+            )
+        await context.reports.publish(await self.rehearse(done, stored.lineage, asked=wanted))
+        return True
+
+    async def rehearse(self, done: RehearsalReport, known: Lineage | None, *, asked: bool) -> RehearsalReport:
+        """Return `done` with the result.  Without `known`, the storage must tell its history itself."""
+        _log.info("a rehearsal begins", place=done.place, moment_wall_s=done.moment_wall_s)
         try:
-            done = await self._restore_and_verify(done, stored, asked=wanted)
+            done = await self._restore_and_verify(done, known, asked=asked)
         finally:
             await self._scratch.remove()
         if done.problem is None:
-            _log.info("the backups were restored and are intact")
+            _log.info("the backups were restored and are intact", place=done.place)
         else:
-            _log.error("the backups could not be restored", why=done.problem)
-        await context.reports.publish(done)
+            _log.error("the backups could not be restored", place=done.place, why=done.problem)
+        return done
 
-    async def _restore_and_verify(self, done: RehearsalReport, stored: WalReport, *, asked: bool) -> RehearsalReport:
+    async def _restore_and_verify(
+        self, done: RehearsalReport, known: Lineage | None, *, asked: bool
+    ) -> RehearsalReport:
         """Restore the newest moment, and then read backups back.  The first problem is kept."""
         began_s, catalog = time.monotonic(), None
         try:
-            catalog = await read_catalog(self._archive, known=(stored.lineage,))
+            catalog = await read_catalog(self._archive, known=(known,))
             passed = await self._scratch.run_with_disk_guard(self._test_restore_latest(catalog))
             done = replace(done, passed=passed, took_s=time.monotonic() - began_s)
         except _FAILURES as failure:
@@ -146,12 +165,13 @@ class RehearsalDuty:
         return done, None
 
     def _is_due(self, wall_s: float, kept: BackupReport, before: RehearsalReport | None) -> bool:
-        if not self._every_s:
-            return False
         if before is None:
-            return wall_s - kept.backups[0].ended_wall_s >= min(_SETTLED_S, self._every_s)
-        every_s = self._every_s if before.problem is None else min(_AGAIN_S, self._every_s)
-        return wall_s - before.wall_s >= every_s
+            return 0 < min(_SETTLED_S, self._every_s) <= wall_s - kept.backups[0].ended_wall_s
+        return self.is_repeat_due(wall_s, before)
+
+    def is_repeat_due(self, wall_s: float, before: RehearsalReport) -> bool:
+        every_s = self._every_s if before.problem is None else min(REHEARSE_AGAIN_S, self._every_s)
+        return 0 < every_s <= wall_s - before.wall_s
 
     async def _test_restore_latest(self, catalog: BackupCatalog) -> str:
         """Restore the newest moment, verify the data, and return the label of the full backup.

@@ -152,7 +152,7 @@ async def test_a_restore_reads_another_stanza_only_if_the_moment_is_there(
 
 
 class TwoClusters(StanzaFinder):
-    async def list_stored_clusters(self) -> list[StoredCluster]:
+    async def list_stored_clusters(self, *, exact: bool = False) -> list[StoredCluster]:
         return [StoredCluster(ANCESTRY[:1], BORN_S, "1"), StoredCluster(ANCESTRY, BORN_S + 9, "2")]
 
 

@@ -44,6 +44,7 @@ class NodeSources:
             await list_expiring_tokens(config, {}),
             deputies=[key for key, each in config.people.items() if each.deputy],
             websites=tuple(config.websites),
+            has_second_storage=config.backup.second is not None,
             has_entry=bool(config.entry.domains),
             has_heartbeat=(locations_of(config, self._node.name).secrets_dir / HEARTBEAT_SECRET).exists(),
         )

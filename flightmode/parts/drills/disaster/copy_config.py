@@ -77,6 +77,7 @@ SILENCED: Final[Mapping[str, str]] = {
 
 STORAGE_CA: Final = "secrets/storage-ca.pem"
 """The restore's copy of `backup.ca_file`."""
+SECOND_STORAGE_CA: Final = "secrets/second-storage-ca.pem"
 
 _NAME: Final = re.compile(r"drill-\d{8}-\d{4}-[0-9a-f]{4}")
 _AMOUNT: Final = re.compile(r"-?\d+(\.\d+)? ?([kMGT]?B|us|ms|s|min|h|d)?")
@@ -103,6 +104,8 @@ def render_restore_toml(production: Config, copy: Config, room: Path) -> str:
     """
     hosts = [each.host for each in copy.nodes.values()]
     backup = production.backup.model_dump(mode="json", exclude_defaults=True)
+    if "ca_file" in backup.get("second", {}):
+        backup["second"]["ca_file"] = str(room / SECOND_STORAGE_CA)
     only_here = {
         "backup": backup | ({"ca_file": str(room / STORAGE_CA)} if "ca_file" in backup else {}),
         "secrets": {"directory": str(room / "secrets")},

@@ -19,7 +19,8 @@ from flightmode.config.derived_values import bootstrap_node_name
 from flightmode.model.config_referenced_file import NamedFile
 from flightmode.model.member import NodeKind
 from flightmode.model.node_users import NODE_GROUP
-from flightmode.parts.drills.disaster.copy_config import SILENCED, STORAGE_CA, render_restore_toml
+from flightmode.operations.backups.restore_from_either_storage import READS_SECOND
+from flightmode.parts.drills.disaster.copy_config import SECOND_STORAGE_CA, SILENCED, STORAGE_CA, render_restore_toml
 from flightmode.parts.drills.disaster.spare_checks import MARK
 from flightmode.postgres.settings import quote_conf_value
 from flightmode.provision.desired_state import ETC, FENCE, STATE, UNITS, DesiredHost
@@ -33,7 +34,10 @@ from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.pgbackrest_settings import PROGRAM
 
 RESTORE: Final = "restore production's backups, and delete the storage's key"
-"""The title of the step that prints when it began, in Unix time, and then the ancestry file."""
+"""The title of the step that prints when it began, in Unix time, and then the ancestry file.
+
+Between them is a line if the second storage has served.
+"""
 ROOM: Final = Path("/run/flightmode-drill")
 TABLE: Final = "inet flightmode_drill"
 
@@ -67,15 +71,19 @@ def render_firewall_rules(copy: Config, storage: Backup | None = None) -> str:
     """Render rules that let PostgreSQL's user call the copy's nodes, and nothing else.
 
     They stop what no setting can: foreign tables, dblink, and functions that send mail.  With
-    `storage`, the user may also call that port and resolve names, as pgBackRest must.
+    `storage`, the user may also call its ports and resolve names, as pgBackRest must.
     """
     hosts = [each.host for each in copy.nodes.values()]
     allowed = ["ct direction reply", 'oifname "lo"']
     allowed += [f"{'ip6' if ':' in host else 'ip'} daddr {host}" for host in hosts]
-    if storage is not None and storage.kind is not BackupStorageKind.DIRECTORY:
-        of_s3 = storage.endpoint.partition(":")[2] or "443"
-        port = storage.port if storage.kind is BackupStorageKind.SFTP else of_s3
-        allowed += ["udp dport 53", f"tcp dport {{ 53, {port} }}"]
+    places = () if storage is None else (storage, storage.second)
+    ports = {
+        str(each.port) if each.kind is BackupStorageKind.SFTP else each.endpoint.partition(":")[2] or "443"
+        for each in places
+        if each is not None and each.kind is not BackupStorageKind.DIRECTORY
+    }
+    if ports:
+        allowed += ["udp dport 53", f"tcp dport {{ 53, {', '.join(sorted(ports))} }}"]
     whose = f'meta skuid "{copy.postgres.user}"'
     lines = [*(f"{each} accept" for each in allowed), "meta l4proto tcp reject with tcp reset"]
     listed = "".join(f"    {whose} {each}\n" for each in (*lines, "reject"))
@@ -97,10 +105,11 @@ def add_drill_steps(
     backup: BackupStartPoint,
     plans: list[HostPlan],
     ca_file: NamedFile | None = None,
+    second_ca_file: NamedFile | None = None,
 ) -> list[HostPlan]:
     """Add the firewall to each database node's plan, and the restore to the first one's."""
     install = install_step(RequiredPackages((PROGRAM,), min_pgbackrest_version(copy.cluster.postgres_major)))
-    restore = _restore_step(production, copy, secrets, backup, ca_file)
+    restore = _restore_step(production, copy, secrets, backup, {STORAGE_CA: ca_file, SECOND_STORAGE_CA: second_ca_file})
 
     def amended(plan: HostPlan) -> HostPlan:
         if copy.nodes[plan.name].kind is NodeKind.WITNESS:
@@ -121,7 +130,11 @@ def _firewall_step(copy: Config) -> ProvisionStep:
 
 
 def _restore_step(
-    production: Config, copy: Config, secrets: Mapping[str, str], backup: BackupStartPoint, ca_file: NamedFile | None
+    production: Config,
+    copy: Config,
+    secrets: Mapping[str, str],
+    backup: BackupStartPoint,
+    ca_files: Mapping[str, NamedFile | None],
 ) -> ProvisionStep:
     name = bootstrap_node_name(copy)
     data_dir, user = locations_of(copy, name).data_dir, shlex.quote(copy.postgres.user)
@@ -130,10 +143,11 @@ def _restore_step(
     auto = shlex.quote(str(data_dir / "postgresql.auto.conf"))
     silence = f"printf '%s\\n' {shlex.quote(silenced)} >> {auto} && sync {auto}"
     # The restore trusts the operator's file, and one that was put on the spare by hand.
-    by_hand = shlex.quote(locate_on_host(ca_file) if ca_file else "")
+    trusted = {name: each for name, each in ca_files.items() if each is not None}
+    by_hand = {name: shlex.quote(locate_on_host(each)) for name, each in trusted.items()}
+    trust = "".join(f"[ ! -f {path} ] || cat {path} >> {ROOM}/{name}\n" for name, path in by_hand.items())
     script = f"""cp -p {ETC}/secrets/* {ROOM}/secrets/
-[ ! -f {by_hand} ] || cat {by_hand} >> {ROOM}/{STORAGE_CA}
-install -d -o {user} -m 0700 {ROOM}/state
+{trust}install -d -o {user} -m 0700 {ROOM}/state
 chown {user} {ROOM}/secrets/*
 chgrp {NODE_GROUP} {ROOM}/secrets
 chmod 0750 {ROOM}/secrets
@@ -147,8 +161,7 @@ export FLIGHTMODE_CONFIG={ROOM}/flightmode.toml
         "restore.sh": script,
         **{f"secrets/{key}": f"{value}\n" for key, value in secrets.items()},
     }
-    if ca_file is not None and ca_file.content is not None:
-        files[STORAGE_CA] = f"{ca_file.content.decode()}\n"
+    files |= {name: f"{each.content.decode()}\n" for name, each in trusted.items() if each.content is not None}
     command = f"""set -e
 printf %s {shlex.quote(_RESTORE_UNIT)} > {_UNIT_FILE}
 systemctl daemon-reload
@@ -162,6 +175,7 @@ systemctl start --quiet {_UNIT} 2>/dev/null || {{
     if [ -s {_LOG} ]; then cat {_LOG}; else journalctl --no-pager -n 4 -u {_UNIT}; fi >&2
     exit 1
 }}
+grep '^{READS_SECOND}' {_LOG} || true
 {render_as_user(copy.postgres.user, shlex.join(["cat", str(data_dir / stanza_ancestry_file.NAME)]))}
 """
     return ProvisionStep(RESTORE, command, _pack_files(files), tells=True, lasts=True)

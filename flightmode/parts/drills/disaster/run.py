@@ -25,11 +25,12 @@ from flightmode.errors import (
     StepFailed,
     shell_quote,
 )
-from flightmode.model.config_referenced_file import FileReader, NamedFile
+from flightmode.model.config_referenced_file import NamedFile
 from flightmode.model.drill import DrillKind, DrillMeasurements, DrillResultRecord, DrillVerdict
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.operations.backups.list_and_request import require_backups_configured
+from flightmode.operations.backups.restore_from_either_storage import READS_SECOND
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News, Provisioned, Report
 from flightmode.parts.drills.disaster import claim_and_release_spares, copy_dir
@@ -42,7 +43,7 @@ from flightmode.pki import read_private_text
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
 from flightmode.provision.read_config_referenced_files import read_named_files
 from flightmode.repository import stanza_ancestry_file
-from flightmode.repository.pgbackrest_settings import PASSPHRASE, all_secret_names
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, all_secret_names, second_secret_names
 
 _REASON_MAX: Final = 300
 _CLOCKS_S: Final = 60.0
@@ -59,6 +60,7 @@ class DisasterDrillPlan:
     copy: Config
     secrets: Mapping[str, str] = field(repr=False)
     ca_file: NamedFile | None = None
+    second_ca_file: NamedFile | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,12 +98,14 @@ def plan_disaster_drill(
     claim_and_release_spares.raise_if_problems(find_address_conflicts(config, copy))
     assert config.backup.kind is not None
     home = production.home / "secrets"
-    paths = {name: home / name for name in all_secret_names(config.backup.kind)}
+    paths = {name: home / name for name in (*all_secret_names(config.backup.kind), *second_secret_names(config.backup))}
     paths |= {} if passphrase is None else {PASSPHRASE: passphrase}
     secrets = {name: read_private_text(at) for name, at in paths.items()}
     named = read_named_files(config, production.path.absolute(), bootstrap_node_name(config))
-    ca_file = next((each for each in named if each.reader is FileReader.BACKUPS), None)
-    return DisasterDrillPlan(production, toml, copy, secrets, ca_file)
+    ca_files = {each.setting_name: each for each in named}
+    return DisasterDrillPlan(
+        production, toml, copy, secrets, ca_files.get("backup.ca_file"), ca_files.get("backup.second.ca_file")
+    )
 
 
 @dataclass
@@ -170,7 +174,15 @@ class DisasterDrill:
         await claim_and_release_spares.claim_machines(copy, self.access)
         checked_s = time.monotonic()
         secrets, ca_file = self.planned.secrets, self.planned.ca_file
-        amend = partial(add_drill_steps, production, copy.config, secrets, self.backup, ca_file=ca_file)
+        amend = partial(
+            add_drill_steps,
+            production,
+            copy.config,
+            secrets,
+            self.backup,
+            ca_file=ca_file,
+            second_ca_file=self.planned.second_ca_file,
+        )
         try:
             await self.access.provision_copy(copy, amend, self.wait_s, self._forward_progress)
         except (StepFailed, RequestUnfinished) as failure:
@@ -180,6 +192,9 @@ class DisasterDrill:
             raise
         whole_s, restore = time.monotonic(), self._restore
         began, _, listed = ("" if restore is None else restore.said).partition("\n")
+        if listed.startswith(READS_SECOND):
+            said, _, listed = listed.partition("\n")
+            self.report(Caution(f"This drill proves nothing about the first storage. Its restore said: {said}"))
         ancestry = stanza_ancestry_file.load(listed) or ()
         restored_wall_s = ancestry[-1].restored_wall_s if len(ancestry) > 1 else None
         if restore is None or restored_wall_s is None:

@@ -48,6 +48,8 @@ def production_addresses(production: Config) -> dict[str, str]:
         backup.endpoint.partition(":")[0]: "the backup storage",
         entry.floating.address: "production's floating address",
     }
+    if backup.second is not None:
+        found |= dict.fromkeys((backup.second.host, backup.second.endpoint.partition(":")[0]), "the second storage")
     for name, addresses in entry.addresses.items():
         found |= dict.fromkeys(addresses, f"production's machine {name}")
     for machines in (production.provision.apps, production.nodes):
