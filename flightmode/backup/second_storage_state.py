@@ -9,7 +9,7 @@ from flightmode.errors import RequestWrong
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.second_storage import BackupsAnswer
 
-LATE_S: Final = 600.0
+_LATE_S: Final = 600.0
 """Ten times the default interval at which changes are archived."""
 
 
@@ -18,7 +18,7 @@ def describe_second_shortfall(found: BackupsAnswer) -> str | None:
     second = found.get("second")
     if second is None:
         return "no steward has reported on it yet"
-    if (silent_s := found["wall_s"] - second["heard_wall_s"]) > LATE_S:
+    if (silent_s := found["wall_s"] - second["heard_wall_s"]) > _LATE_S:
         return f"no steward has reported on it for {humanize_duration(silent_s)}"
     if second["problem"] is not None:
         return str(second["problem"])
@@ -27,7 +27,7 @@ def describe_second_shortfall(found: BackupsAnswer) -> str | None:
     if any(each["ended_wall_s"] > (second["backup_wall_s"] or 0.0) for each in found["backups"]):
         return "the newest backup is still being copied"
     behind_s = (found["newest_wall_s"] or 0.0) - second["newest_wall_s"]
-    return f"its WAL is {humanize_duration(behind_s)} behind" if behind_s > LATE_S else None
+    return f"its WAL is {humanize_duration(behind_s)} behind" if behind_s > _LATE_S else None
 
 
 def check_storage_change(found: BackupsAnswer, place: str) -> str | None:
@@ -44,7 +44,7 @@ def check_storage_change(found: BackupsAnswer, place: str) -> str | None:
         )
     if (shortfall := describe_second_shortfall(found)) is None:
         return None
-    has_failed = found.get("hindrance") is not None or found["wall_s"] - (found["newest_wall_s"] or 0.0) > LATE_S
+    has_failed = found.get("hindrance") is not None or found["wall_s"] - (found["newest_wall_s"] or 0.0) > _LATE_S
     if has_failed:
         return f"the new first storage may lack some history: {shortfall}"
     text = (

@@ -26,9 +26,9 @@ async def list_expiring_tokens(config: "Config", addresses: Mapping[str, Sequenc
 
     `addresses` has each person's addresses, or none if this machine lacks them.
     """
-    found = [_find_storage_token("the key of the backup storage", "backup", config.backup)]
+    found = [_build_storage_token("the key of the backup storage", "backup", config.backup)]
     if config.backup.second is not None:
-        found.append(_find_storage_token("the key of the second storage", "backup.second", config.backup.second))
+        found.append(_build_storage_token("the key of the second storage", "backup.second", config.backup.second))
     for key, person in config.people.items():
         what = f"the token for alerts to {person.name or key}"
         if person.token_ends:
@@ -38,9 +38,9 @@ async def list_expiring_tokens(config: "Config", addresses: Mapping[str, Sequenc
     return tuple(each for each in found if each is not None)
 
 
-def _find_storage_token(what: str, table: str, storage: "BackupStorage") -> ExpiringToken | None:
+def _build_storage_token(what: str, section: str, storage: "BackupStorage") -> ExpiringToken | None:
     if storage.kind is BackupStorageKind.S3 and not storage.key_ends:
-        return ExpiringToken(what, None, f"{table}.key_ends is not set")
+        return ExpiringToken(what, None, f"{section}.key_ends is not set")
     return _token_from_expiry_date(what, storage.key_ends)
 
 

@@ -1,8 +1,7 @@
 """Why a cluster is not green, according to its status."""
 
-from typing import Any
+from typing import Any, Final
 
-from flightmode.backup.second_storage_state import LATE_S
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.status import BACKUPS_FAILING_S, FullStatus, Status
 from flightmode.operations.checks.outdated_processes import REPLACED, describe_outdated
@@ -34,7 +33,6 @@ def are_customers_affected(status: Status) -> bool:
 def list_concerns(status: FullStatus) -> list[str]:
     """List what keeps the cluster from being green.  Empty if it is green."""
     stewards = _list_backup_concerns(status.backups) if status.backups is not None else []
-    stewards += _list_second_storage_concerns(status.backups) if status.backups is not None else []
     stewards += ["the state of the backups is unknown"] if status.backups_unknown is not None else []
     stewards += [f"the steward of {node} could not alert anyone" for node in status.mute]
     stewards += [text for state, text, _ in describe_outdated(status) if state != REPLACED]
@@ -56,15 +54,8 @@ def list_concerns(status: FullStatus) -> list[str]:
     return found
 
 
-def _list_second_storage_concerns(found: dict[str, Any]) -> list[str]:
-    if (second := found.get("second")) is None:
-        return []
-    if second["newest_wall_s"] is None:
-        return ["the second storage has no backup yet"]
-    if second.get("rehearsal_problem") is not None:
-        return ["the second storage could not be restored"]
-    late = found["wall_s"] - second["newest_wall_s"] > LATE_S
-    return ["the second storage lacks the changes of the last ten minutes"] if late else []
+_LATE_S: Final = 600.0
+"""Ten times the default interval at which changes are archived."""
 
 
 def _list_backup_concerns(found: dict[str, Any]) -> list[str]:
@@ -72,6 +63,8 @@ def _list_backup_concerns(found: dict[str, Any]) -> list[str]:
         return ["the database has damaged pages"]
     if found.get("wal_damage") is not None:
         return ["stored WAL is missing or damaged"]
+    if (found.get("second") or {}).get("rehearsal_problem") is not None:
+        return ["the second storage could not be restored"]
     if found["newest_wall_s"] is None:
         return ["there is no backup yet"]
     if found["rehearsal_problem"] is not None:
@@ -79,5 +72,5 @@ def _list_backup_concerns(found: dict[str, Any]) -> list[str]:
     last = found["backups"][-1:] if found.get("problem") else ()
     if any(abs(found["wall_s"] - each["ended_wall_s"]) > BACKUPS_FAILING_S for each in last):
         return ["no backup has succeeded for two days"]
-    late = found["wall_s"] - found["newest_wall_s"] > LATE_S
+    late = found["wall_s"] - found["newest_wall_s"] > _LATE_S
     return ["changes of the last ten minutes can't be restored"] if late else []

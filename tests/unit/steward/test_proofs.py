@@ -12,11 +12,18 @@ from flightmode.alert.status_signals import signals_from_status
 from flightmode.api.state.health_findings import findings_at
 from flightmode.api.state.service_proof_cache import poll_service_proofs
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.daemon.service_proof_duty import EVERY_S, StorageProof, probe_interval_s, probe_person_addresses
+from flightmode.daemon.service_proof_duty import (
+    EVERY_S,
+    SecondStorageProof,
+    StorageProof,
+    probe_interval_s,
+    probe_person_addresses,
+)
 from flightmode.errors import ArchiveError, NotDelivered
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters
 from flightmode.model.backup_archive import BackupReport, RepositoryContents
 from flightmode.model.external_service_probes import InconclusiveProof, NodeProofs, ServiceProof
+from flightmode.model.second_storage import SecondStorageReport
 from flightmode.model.status import Status, StatusFinding
 from flightmode.notify.apprise_channel import AppriseChannel
 from flightmode.steward.loop import StewardClocks
@@ -180,6 +187,20 @@ async def test_a_storage_without_the_newest_backup_is_another_one() -> None:
     ):
         await StorageProof(archive, lambda: 0.0).prove(context)
     assert archive.write_test_file.await_count == 2
+
+
+async def test_the_second_storage_is_compared_with_its_own_report() -> None:
+    old: Any = Mock(label="old", ended_wall_s=1.0)
+    archive, context = AsyncMock(), AsyncMock()
+    archive.read_contents.return_value = RepositoryContents("1", (old,))
+    context.reports.read_report.return_value = SecondStorageReport("ams", 0.0, "b", 0.0, "new", 2.0)
+    with pytest.raises(ArchiveError, match="lacks the backup new"):
+        await SecondStorageProof(archive, lambda: 0.0, "b").prove(context)
+    archive.list_stanzas.return_value = []
+    with pytest.raises(ArchiveError, match="empty here"):
+        await SecondStorageProof(archive, lambda: 0.0, "b").prove(context)
+    await SecondStorageProof(archive, lambda: 0.0, "another").prove(context)
+    assert archive.write_test_file.await_count == 1
 
 
 async def test_one_working_address_of_a_person_is_enough() -> None:

@@ -138,6 +138,15 @@ async def test_what_is_missing_comes_behind_what_is_there(scene: Scene) -> None:
     assert list(scene.config.data_dir.parent.glob("*.wal")) == []
 
 
+async def test_the_second_storage_has_what_the_first_cannot_give(scene: Scene) -> None:
+    first, second = (
+        Archive(scene.late, each, "1", scene.config.data_dir, lambda: 0.0)
+        for each in (MemoryRepository(answers=False), scene.repository)
+    )
+    await BackupWalRefiller(scene.config, lambda: first, lambda *_: scene, 0.0, lambda: second).fetch_missing_wal("fra")
+    assert scene.path(HELD - 1).read_bytes() == segment(HELD - 1)
+
+
 async def test_where_the_leader_still_has_it_nothing_is_fetched(scene: Scene) -> None:
     scene.held = LAST
     scene.repository.answers = False

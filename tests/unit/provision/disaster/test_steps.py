@@ -7,7 +7,7 @@ import tarfile
 from pathlib import Path
 
 from flightmode.config import parse_config
-from flightmode.config.backup import Backup
+from flightmode.config.backup import Backup, BackupStorage
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.model.config_referenced_file import FileReader, NamedFile
 from flightmode.parts.drills.disaster.provision_steps import (
@@ -47,6 +47,19 @@ def allowed_by(text: str) -> list[str]:
     mine = [each.partition('"postgres" ')[2] for each in text.splitlines() if "skuid" in each]
     assert mine[-1] == "reject"
     return [each.removesuffix(" accept") for each in mine if each.endswith(" accept")]
+
+
+def test_the_restore_reaches_and_trusts_the_second_storage() -> None:
+    second = BackupStorage(kind=BackupStorageKind.S3, bucket="two", endpoint="s3.example:9000", ca_file=Path("/ca.pem"))
+    production = PRODUCTION.model_copy(update={"backup": PRODUCTION.backup.model_copy(update={"second": second})})
+    file = NamedFile(("backup", "second", "ca_file"), "/ca.pem", FileReader.BACKUPS, "", b"PEM")
+    plans = add_drill_steps(production, COPY, {}, BackupStartPoint(None), [HostPlan("spare1", (), USUAL)], None, file)
+    (step,) = (each for each in plans[0].steps if each.title == RESTORE)
+    copied = parse_config(packed("flightmode.toml", step)).backup.second
+    assert copied is not None
+    assert copied.ca_file is not None
+    assert packed(str(copied.ca_file.relative_to(ROOM)), step) == "PEM\n"
+    assert "9000 }" in packed("rules.nft", step)
 
 
 def test_the_restore_trusts_the_ca_file_of_the_operator_and_of_the_spare() -> None:

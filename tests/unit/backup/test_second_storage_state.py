@@ -1,0 +1,63 @@
+"""What people see of the second storage, and when it may become the first."""
+
+from typing import Any
+
+import pytest
+
+from flightmode.backup.second_storage_state import check_storage_change, describe_second_shortfall
+from flightmode.errors import RequestWrong
+from flightmode.health.second_storage_checks import check_second_storage
+
+NOW = 100_000.0
+
+
+def answer(**changed: object) -> dict[str, Any]:
+    times = dict.fromkeys(("heard_wall_s", "newest_wall_s", "complete_wall_s", "rehearsed_wall_s"), NOW - 5)
+    second = {"place": "new", "backup_wall_s": 50.0, "problem": None, "rehearsal_problem": None, **times}
+    first = {"wall_s": NOW, "newest_wall_s": NOW, "place": "old", "spans": [{}], "backups": [{"ended_wall_s": 50.0}]}
+    return {**first, "second": second | changed}
+
+
+@pytest.mark.parametrize(
+    "lack",
+    [
+        {"complete_wall_s": None},
+        {"backup_wall_s": 40.0},
+        {"newest_wall_s": NOW - 700},
+        {"heard_wall_s": NOW - 700},
+        {"problem": "full"},
+    ],
+)
+def test_a_swap_must_wait_for_the_history_unless_the_first_storage_fails(lack: dict[str, object]) -> None:
+    found = answer(**lack)
+    with pytest.raises(RequestWrong, match="can't become the first yet"):
+        check_storage_change(found, "new")
+    assert check_storage_change(found, "old") is None
+    assert "may lack some history" in str(check_storage_change(found | {"hindrance": "locked"}, "new"))
+
+
+def test_only_a_complete_second_storage_becomes_the_first_without_a_word() -> None:
+    assert describe_second_shortfall(answer()) is None
+    assert check_storage_change(answer(), "new") is None
+    assert "not copied there" in str(check_storage_change(answer(), "third"))
+    assert check_storage_change({"spans": [{}]}, "new") is None, "an older release names no place"
+
+
+@pytest.mark.parametrize(
+    ("changed", "verdicts"),
+    [
+        ({}, [True, True]),
+        ({"newest_wall_s": NOW - 300}, [False, True]),
+        ({"problem": "full"}, [False, True]),
+        ({"complete_wall_s": None}, [False]),
+        ({"rehearsed_wall_s": None}, [True, False]),
+        ({"rehearsal_problem": "damaged"}, [True, False]),
+    ],
+)
+def test_preflight_needs_a_fresh_and_rehearsed_second_storage(changed: dict[str, object], verdicts: list[bool]) -> None:
+    assert [each.go for each in check_second_storage(answer(**changed), NOW, is_configured=True)] == verdicts
+
+
+def test_a_second_storage_without_a_report_is_a_no_go() -> None:
+    assert [each.go for each in check_second_storage({}, NOW, is_configured=True)] == [False]
+    assert not list(check_second_storage({}, NOW, is_configured=False))
