@@ -142,7 +142,9 @@ class ConfigReloader:
     def build_second_backup_client(self) -> PgBackRest | None:
         """Like `build_backup_client`, for the second storage.  None: there is none."""
         found = second_archive_config(self._read(), self._node)
-        return found and CopiedWal(replace(found, home=found.home.with_name(f"{found.home.name}.refill")))
+        if found is None:
+            return None
+        return CopiedWal(replace(found, home=found.home.with_name(f"{found.home.name}.refill")))
 
 
 def _non_reloadable_settings(config: "Config", section: str) -> object:

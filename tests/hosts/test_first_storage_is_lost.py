@@ -59,7 +59,7 @@ async def test_a_new_cluster_has_every_row_that_the_second_storage_got() -> None
         knows_storage(me, second)
         (me.home / "known_hosts").unlink()
         began = me.does("provision", "--from-backup", within_s=1000)
-        said = " ".join(f"{began.out} {began.err}".split())
+        said = " ".join(began.out.split())
         assert "reading the second storage" in said
         assert "flightmode explain storage-is-gone" in said
         with me.tunnel() as conninfo:

@@ -180,7 +180,8 @@ async def build_backups_answer(store: Store, cluster: str, wall_s: float) -> Bac
     backups = ours if lineage is None else usable_backups(lineage.live_branch, ours)
     present = [each.to_wall_s for each in offered if not each.abandoned]
     hindrance = (stored.problem if stored else None) or (report.hindrance if report else None)
-    last = last_rehearsal(tried, report, stored and stored.place)
+    place = None if stored is None else stored.place
+    last = last_rehearsal(tried, report, place)
     trial = codec.load_from_snapshot(ProtectionReport, taken, keys.duty_report(cluster, PROTECTION_DUTY))
     destroyable, reason = judge_protection_report(trial, wall_s)
     return Backups(
@@ -215,7 +216,7 @@ async def build_backups_answer(store: Store, cluster: str, wall_s: float) -> Bac
         destroyable_reason=reason,
         backup_duty=_build_duty_status(BackupRequest, taken, cluster, BACKUP_DUTY),
         rehearsal_duty=_build_duty_status(RehearsalRequest, taken, cluster, REHEARSAL_DUTY),
-        place=stored and stored.place,
+        place=place,
         second=_build_second_status(taken, cluster, tried),
     )
 
