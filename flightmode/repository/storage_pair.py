@@ -89,7 +89,7 @@ class PairedStanzaFinder(StanzaFinder):
         return next(filter(None, await self._ask(lambda each: each.read_major_version(stanza))), None)
 
     async def list_stored_clusters(self, *, exact: bool = False) -> list[StoredCluster]:
-        """Of a cluster that both have, return the view with the later write."""
+        """Look at both storages.  If both have a cluster, the later write counts."""
         exact = exact or len(await self.list_stanzas()) > 1
         found = [each for some in await self._ask(lambda x: x.list_stored_clusters(exact=exact)) for each in some]
         found.sort(key=lambda each: each.last_write_wall_s or 0.0)

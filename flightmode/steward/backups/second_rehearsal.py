@@ -29,7 +29,7 @@ class AlternatingRehearsals:
     """Names the second storage."""
     every_s: float
     read_request: Callable[[], Awaitable[RehearsalRequest | None]]
-    """Reads the newest request anew.  A round's own reads all use one snapshot."""
+    """Reads the newest request from etcd.  A round's own reads all use one snapshot."""
     look_s: float = _LOOK_S
 
     async def work(self, context: DutyContext) -> None:
