@@ -16,8 +16,9 @@ from flightmode.errors import BackupsDamaged, PagesDamaged
 from flightmode.model.describe_pending_updates import REMEDY
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.latency_timing_rules import NEAR_S, describe_commit_latency
+from flightmode.model.plural import format_count
 from flightmode.model.printable import escape_json_strings
-from flightmode.model.status import FullStatus, StatusEntryMachine, StatusFinding, StatusNode
+from flightmode.model.status import FullStatus, StatusEntryMachine, StatusFinding, StatusNode, StatusWitnessWal
 from flightmode.operations.checks.not_green_reasons import are_customers_affected, list_concerns
 from flightmode.operations.checks.outdated_processes import describe_outdated
 from flightmode.operations.clients.api import decode_status
@@ -56,6 +57,7 @@ def render_status(body: dict[str, Any]) -> RenderableType:
     notes = (
         *_render_notes(status),
         *_render_round_trips(status),
+        *_render_older_logs(status),
         *_render_web_entries(status),
         *render_app_lines(status),
     )
@@ -92,6 +94,12 @@ def _render_round_trips(status: FullStatus) -> Iterable[Text]:
     for name, ms in trips_ms.items():
         other = f"the round trip between {primary} and {name} is {ms} ms"
         yield Text(describe_commit_latency(primary, name, ms / 1e3) if name in in_sync else other, style="dim")
+
+
+def _render_older_logs(status: FullStatus) -> Iterable[Text]:
+    if (wal := status.witness_wal) is not None and wal.older_logs:
+        text = f"{wal.witness} also keeps {format_count(wal.older_logs, 'older log')} of WAL"
+        yield Text(f"{text}: flightmode explain FM692", style="dim")
 
 
 def _render_web_entries(status: FullStatus) -> Iterable[Text]:
@@ -171,12 +179,12 @@ def _build_nodes_table(status: FullStatus) -> Table:
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     for column in shown:
         table.add_column(titles[column], header_style="dim")
-    for row in map(_node_row, status.nodes):
+    for row in (_node_row(node, status.witness_wal) for node in status.nodes):
         table.add_row(*(row[column] for column in shown))
     return table
 
 
-def _node_row(node: StatusNode) -> tuple[str | Text, ...]:
+def _node_row(node: StatusNode, wal: StatusWitnessWal | None) -> tuple[str | Text, ...]:
     witness = node.kind == "witness"
     run = "" if witness or node.run is None else node.run
     look = _RUN_STYLE.get(run, "yellow") if node.heard else "dim"
@@ -187,11 +195,17 @@ def _node_row(node: StatusNode) -> tuple[str | Text, ...]:
         Text(_format_postgres_column(node, run), style=look),
         "yes" if node.sync else "",
         "" if node.timeline is None else str(node.timeline),
-        "" if node.lag_bytes is None else format_size(node.lag_bytes),
+        _format_lag_column(node, wal),
         "" if witness or node.fence_level is None else node.fence_level,
         disk,
         _render_last_heard(node),
     )
+
+
+def _format_lag_column(node: StatusNode, wal: StatusWitnessWal | None) -> str:
+    if wal is not None and wal.witness == node.name:
+        return "unknown" if wal.lag_bytes is None else format_size(wal.lag_bytes)
+    return "" if node.lag_bytes is None else format_size(node.lag_bytes)
 
 
 def _format_postgres_column(node: StatusNode, run: str) -> str:

@@ -11,6 +11,7 @@ from flightmode.decide.detect_leader_host_loss import (
 from flightmode.decide.duplicate_node_name import must_not_publish
 from flightmode.decide.etcd_upkeep import etcd_quota_warnings
 from flightmode.decide.major_upgrade.shared_rules import local_upgrade_report
+from flightmode.decide.witness_wal_record import add_witness_wal
 from flightmode.model.action import Detach, Publish, SwapState
 from flightmode.model.cluster_state import RequestKind
 from flightmode.model.decision import Decision
@@ -36,6 +37,8 @@ _OFTEN_CHANGES = {
     "round_trips",
     "secrets",
     "wall_s",
+    "witness_wal",
+    "witness_lacks_since_wall_s",
 }
 _LASTING = attrgetter(*(each.name for each in fields(MemberRecord) if each.name not in _OFTEN_CHANGES))
 _HELD = attrgetter(*(each.name for each in fields(PhysicalSlot) if each.name != "active"))
@@ -55,7 +58,7 @@ def add_publish_if_due(view: View, decision: Decision) -> Decision:
     if not (view.store.reachable or refuses) or must_not_publish(view):
         return decision
     memory = decision.memory
-    member = _build_member_record(view, decision)
+    member = add_witness_wal(view, _build_member_record(view, decision))
     hurries = _is_changing_leader(view, decision)
     every_s = view.policy.renew_every_s + (_max_publish_delay_s(view) if hurries else 0.0)
     due = view.now_s - memory.published_s >= every_s
@@ -168,6 +171,7 @@ def _build_member_record(view: View, decision: Decision) -> MemberRecord:
         round_trips=view.listening.round_trips,
         upgrade=local_upgrade_report(view),
         secrets=view.survey.secrets,
+        knows_witness_wal=True,
     )
 
 

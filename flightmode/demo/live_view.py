@@ -85,7 +85,9 @@ def _build_node_table(picture: DemoClusterState | None, rate: float) -> Table:
     title = "no answer from etcd"
     if picture is not None:
         state = picture.state
-        held = f"also stored on {', '.join(state.sync)}" if state.sync else "on one disk only"
+        wal = picture.members[state.leader].witness_wal if state.leader in picture.members else None
+        holders = state.sync or ((wal.witness,) if wal is not None and wal.is_awaited else ())
+        held = f"also stored on {', '.join(holders)}" if holders else "on one disk only"
         title = f"term {state.term}, led by {state.leader}; commits {held}; {rate:.0f} a second"
     table = Table(title=title, title_justify="left", width=80)
     for heading in ("node", "is", "at", "behind", "doing"):

@@ -3,15 +3,18 @@
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from flightmode.errors.node_reports import DataGone
 from flightmode.health import finding_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.health.major_upgrade_status import describe_upgrade_phase
+from flightmode.health.witness_wal_checks import describe_solo_commits, describe_witness_rescue
 from flightmode.model.cluster_state import CommitMode, LeaderStopReason
 from flightmode.model.major_upgrade import HOLDING
 from flightmode.model.plural import format_count
 
 _UNRECORDED = "for a cause that is only in the log of the node that was primary at the time"
+_FORCE = "flightmode failover --accept-data-loss"
 _STEADY_S = 20.0
 """An etcd member that was unhealthy counts again after this time without a relapse."""
 
@@ -27,6 +30,11 @@ def check_primary_serves(facts: HealthFacts) -> Iterator[Finding]:
         yield kind.build_finding(_advise_starting_machines(facts), remedy="flightmode explain two-machines-gone")
     elif facts.writes is None and (upgrade := facts.state.upgrade) and upgrade.phase in HOLDING:
         yield lacks.NobodyServes.build_finding(f"no node accepts writes: {describe_upgrade_phase(upgrade)}")
+    elif facts.writes is None and _has_solo_leader_lost_data(facts):
+        text = (
+            f"no node accepts writes: {facts.route}. No standby takes over automatically, because none has every commit"
+        )
+        yield lacks.NobodyServes.build_finding(text + describe_witness_rescue(facts, facts.state.leader), remedy=_FORCE)
     elif facts.writes is None:
         yield lacks.NobodyServes.build_finding(f"no node accepts writes: {facts.route}")
     elif may_leader_still_serve(facts):
@@ -36,7 +44,14 @@ def check_primary_serves(facts: HealthFacts) -> Iterator[Finding]:
         )
         yield lacks.PrimaryLost.build_finding(text, facts.writes, "systemctl restart flightmode-agent")
     elif silent_leader_name(facts) is not None:
-        yield lacks.PrimaryLost.build_finding(_describe_next_step(facts, facts.writes))
+        remedy = _FORCE if facts.state.mode is CommitMode.SOLO else None
+        yield lacks.PrimaryLost.build_finding(_describe_next_step(facts, facts.writes), remedy=remedy)
+
+
+def _has_solo_leader_lost_data(facts: HealthFacts) -> bool:
+    state = facts.state
+    leader = facts.store.find_member(state.leader) if state is not None and state.mode is CommitMode.SOLO else None
+    return leader is not None and (leader.problem or "").startswith(DataGone.code)
 
 
 def silent_leader_name(facts: HealthFacts) -> str | None:
@@ -98,8 +113,9 @@ def _describe_next_step(facts: HealthFacts, lost: str) -> str:
     text += "it is down or cut off. "
     if alone:
         return (
-            f"{text}No standby takes over automatically, because only {lost} has every commit. "
+            f"{text}No standby takes over automatically, because none has every commit. "
             f"Try to bring {lost} back first. Use the command only if it is gone for good"
+            f"{describe_witness_rescue(facts, lost)}"
         )
     holders = ", ".join(state.sync)
     if state.pause is None:
@@ -112,7 +128,7 @@ def check_sync_standby(facts: HealthFacts) -> Iterator[Finding]:
     state = facts.state
     if state is not None and state.mode is CommitMode.SOLO and silent_leader_name(facts) is None:
         text = f"no standby has every commit: if {state.leader} fails, none takes over"
-        yield lacks.Alone.build_finding(text)
+        yield lacks.Alone.build_finding(text + describe_solo_commits(facts))
 
 
 def check_failover_allowed(facts: HealthFacts) -> Iterator[Finding]:

@@ -16,6 +16,7 @@ from flightmode.health import (
     replication_origins_check,
     secret_checks,
     standby_checks,
+    witness_wal_checks,
 )
 from flightmode.health.customer_impact import judge_customer_impact
 from flightmode.health.entry_finding_codes import EXPIRIES
@@ -45,6 +46,7 @@ _CHECKS: Final[tuple[HealthCheck | CheckStage, ...]] = (
     standby_checks.check_settings_match,
     standby_checks.check_connection_room,
     standby_checks.check_proxies_reach_standby,
+    witness_wal_checks.check_witness_has_wal,
     node_checks.check_agents_report,
     node_checks.check_node_warnings,
     node_checks.check_fences_answer,

@@ -147,6 +147,13 @@ class ReplayBehind(Shortfall):
     hint = "flightmode logs --postgres"
 
 
+class WitnessLacksWal(Shortfall):
+    """The witness gets no WAL, or is far behind: two failures at once could lose the newest commits."""
+
+    code = "FM692"
+    hint = "flightmode explain FM692"
+
+
 class CrashesGoRound(Shortfall):
     """The primary stopped repeatedly: the next stop causes a restart in place, not a failover."""
 

@@ -13,12 +13,13 @@ from flightmode.health.preflight import CALM_S, BackupFacts, DependencyState, Ex
 from flightmode.health.resource_limit_checks import check_resource_limits
 from flightmode.health.second_storage_checks import check_second_storage
 from flightmode.health.stolen_key_check import check_stolen_key_risk
+from flightmode.health.witness_wal_advice import advise_on_witness_wal
 from flightmode.model.cluster_state import is_planned_change
 from flightmode.model.resource_limits import LimitsReport
 from flightmode.model.status import Status
 
 _DEPENDENCIES_FRESH_S: Final = 600.0
-_ADVICE: Final = (lacks.IndexesOutdated.code,)
+_ADVICE: Final = (lacks.IndexesOutdated.code, lacks.WitnessLacksWal.code)
 _READINGS_FRESH_S: Final = 1800.0
 
 _AWAY: Final = frozenset(
@@ -86,6 +87,7 @@ def build_flight_facts(
         headline=status.headline,
         lacks=_list_status_problems(status),
         notes=[(x.what, x.remedy) for x in status.findings or () if x.code in _ADVICE],
+        witness=tuple(advise_on_witness_wal(status)),
         primary=status.writes,
         standbys=[each for each in databases if each != status.writes],
         last_failover_wall_s=_last_failover_s(answers.history or (), answers.parts),

@@ -10,6 +10,7 @@ from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.major_upgrade import UpgradeReport
 from flightmode.model.postgres_state import PhysicalSlot, PostgresRunState
 from flightmode.model.timeline import TimelineHistory
+from flightmode.model.witness_wal import WitnessWalProgress
 
 OPERATOR: Final = "operator"
 """The name on the cluster operator's certificate. No application host has this name."""
@@ -92,6 +93,12 @@ class MemberRecord:
     """Its part of the last major upgrade, if the cluster has had one."""
     secrets: SecretsProgress | None = None
     """The unfinished changes of its secrets.  None: it runs an older release, or has just started."""
+    knows_witness_wal: bool = False
+    """False: its release neither sends nor stores the witness's WAL."""
+    witness_wal: WitnessWalProgress | None = None
+    """A leader's last look at the witness in this term.  It is current only while `run` is PRIMARY."""
+    witness_lacks_since_wall_s: float | None = None
+    """Since when a witness that should keep up does not, by the clock of `wall_s`."""
 
 
 @dataclass(frozen=True, slots=True)

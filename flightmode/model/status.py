@@ -13,7 +13,7 @@ BACKUPS_FAILING_S: Final = 2 * 86400.0
 
 OPTIONAL_KEYS: Final = frozenset(
     {"green", "headline", "findings", "hurts", "customers", "entry", "app", "major_upgrade"}
-    | {"certificate_ends_wall_s", "round_trips_ms"}
+    | {"certificate_ends_wall_s", "round_trips_ms", "witness_wal"}
     | {"release", "processes", "updates_due", "backups", "backups_unknown", "mute"}
 )
 """The keys that an older release lacks, and those of `FullStatus`."""
@@ -102,6 +102,17 @@ class StatusUpgrade:
 
 
 @dataclass(frozen=True, slots=True)
+class StatusWitnessWal:
+    """The witness's copy of the WAL."""
+
+    witness: str
+    lag_bytes: int | None
+    is_awaited: bool | None
+    wait_in_solo: bool
+    older_logs: int | None
+
+
+@dataclass(frozen=True, slots=True)
 class StatusEntryMachine:
     """One machine with a web entry."""
 
@@ -171,6 +182,7 @@ class Status:
     green: bool = False
     entry: StatusEntry | None = None
     app: tuple[StatusAppMachine, ...] | None = None
+    witness_wal: StatusWitnessWal | None = None
 
 
 @dataclass(frozen=True, slots=True)

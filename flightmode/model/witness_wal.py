@@ -8,6 +8,7 @@ from flightmode.model.lsn import Lsn
 
 PROGRAM: Final = "flightmode-wal"
 WAL_PORT: Final = 8010
+_FAR_BEHIND_BYTES: Final = 64 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,10 @@ class WitnessWalProgress:
     """Whether commits wait for the witness."""
     report: WalSendReport | None
     """None: the sender has left no report that can be read."""
+
+    @property
+    def is_keeping_up(self) -> bool:
+        return self.lag_bytes is not None and self.lag_bytes <= _FAR_BEHIND_BYTES
 
 
 @dataclass(frozen=True, slots=True)

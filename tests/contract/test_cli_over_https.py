@@ -279,8 +279,8 @@ def test_status_says_that_nothing_is_heard_of_a_primary_that_was_alone(shell: Sh
     words = " ".join(ran.out.split())
     assert (ran.status, "is primary" in words) == (1, False)
     assert "the primary ams, which ran alone, is silent: it is down or cut off" in words
-    assert "only ams has every commit. Try to bring ams back first" in words
-    assert "only if it is gone for good FM653 next: flightmode failover --help" in words
+    assert "none has every commit. Try to bring ams back first" in words
+    assert "the newest may be lost FM653 next: flightmode failover --accept-data-loss" in words
     assert shell("status", "--json").status == 1
 
 

@@ -10,8 +10,10 @@ from flightmode.decide.client_routing import compute_route
 from flightmode.health.collect_findings import collect_findings, summarize_health
 from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
 from flightmode.health.customer_impact import judge_customer_impact
+from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.health.major_upgrade_status import describe_upgrade_phase, has_just_failed, is_planned_wait
+from flightmode.health.witness_wal_checks import find_current_progress, find_last_progress
 from flightmode.model.cluster_state import ClusterState
 from flightmode.model.decision import Decision
 from flightmode.model.member import ClusterNode, MemberRecord, ObservedMember
@@ -34,7 +36,7 @@ class StateStatus(ApiAnswer):
     previous: str | None = Field(description="The previous leader.")
     mode: str = Field(
         description="`sync`: commits wait for a standby in the sync set. `solo`: commits wait for "
-        "no standby, and no other node can take over without data loss."
+        "no standby, so none takes over by itself. They may wait for the witness: see `witness_wal`."
     )
     sync: tuple[str, ...] = Field(description="The standbys that hold every acknowledged commit.")
     since_wall_s: float = Field(description="When this term began, in Unix time.")
@@ -136,6 +138,34 @@ def major_status(view: View, wall_s: float) -> MajorStatus:
     )
 
 
+class WitnessWalStatus(ApiAnswer):
+    """The witness's copy of the WAL, as the leader reports it."""
+
+    witness: str
+    lag_bytes: int | None = Field(
+        description="The primary's WAL that the witness has not flushed yet; null: unknown, because the "
+        "witness is not connected, or the primary is silent or down."
+    )
+    is_awaited: bool | None = Field(
+        description="Whether commits wait for the witness; null: the primary is silent or down."
+    )
+    wait_in_solo: bool = Field(description="The setting of `[witness]`, as this node has it.")
+    older_logs: int | None = Field(description="How many logs the witness keeps beside the newest; null: unknown.")
+
+
+def _build_witness_wal_status(facts: HealthFacts) -> WitnessWalStatus | None:
+    last, now = find_last_progress(facts), find_current_progress(facts)
+    if last is None:
+        return None
+    return WitnessWalStatus(
+        witness=last.witness,
+        lag_bytes=None if now is None else now.lag_bytes,
+        is_awaited=None if now is None else now.is_awaited,
+        wait_in_solo=facts.policy.wait_for_witness,
+        older_logs=None if now is None or now.lag_bytes is None or now.report is None else now.report.older_logs,
+    )
+
+
 class ClusterStatus(ApiAnswer):
     """The answer of /status."""
 
@@ -179,6 +209,9 @@ class ClusterStatus(ApiAnswer):
     )
     major_upgrade: MajorStatus | None = Field(
         default=None, description="As `GET /major-upgrade`; null for a caller without credentials."
+    )
+    witness_wal: WitnessWalStatus | None = Field(
+        default=None, description="null without a witness, or while the leader has not reported on it in this term."
     )
 
 
@@ -226,6 +259,7 @@ def build_cluster_status(
             for each in findings
         ),
         major_upgrade=major_status(view, current.wall_s),
+        witness_wal=_build_witness_wal_status(facts),
         **(sections or StatusSections()),
     )
 

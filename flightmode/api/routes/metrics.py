@@ -15,6 +15,7 @@ from prometheus_client.registry import Collector
 from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.api.state.health_findings import STALL_S, advance_view, collect_health_facts
 from flightmode.decide.client_routing import compute_route, is_writable_primary, unhealthy_reason
+from flightmode.decide.wal_order import summarize_witness_wal
 from flightmode.health.collect_findings import collect_findings
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.health.customer_impact import judge_customer_impact
@@ -75,6 +76,12 @@ def _sample_replica_lag(view: View) -> Iterable[Sample]:
             yield (row.name,), float(max(int(view.server.position) - int(row.flushed), 0))
 
 
+def _sample_witness_lag(view: View) -> Iterable[Sample]:
+    progress = summarize_witness_wal(view)
+    if progress is not None and progress.lag_bytes is not None:
+        yield (progress.witness,), float(progress.lag_bytes)
+
+
 def _sample_lost_slots(view: View) -> Iterable[Sample]:
     for slot in view.server.slots:
         yield (slot.name,), float(slot.wal_status == "lost")
@@ -128,7 +135,7 @@ GAUGES: Final = (
         lambda view: _single_sample(unhealthy_reason(view) is None),
         is_verdict=True,
     ),
-    GaugeSpec("flightmode_sync", "1 while every commit is also stored on a second node.", _sample_sync_mode),
+    GaugeSpec("flightmode_sync", "1 while every commit is also stored on a standby.", _sample_sync_mode),
     GaugeSpec("flightmode_paused", "1 while the cluster is paused.", _sample_is_paused),
     GaugeSpec(
         "flightmode_postgres_run",
@@ -154,6 +161,12 @@ GAUGES: Final = (
         "On the primary: WAL that a standby has not flushed yet.",
         _sample_replica_lag,
         ("replica",),
+    ),
+    GaugeSpec(
+        "flightmode_witness_lag_bytes",
+        "On the primary: WAL that the witness has not flushed yet; absent while it is not connected.",
+        _sample_witness_lag,
+        ("witness",),
     ),
     GaugeSpec(
         "flightmode_slot_lost",

@@ -78,7 +78,14 @@ def _node_panels() -> list[Panel]:
     return [
         _timeseries_panel("Which node is primary", "none", {"{{instance}}": _metric_selector("primary")}),
         _timeseries_panel("Why it is not green", "none", {"{{code}} {{node}}": causes}),
-        _timeseries_panel("Lag of standbys", "bytes", {"{{replica}}": _metric_selector("replica_lag_bytes")}),
+        _timeseries_panel(
+            "Lag of standbys and the witness",
+            "bytes",
+            {
+                "{{replica}}": _metric_selector("replica_lag_bytes"),
+                "{{witness}}": _metric_selector("witness_lag_bytes"),
+            },
+        ),
         _timeseries_panel("WAL written", "Bps", {"{{instance}}": written}),
         _timeseries_panel("Free disk", "percentunit", {"{{instance}}": _metric_selector("disk_free_ratio")}),
         _timeseries_panel("Certificates end in", "s", {"{{certificate}}": ends}),

@@ -86,7 +86,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Commits of {{ $labels.cluster }} are stored on one node only."
+          summary: "No standby has every commit of {{ $labels.cluster }}. Unless commits wait for the witness, they are on one disk."
           command: "flightmode status"
       - alert: FlightmodeLeaderChanged
         expr: max by (cluster) (flightmode_term) > max by (cluster) (flightmode_term offset 10m)

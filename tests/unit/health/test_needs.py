@@ -244,7 +244,7 @@ def test_a_primary_that_was_alone_and_is_lost_has_a_way_out() -> None:
     gone = store(seen(member("ams"), 3600), seen(member("fra", streaming=False)), state=SOLO)
     found = seen_by(store=gone, survey=votes("fra", "wit"))
     assert found[0].code == "FM653"
-    assert "only ams has every commit. Try to bring ams back first" in found[0].what
+    assert "none has every commit. Try to bring ams back first" in found[0].what
 
 
 @pytest.mark.parametrize("run", [PostgresRunState.PRIMARY, PostgresRunState.STOPPED])

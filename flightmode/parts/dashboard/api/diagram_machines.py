@@ -94,7 +94,7 @@ def _describe_node(node: NodeStatus, status: ClusterStatus) -> DiagramMachine:
         return DiagramMachine(kind, node.name, "silent", DashboardTone.RED)
     tone = DashboardTone.YELLOW if node.problem else DashboardTone.GREEN
     if kind == "witness":
-        return DiagramMachine(kind, node.name, "witness", tone)
+        return DiagramMachine(kind, node.name, _describe_witness(node, status), tone)
     if node.name == status.writes:
         return DiagramMachine(kind, node.name, "primary", tone, is_primary=True)
     if node.role == "standby" and node.streaming:
@@ -105,6 +105,13 @@ def _describe_node(node: NodeStatus, status: ClusterStatus) -> DiagramMachine:
         return DiagramMachine(kind, node.name, "standby, no stream", DashboardTone.YELLOW)
     state = node.job or ("takes no writes" if node.role == "leader" else node.role)
     return DiagramMachine(kind, node.name, state, DashboardTone.YELLOW if node.job else DashboardTone.RED)
+
+
+def _describe_witness(node: NodeStatus, status: ClusterStatus) -> str:
+    wal = status.witness_wal
+    if wal is None or wal.witness != node.name:
+        return "witness"
+    return "witness, lag unknown" if wal.lag_bytes is None else f"witness, {format_size(wal.lag_bytes)} behind"
 
 
 def _describe_proxies(evidence: CustomerEvidence) -> Iterator[DiagramMachine]:

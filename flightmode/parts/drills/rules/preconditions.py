@@ -25,6 +25,7 @@ _LASTING: Final = (
     finding_codes.CertificateEnds.code,
     finding_codes.IndexesOutdated.code,
     finding_codes.ProxySharesUser.code,
+    finding_codes.WitnessLacksWal.code,
     FilesOnOneMachine.code,
     *_NO_SPARE_ENTRY,
 )
