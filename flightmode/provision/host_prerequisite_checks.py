@@ -75,6 +75,17 @@ def list_host_problems(config: Config, wanted: DesiredHost, facts: HostFacts, no
             f"has a clock that is off by {off:+.1f} s, so certificate checks may fail: run "
             "`timedatectl set-ntp true` there"
         )
+    problems += _list_port_conflicts(config, wanted, facts)
+    problems += _list_entry_port_conflicts(config, wanted, facts)
+    problems += _list_what_entry_breaks(config, wanted, facts)
+    if facts.changes_over:
+        problems.append("is switching to Flightmode right now: try again in two minutes")
+    problems += [_describe_foreign_postgres(each, wanted) for each in _list_conflicting_clusters(wanted, facts)]
+    return tuple(problems)
+
+
+def _list_port_conflicts(config: Config, wanted: DesiredHost, facts: HostFacts) -> Iterator[str]:
+    """Report the other programs on our ports."""
     ours = {"etcd", "postgres", "flightmode", "python", "python3"}
     if facts.is_unit_active(PROXY_SOCKET):
         ours.add("systemd")
@@ -83,16 +94,10 @@ def list_host_problems(config: Config, wanted: DesiredHost, facts: HostFacts, no
     spared = config.nodes[wanted.name].wal_port if WAL_STORE in wanted.units else None
     for port, name in facts.listeners.items():
         if not (port == spared or _is_our_listener(facts, name, ours) or (adopts and name == "postgres")):
-            problems.append(
+            yield (
                 f"has another program, {name}, listening on port {port}: stop it, or choose "
                 "another port in flightmode.toml"
             )
-    problems += _list_entry_port_conflicts(config, wanted, facts)
-    problems += _list_what_entry_breaks(config, wanted, facts)
-    if facts.changes_over:
-        problems.append("is switching to Flightmode right now: try again in two minutes")
-    problems += [_describe_foreign_postgres(each, wanted) for each in _list_conflicting_clusters(wanted, facts)]
-    return tuple(problems)
 
 
 def _list_entry_port_conflicts(config: Config, wanted: DesiredHost, facts: HostFacts) -> list[str]:
