@@ -69,7 +69,7 @@ def _maintain_sync_standby(view: View) -> Step:
         solo = replace(cluster_state_of(view), mode=CommitMode.SOLO, sync=())
         term = cluster_state_of(view).term
         what = "is being replaced by another standby" if relieved else "is silent"
-        why = f"{holder} {what}: recording that {view.me.name} acknowledges commits alone"
+        why = f"{holder} {what}: recording that {view.me.name} goes on without a standby"
         # The actions after the swap run only if it is confirmed. They can't wait for the next
         # iteration: etcd may be gone by then, and a leader in mode solo must neither be fenced (I6)
         # nor wait for a standby.

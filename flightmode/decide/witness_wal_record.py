@@ -12,7 +12,7 @@ def add_witness_wal(view: View, record: MemberRecord) -> MemberRecord:
     """Add how far the witness is, and since when it lacks WAL.
 
     A leader whose PostgreSQL is down repeats its last report: a forced failover needs it then.
-    A new term and a new agent process count the time anew.
+    A new term and a new agent process count the time from zero.
     """
     progress = summarize_witness_wal(view)
     if progress is None:

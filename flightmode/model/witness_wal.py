@@ -41,11 +41,11 @@ class WitnessWalProgress:
 
     witness: str
     lag_bytes: int | None
-    """None: the witness is not connected, or has confirmed nothing yet."""
+    """The WAL that it has not flushed.  None: it is not connected, or has confirmed nothing yet."""
     is_awaited: bool
     """Whether commits wait for the witness."""
     report: WalSendReport | None
-    """None: the sender has left no report that can be read."""
+    """The sender's last report.  None: it has left none that can be read."""
 
     @property
     def is_keeping_up(self) -> bool:
@@ -81,4 +81,4 @@ class FetchedWalEnd:
     After a switch record it is the end of that segment, which may lie beyond `FetchedWal.end`.
     """
     last_commit: WalCommit | None
-    """None: this WAL has no commit."""
+    """The newest commit in this WAL.  None: it has no commit."""
