@@ -55,6 +55,11 @@ class NodePaths:
         return self.state_dir / "wal"
 
     @property
+    def carried_wal_dir(self) -> Path:
+        """Where `provision --from-backup` puts the stores of the old witness.  It belongs to root."""
+        return self.state_dir.with_name(f"{self.state_dir.name}-carried-wal")
+
+    @property
     def backup_dir(self) -> Path:
         """The directory of pgBackRest's locks."""
         return self.state_dir / "backup"

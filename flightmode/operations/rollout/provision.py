@@ -42,6 +42,7 @@ from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, finish_ro
 from flightmode.operations.rollout.initial_os_updates import Agrees, update_fresh_nodes
 from flightmode.operations.rollout.rolling_restarts import install_on_standbys_first, restart_hosts_in_turn
 from flightmode.operations.rollout.signing_key_rotation import require_signed_orders
+from flightmode.operations.rollout.take_over_old_witness import remove_carried_wal, take_over_old_witness
 from flightmode.provision.apply import Say, plan_all_hosts, run_plans
 from flightmode.provision.desired_state import FENCE as FENCE_UNIT
 from flightmode.provision.desired_state import DesiredFile, DesiredHost, Ownership
@@ -103,6 +104,7 @@ async def provision(
     began_s = time.monotonic()
     if backup is not None:
         _require_backup_passphrase(cluster_dir)
+        await take_over_old_witness(cluster_dir, names, report)
     databases = DatabaseCreator(cluster_dir, wait_s, report, any(_has_postgres(cluster_dir, n) for n in names), lost)
     planning = partial(_connect_and_plan, cluster_dir, names, extra, report, lost)
     async with _plan_with_os_updates(cluster_dir, planning, updates, report) as planned:
@@ -114,6 +116,8 @@ async def provision(
         await execute_plans(
             cluster_dir, plans, does, hear, joining=[*extra], during_flight=during_flight, wait_s=wait_s
         )
+        if backup is not None:
+            await remove_carried_wal(cluster_dir, planned.remotes)
     settled_s = time.monotonic()
     steps = databases.steps + sum(len(each.steps) for each in plans)
     report(_summarize_work(steps, plans))

@@ -1,0 +1,115 @@
+"""Prepares a cluster from backups whose witness has survived: saves its WAL, and ends its old role.
+
+This comes before any plan, because the old member of etcd would pass for a cluster.
+"""
+
+import shlex
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from typing import Final
+
+from flightmode.config import locations_of
+from flightmode.config.derived_values import bootstrap_node_name, find_wal_witness, list_database_nodes
+from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, RequestWrong, WitnessWalUnavailable
+from flightmode.operations.clients.ssh import ssh_login_of
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.provision import etcd_quorum_probe
+from flightmode.provision.apply import run_plans
+from flightmode.provision.carry_witness_store import carry_witness_store
+from flightmode.provision.desired_state import ETC, ETCD
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_file_bundle import load_host_bundle
+from flightmode.provision.release.wheels import FlightmodeRelease
+from flightmode.provision.rollout.reconcile_etcd_members import ETCD_DATA
+from flightmode.provision.uninstall import KEPT, plan_uninstall
+from flightmode.remote.port import RemoteHost
+from flightmode.remote.ssh import SshHost
+from flightmode.remote.system_python import module_source_argv
+
+_NO_LOGIN: Final = (HostUnreachable, HostRefused, HostKeyChanged)
+_LOOK_S: Final = 30.0
+
+
+async def take_over_old_witness(cluster_dir: ClusterDir, names: Sequence[str], report: Report) -> None:
+    """Copy the witness's WAL to the node that restores, and then free the witness for the new cluster.
+
+    Raises RequestWrong if the witness still serves a cluster.  Also raises StepFailed, HostUnreachable.
+    """
+    config = cluster_dir.config
+    witness, first, databases = find_wal_witness(config), bootstrap_node_name(config), list_database_nodes(config)
+    if witness is None or first not in names:
+        return
+    is_all = {witness, *databases} <= set(names)
+    async with AsyncExitStack() as stack:
+        hosts: dict[str, SshHost] = {}
+        try:
+            for name in (witness, *(databases if is_all else [first])):
+                hosts[name] = await SshHost.connect(name, config.nodes[name].host, ssh_login_of(cluster_dir))
+                stack.push_async_callback(hosts[name].close)
+            members = [name for name, host in hosts.items() if await _has_path(host, f"{ETCD_DATA}/member")]
+            is_left_over = is_all and members == [witness]
+        except _NO_LOGIN as failure:
+            # The plan fails with the same error, if it needs that machine.
+            report(Caution(f"the witness's WAL was not copied: {failure.message}"))
+            return
+        if is_left_over:
+            await _refuse_serving_witness(cluster_dir, hosts[witness])
+        if not await _has_path(hosts[first], str(locations_of(config, first).data_dir / "PG_VERSION")):
+            await _copy_wal(cluster_dir, hosts[witness], hosts[first], report)
+        if is_left_over:
+            await _remove_old_cluster(cluster_dir, hosts[witness], report)
+
+
+async def remove_carried_wal(cluster_dir: ClusterDir, remotes: Mapping[str, RemoteHost]) -> None:
+    """Delete the copy once the restore is complete.  The witness keeps its own."""
+    first = bootstrap_node_name(cluster_dir.config)
+    if first in remotes:
+        carried_dir = locations_of(cluster_dir.config, first).carried_wal_dir
+        await remotes[first].run(shlex.join(["rm", "-rf", str(carried_dir)]))
+
+
+async def _has_path(host: SshHost, path: str) -> bool:
+    """Only a clear "no" counts as one."""
+    return (await host.run(f"[ -e {shlex.quote(path)} ] || echo no", within_s=_LOOK_S)).out.strip() != "no"
+
+
+async def _refuse_serving_witness(cluster_dir: ClusterDir, witness: SshHost) -> None:
+    """The toml may name production's witness beside two spare machines."""
+    node = cluster_dir.config.nodes[witness.name]
+    probe = shlex.join([*module_source_argv(etcd_quorum_probe), node.host, str(node.etcd_client_port), f"{ETC}/tls"])
+    state = f"$(systemctl show --property=ActiveState --value {ETCD})"
+    found = await witness.run(
+        f'case "{state}" in inactive|failed) echo {etcd_quorum_probe.ALONE};; *) {probe};; esac', within_s=_LOOK_S
+    )
+    if found.out.strip() == etcd_quorum_probe.ALONE:
+        return
+    if found.out.strip() == etcd_quorum_probe.MAJORITY:
+        text = f"{witness.name} is the witness of a cluster that still runs: nothing was changed. Name another machine"
+        raise RequestWrong(text, hint="sensible-editor flightmode.toml")
+    why = found.err.strip().rpartition("\n")[2]
+    text = (
+        f"{witness.name} may be the witness of a cluster that still runs ({why}): nothing was changed. "
+        f"If that cluster is gone, type `systemctl stop {ETCD}` on {witness.name}, and run this command again"
+    )
+    raise RequestWrong(text, hint="flightmode explain everything-is-gone")
+
+
+async def _copy_wal(cluster_dir: ClusterDir, witness: SshHost, primary: SshHost, report: Report) -> None:
+    store_dir = locations_of(cluster_dir.config, witness.name).witness_wal_dir
+    carried_dir = locations_of(cluster_dir.config, primary.name).carried_wal_dir
+    try:
+        report(await carry_witness_store(witness, store_dir, primary, carried_dir))
+    except (WitnessWalUnavailable, HostUnreachable) as failure:
+        report(Caution(f"the WAL of {witness.name} was not copied: {failure.message}"))
+
+
+async def _remove_old_cluster(cluster_dir: ClusterDir, witness: SshHost, report: Report) -> None:
+    """Remove Flightmode as `destroy` does.  The WAL, the journal and the record stay."""
+    report(f"{witness.name} still has a part of the lost cluster: removing that, except for its WAL")
+    config = cluster_dir.config
+    bundle = load_host_bundle(config, cluster_dir.path.absolute(), witness.name)
+    plan = plan_uninstall(build_desired_host(config, witness.name, bundle))
+    plan = replace(plan, steps=tuple(each for each in plan.steps if each.title != KEPT))
+    await run_plans([plan], {witness.name: witness}, FlightmodeRelease(""), report)
