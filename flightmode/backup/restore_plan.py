@@ -30,6 +30,16 @@ _SAME_S: Final = 5e-7
 
 
 @dataclass(frozen=True, slots=True)
+class WitnessRange:
+    """The WAL that a restore takes from the witness (`witness_continuation.py`)."""
+
+    numbers: frozenset[int]
+    """The numbers of its segments.  None of them is stored."""
+    end: Lsn
+    """The end of its last complete record."""
+
+
+@dataclass(frozen=True, slots=True)
 class RestorePlan:
     """The plan of one restore."""
 
@@ -49,6 +59,12 @@ class RestorePlan:
     """Whether the cluster still adds WAL to this history."""
     next_wall_s: float | None = None
     """The first moment of the history that has replaced this one."""
+    witness: WitnessRange | None = None
+
+    @property
+    def witness_numbers(self) -> frozenset[int]:
+        """The numbers of the segments that come from the witness."""
+        return frozenset() if self.witness is None else self.witness.numbers
 
     def segment_to_replay(self, number: int) -> WalSegment:
         """Return the only file that may be replayed at this place."""
@@ -123,6 +139,8 @@ def required_end_lsn(recovery: RestorePlan, last_commit_wall_s: float | None) ->
     branch, target = recovery.branch, recovery.target
     if target.before is not None:
         return target.before
+    if target.wall_s is None and recovery.witness is not None:
+        return recovery.witness.end
     if target.wall_s is None:
         return branch.until if branch.closed else max(recovery.end, branch.until)
     if last_commit_wall_s is not None and not is_after(target.wall_s, last_commit_wall_s):

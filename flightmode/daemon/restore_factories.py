@@ -10,6 +10,7 @@ from flightmode.agent.clock import SystemClock
 from flightmode.config import etcd_endpoints
 from flightmode.config.derived_values import ssh_login_for_host
 from flightmode.daemon.factories import archive_config, postgres_config, second_archive_config
+from flightmode.daemon.witness_wal_sources import build_live_witness, build_witness_for_empty_node
 from flightmode.errors import ConfigError, RequestWrong
 from flightmode.model.backup_archive import Lineage
 from flightmode.model.staging_copy_record import SETTINGS
@@ -60,7 +61,7 @@ def build_locked_restore(cluster_dir: ClusterDir, name: str, report: Report) -> 
     scratch = ScratchServer(postgres_config(cluster_dir.config, name), cluster_dir.node_locations(name).restored_dir)
     restoring = build_restore_into(scratch, cluster_dir, name, report)
     scratch.lock_directory()
-    return restoring
+    return replace(restoring, witness=build_live_witness(cluster_dir.config, name))
 
 
 def build_read_only_restore(cluster_dir: ClusterDir, name: str, report: Report) -> NodeRestore:
@@ -126,7 +127,8 @@ async def restore_node(
     """Restore into this node's empty data directory.  Raises like `restore_into_empty_node`."""
     async with _open_store(cluster_dir, name) as store:
         known = await read_cluster_state(store, cluster_dir.config.cluster.name)
-    return await restore_into_empty_node(doing, choosing, wall_s, known)
+    witness = build_witness_for_empty_node(cluster_dir.config, name, choosing.stanzas, is_same_cluster=bool(known))
+    return await restore_into_empty_node(replace(doing, witness=witness), choosing, wall_s, known)
 
 
 @asynccontextmanager

@@ -19,6 +19,9 @@ AT_ONCE: Final = 4
 """How many segments are uploaded in parallel, because an upload mostly waits for the storage. The
 next batch starts only when the whole batch is stored."""
 
+UNSTORED: Final = ".unstored"
+"""The suffix of a segment that a restore has taken from the witness, and that the backups need."""
+
 
 @dataclass(frozen=True, slots=True, order=True)
 class WalSegment:

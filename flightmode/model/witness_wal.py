@@ -1,10 +1,12 @@
 """The copy of the WAL on the witness: what the sender is told, and what comes back."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
 from flightmode.model.backup_archive import WalCommit
 from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import TimelineHistory
 
 PROGRAM: Final = "flightmode-wal"
 WAL_PORT: Final = 8010
@@ -67,6 +69,21 @@ class FetchedWal:
     """The start of its first segment."""
     end: Lsn
     """The end of its bytes, which may lie inside a record."""
+    problem: str | None = None
+    """Why it ends before the witness's log does."""
+
+
+@dataclass(frozen=True, slots=True)
+class WitnessLog:
+    """Fetched WAL, as the plan of a restore sees it."""
+
+    system_identifier: str
+    history: TimelineHistory
+    segment_bytes: int
+    checksums: Mapping[str, str]
+    """The SHA-1 of each segment, by name."""
+    end: Lsn
+    """The end of its last complete record."""
     problem: str | None = None
     """Why it ends before the witness's log does."""
 

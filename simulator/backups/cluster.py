@@ -34,6 +34,7 @@ from simulator.backups.facts import Awaited, Expired, Ledger, Moment, Promoted
 from simulator.backups.ports import ETCD_FAULTS, STORAGE_FAULTS, Etcd, Server, Storage
 from simulator.backups.recovery import Copy
 from simulator.backups.wal import SIZE, Data
+from simulator.backups.witness import Log
 from simulator.backups.world import Process, World
 from simulator.memory.store import MemoryCluster, MemoryStore
 
@@ -84,6 +85,8 @@ class Cluster:
         """Commits wait for a standby that does not answer."""
         self._offer: tuple[int, Backups] | None = None
         self._rehearsed: tuple[str | None, float] = (None, 0.0)
+        self.witness_logs: list[Log] = []
+        """One for each term, the oldest first."""
         self.begin_term(drops_commits=True)
         for node in (self.leader, self.other):
             self.start_steward(node)
@@ -100,6 +103,7 @@ class Cluster:
         self.etcd.commit((), (Put(keys.state(NAME), codec.dump(state)),))
         if drops_commits:
             self.ledger.moments.append(Moment(world.wall_s(), data.commits, 0, timeline))
+        self.witness_logs.append(Log(data.system, data.history))
         self.ledger.eras[timeline] = self.ledger.moments[-1].era
         world.facts.append(Promoted(world.now_s(), self.name, timeline))
         world.tell(f"{self.name}: {self.leader.name} leads on {data.history}")
@@ -166,6 +170,8 @@ class Cluster:
                 node.data.write(wal.DROP)
             node.data.write(wal.COMMIT, number, wall_s)
             self.ledger.commit(wall_s, number, acknowledged=not node.data.waits)
+            if node is self.leader:
+                self.witness_logs[-1].receive(node.data)
 
     async def _clients(self) -> None:
         draw = Random(f"clients {self.world.plan.seed} {self.number}")

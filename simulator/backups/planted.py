@@ -32,6 +32,30 @@ MUTANTS: Final = (
         "pass",
     ),
     _bug(
+        "B1: the end of the witness's WAL needs no proof",
+        "backup/restore_plan.py",
+        "return recovery.witness.end",
+        "return recovery.end",
+    ),
+    _bug(
+        "B1: the witness's log of an older term is used",
+        "backup/witness_continuation.py",
+        "not keeps_commits(live, log.history):",
+        "not (keeps_commits(live, log.history) or keeps_commits(log.history, live)):",
+    ),
+    _bug(
+        "B2: the witness's log of an abandoned branch is used",
+        "backup/witness_continuation.py",
+        "not keeps_commits(live, log.history):",
+        "(keeps_commits(log.history, live) and log.history != live):",
+    ),
+    _bug(
+        "B6: the witness's log is used after a hole",
+        "backup/witness_continuation.py",
+        "if stored is None and offered is None:\n            raise",
+        "if stored is None and offered is None:\n            continue\n            raise",
+    ),
+    _bug(
         "B2: every restore follows the newest history",
         "backup/restore_plan.py",
         "branch_at_time(catalog.lineage, wall_s)",

@@ -17,6 +17,7 @@ from simulator.backups.facts import Moment, Restore
 from simulator.backups.ports import Etcd, Server, Storage
 from simulator.backups.recovery import Copy
 from simulator.backups.wal import SIZE, Data
+from simulator.backups.witness import Witness
 from simulator.backups.world import WALL_S, Process
 
 _TICK_S: Final = 1e-6
@@ -48,18 +49,21 @@ async def restore(
         doing = replace(doing, stored_s=30.0, mark=mark, reported=partial(read_reported_lineage, store, NAME))
     offer, term = await _offer(cluster, where), cluster.term
     excused = bool(cluster.stanza.unseen)
-    stored, error = dict(cluster.stanza.repository.stored) if wall_s is None else {}, ""
+    witness = Witness(cluster.witness_logs, Random(f"witness {world.plan.seed} {world.now_s()} {len(world.facts)}"))
+    works_alone = wall_s is None and is_spared and await _works_without_witness(doing)
+    stored, error, witnessed_s = dict(cluster.stanza.repository.stored) if wall_s is None else {}, "", 0.0
     try:
-        await doing.start_scratch_server(wall_s if before is None else None, before)
+        done = await replace(doing, witness=witness).start_scratch_server(wall_s if before is None else None, before)
+        witnessed_s = witness.last_commit_wall_s if done.used_witness else 0.0
     except FlightmodeError as failure:
         error = failure.message
     excused |= bool(cluster.stanza.unseen)
     excused |= copy.met_damaged_record or archive.met_fault or term != cluster.term
-    offered = before is None and _has(offer, wall_s) and _has(await _offer(cluster, where), wall_s)
+    offered = works_alone or (before is None and _has(offer, wall_s) and _has(await _offer(cluster, where), wall_s))
     moment = "the newest moment" if wall_s is None else f"{wall_s - WALL_S:.6f}"
     what = f"the restore of {moment} ({cluster.name}, {where})"
     if wall_s is None:
-        wanted = _newest(cluster, copy.data, offer, stored)
+        wanted = _newest(cluster, copy.data, max(witnessed_s, (offer and offer.newest_wall_s) or 0.0), stored)
     else:
         wanted = cluster.ledger.moments[cluster.ledger.index(wall_s)]
     fact = Restore(world.now_s(), what, wanted, None, error, offered, excused)
@@ -79,6 +83,15 @@ async def restore(
     return copy.data
 
 
+async def _works_without_witness(doing: NodeRestore) -> bool:
+    """Whether the backups alone restore the newest moment.  No witness may then make that fail."""
+    try:
+        await replace(doing, scratch=cast(Any, Copy())).start_scratch_server(None)
+    except FlightmodeError:
+        return False
+    return True
+
+
 def _ignore(_: object) -> None:
     """Drop a line of progress."""
 
@@ -93,12 +106,12 @@ def _has(offer: Backups | None, wall_s: float | None) -> bool:
     return wall_s is not None and any(x.from_wall_s <= wall_s <= x.to_wall_s for x in spans)
 
 
-def _newest(cluster: Cluster, data: Data | None, offer: Backups | None, stored: dict[str, Any]) -> Moment:
+def _newest(cluster: Cluster, data: Data | None, least_s: float, stored: dict[str, Any]) -> Moment:
     """Return the moment that a restore of the newest one is held to.
 
-    It is no older than the newest offered moment, or than any stored commit of its history.
+    It is no older than `least_s`, or than any stored commit of its history.
     """
-    ledger, least_s = cluster.ledger, (offer and offer.newest_wall_s) or 0.0
+    ledger = cluster.ledger
     if data is None:
         return ledger.moments[-1]
     history = data.history.truncate_at(data.history.ancestors[-1].timeline)

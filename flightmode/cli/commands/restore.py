@@ -113,7 +113,7 @@ def _restore_beside_cluster(doing: NodeRestore, wanted: RestoreTarget, *, json: 
 
 
 def _restore_times_json(wall_s: float | None, restored: CompletedRestore) -> dict[str, float | None]:
-    return {"wall_s": wall_s, "restored_wall_s": restored.wall_s}
+    return {"wall_s": wall_s, "restored_wall_s": restored.wall_s, "used_witness": restored.used_witness}
 
 
 def _print_restored_time(restored: CompletedRestore) -> None:
@@ -122,7 +122,8 @@ def _print_restored_time(restored: CompletedRestore) -> None:
     if restored.last_commit_wall_s is None:
         err.print(f"restored the backup of {at}: nothing was committed between it and that moment")
     else:
-        err.print(f"restored everything up to the commit at {at}")
+        source = ", from the backups and the witness" if restored.used_witness else ""
+        err.print(f"restored everything up to the commit at {at}{source}")
 
 
 def _print_restored_database(made: RestoredDatabase, *, json: bool) -> None:

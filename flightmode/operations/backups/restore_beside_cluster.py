@@ -9,9 +9,10 @@ from typing import Final
 
 from flightmode.backup.restore_plan import RestorePlan, plan_restore
 from flightmode.backup.timeline_lineage import advance_lineage, new_branch_start_time
-from flightmode.errors import ArchiveTaken, ArchiveUnreachable, PostgresError, RequestWrong
+from flightmode.errors import ArchiveTaken, ArchiveUnreachable, MomentUnreachable, PostgresError, RequestWrong
 from flightmode.model.backup_archive import AT_ONCE, BackupCatalog, Lineage, expected_segments
 from flightmode.model.lsn import Lsn
+from flightmode.operations.backups.continue_with_witness import WitnessInquiry, WitnessWalSource
 from flightmode.operations.backups.restore_tables import copy_restored_tables
 from flightmode.operations.local.progress_events import Report
 from flightmode.polling import Poll
@@ -63,6 +64,8 @@ class NodeRestore:
     """Whether `server` writes to `archive`."""
     is_taken: Callable[[], Awaitable[bool]] | None = None
     """Whether the leader has found another cluster's history in the backups."""
+    witness: WitnessWalSource | None = None
+    """Has the WAL after the end of the backups.  None: this restore does without."""
 
     def with_archive(self, archive: BackupArchive) -> "NodeRestore":
         """Return a restore from backups about which the running cluster knows nothing."""
@@ -97,20 +100,30 @@ class NodeRestore:
         """
         if self.elsewhere is not None and (other := await self.elsewhere(wall_s)) is not None:
             return await self.with_archive(other).start_scratch_server(wall_s, before)
-        recovery = await self._plan_recovery(wall_s, before)
+        catalog = await self.read_backup_catalog()
+        recovery = plan_restore(catalog, wall_s, before)
         is_primary = await self._read_wal_position() is not None
         if is_primary and recovery.is_live:
             self.report("archiving the latest changes")
             await self._wait_until_archived(await self._finish_wal_segment(recovery.backups[0].start), wall_s)
             recovery = await self._plan_recovery(wall_s, before)
         asks = not is_primary and recovery.is_live and self.mark is not None
-        renew = partial(self._plan_after_marker_commit, wall_s, before) if asks else None
+        inquiry = None if self.witness is None else WitnessInquiry(self.witness, self.report)
         try:
-            recoverer = Recoverer(self.archive, self.scratch, self.report)
-            return await self.scratch.run_with_disk_guard(recoverer.recover(recovery, renew))
+            if inquiry is not None and wall_s is None and not is_primary:
+                # An earlier copy may occupy the space.
+                await self.scratch.remove()
+                recovery = await inquiry.extend_plan(catalog, recovery, self.scratch.check_free_space) or recovery
+            renew = partial(self._plan_with_later_wal, recovery, inquiry, asks_primary=asks)
+            recoverer = Recoverer(self.archive, self.scratch, self.report, witness=self.witness)
+            restored = await self.scratch.run_with_disk_guard(recoverer.recover(recovery, renew))
         except BaseException:
             await self.scratch.remove()
             raise
+        finally:
+            if self.witness is not None:
+                self.witness.remove_fetched()
+        return restored if inquiry is None else replace(restored, witness_note=inquiry.note)
 
     async def archive_latest_wal(self, within_s: float) -> None:
         """Finish this primary's segment, and wait until it is stored.  Raises ArchiveError."""
@@ -155,6 +168,24 @@ class NodeRestore:
 
     async def _plan_recovery(self, wall_s: float | None, before: Lsn | None) -> RestorePlan:
         return plan_restore(await self.read_backup_catalog(), wall_s, before)
+
+    async def _plan_with_later_wal(
+        self, recovery: RestorePlan, inquiry: WitnessInquiry | None, *, asks_primary: bool
+    ) -> RestorePlan | None:
+        """Plan again for a moment after the stored WAL: with the primary's help, else with the witness's."""
+        wall_s, silence = recovery.target.wall_s, None
+        if asks_primary:
+            try:
+                return await self._plan_after_marker_commit(wall_s, recovery.target.before)
+            except MomentUnreachable as failure:
+                silence = failure
+        if inquiry is not None and recovery.is_live:
+            catalog = await self.read_backup_catalog()
+            if (longer := await inquiry.extend_plan(catalog, plan_restore(catalog, wall_s))) is not None:
+                return longer
+        if silence is not None:
+            raise silence
+        return None
 
     async def _plan_after_marker_commit(self, wall_s: float | None, before: Lsn | None) -> RestorePlan:
         """Ask the primary for a later commit.  For most moments the storage already has one."""

@@ -49,11 +49,15 @@ class RestoredDatabase:
     """The leader in etcd, if etcd has survived."""
     storage_notes: Sequence[str] = ()
     """What the operator must know about the two storages."""
+    used_witness: bool = False
+    witness_note: str | None = None
+    """What the witness has added, or why it has added nothing."""
 
     def describe(self, zone: tzinfo) -> list[str]:
         """Say what was restored, so that the operator knows what to reconcile."""
         last = format_full_time(self.restored_wall_s, zone)
         found = [f"restored the backups of {self.source} up to {last}: later changes are missing"]
+        found += [] if self.witness_note is None else [self.witness_note]
         found += [f"{each} never finished a backup: its changes are missing" for each in self.lost]
         found += self.storage_notes
         if self.leader is not None:
@@ -97,10 +101,12 @@ async def restore_into_empty_node(
         doing.with_archive(stanzas.open_for_restore(source)), reported=reported
     ).start_scratch_server(wall_s)
     notes = (*restored.storage_notes, *((_REPAIR_FIRST,) if restored.is_first_unusable else ()))
+    made = RestoredDatabase(source, source, restored.wall_s, lost, storage_notes=notes)
+    made = replace(made, used_witness=restored.used_witness, witness_note=restored.witness_note)
     try:
         if known is not None:
             await scratch.move_into_data_dir()
-            return RestoredDatabase(source, source, restored.wall_s, leader=known.leader, storage_notes=notes)
+            return replace(made, leader=known.leader)
         parent = stanza_ancestry_file.read_ancestry(scratch.data_dir, stanzas.name)
         recorded = await stanzas.read_ancestry(ClusterOrigin(source))
         if any(each.sealed_passphrase for each in recorded):
@@ -108,7 +114,7 @@ async def restore_into_empty_node(
             parent = recorded
         ancestry = new_cluster_ancestry(parent, time.time(), restored.wall_s, wall_s)
         await scratch.move_into_data_dir(partial(_assign_new_identity, ancestry))
-        return RestoredDatabase(source, ancestry[-1].stanza, restored.wall_s, lost, storage_notes=notes)
+        return replace(made, stanza=ancestry[-1].stanza)
     finally:
         await scratch.remove()
 

@@ -25,7 +25,7 @@ from flightmode.errors import (
     RequestOpen,
     shell_quote,
 )
-from flightmode.model.backup_archive import RecoveryOutcome, RecoveryTarget, WalCommit
+from flightmode.model.backup_archive import UNSTORED, RecoveryOutcome, RecoveryTarget, WalCommit
 from flightmode.model.lsn import NOWHERE
 from flightmode.postgres import replication_origin_limit
 from flightmode.postgres.datadir import preserve_wal_across_rewind, relocate_tablespaces
@@ -291,6 +291,15 @@ class ScratchServer:
             relocate_tablespaces.move_restored_tablespaces, self._config, self.data_dir, self._own.data_dir
         )
         await asyncio.to_thread(self._remove_restore_settings)
+        await asyncio.to_thread(self._move_unstored_segments)
+
+    def _move_unstored_segments(self) -> None:
+        """Put the witness's segments where the steward finds them.  A checkpoint would have removed them."""
+        for each in self.spool.glob(f"*{UNSTORED}"):
+            with each.open("rb") as file:
+                os.fsync(file.fileno())
+            each.rename(self.data_dir / "pg_wal" / each.stem)
+            durable_file_operations.sync_directory(self.data_dir / "pg_wal")
 
     def check_can_replace(self) -> None:
         """Raise DataInTheWay if this node's data directory can't be renamed."""

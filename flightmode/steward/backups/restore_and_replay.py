@@ -16,15 +16,18 @@ from typing import Final, Protocol
 from flightmode.backup.restore_plan import RestorePlan, has_stopped_early, is_after, required_end_lsn
 from flightmode.backup.timeline_lineage import keeps_commits
 from flightmode.errors import ArchiveError, ArchiveUnreachable, MomentUnreachable
-from flightmode.model.backup_archive import BaseBackup, RecoveryOutcome, RecoveryTarget, WalCommit
+from flightmode.model.backup_archive import UNSTORED, BaseBackup, RecoveryOutcome, RecoveryTarget, WalCommit
 from flightmode.model.lsn import Lsn
 from flightmode.repository.port import BackupArchive
-from flightmode.steward.backups.wal_prefetch import Pause, WalFeed
+from flightmode.steward.backups.wal_prefetch import Pause, WalFeed, WitnessSegments
 
 _WRONG_CLOCK: Final = "the next commit has a time after that moment, but was stored before it, so a clock was wrong"
 
-Renew = Callable[[], Awaitable[RestorePlan]]
-"""Has the primary store its latest WAL, and plans again.  Raises MomentUnreachable."""
+Renew = Callable[[], Awaitable[RestorePlan | None]]
+"""Gets later WAL from the primary or the witness, and plans again.  None: there is no such WAL.
+
+Raises MomentUnreachable.
+"""
 
 
 class RestoreSandbox(Protocol):
@@ -60,11 +63,23 @@ class CompletedRestore:
     """What the operator must know about the choice between two storages."""
     is_first_unusable: bool = False
     """The second storage has served because the first could not."""
+    used_witness: bool = False
+    witness_note: str | None = None
+    """What the witness has added, or why it has added nothing.  None: it was not asked."""
 
     @property
     def wall_s(self) -> float:
         """The moment of the restored data, as far as it is known."""
         return self.last_commit_wall_s or self.backup.began_wall_s
+
+
+@dataclass(frozen=True, slots=True)
+class _Attempt:
+    """A restored backup, its plan, and how far its recovery has got."""
+
+    recovery: RestorePlan
+    backup: BaseBackup
+    replay: RecoveryOutcome
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +90,7 @@ class Recoverer:
     copy: RestoreSandbox
     report: Callable[[str], None]
     pause: Pause = asyncio.sleep
+    witness: WitnessSegments | None = None
 
     async def recover(self, recovery: RestorePlan, renew: Renew | None = None) -> CompletedRestore:
         """Restore, and leave the server running.  After a failure the caller deletes the copy.
@@ -84,12 +100,23 @@ class Recoverer:
         """
         backup = await self._restore_base_backup(recovery)
         self.report("replaying WAL up to that moment")
-        replay = await self._replay_to_target(recovery, renew, RecoveryOutcome(None))
+        done = await self._replay_to_target(_Attempt(recovery, backup, RecoveryOutcome(None)), renew)
+        recovery, backup, replay = done.recovery, done.backup, done.replay
         if replay.half_dropped and recovery.target.wall_s is not None:
             replay = await self._restore_to_before_drop(recovery, backup, replay)
         for name in replay.half_dropped:
             self.report(f"the database {name} was being dropped at that moment, and is unusable")
-        return CompletedRestore(backup, replay.last_commit_wall_s)
+        await self._keep_unstored_segments(recovery, replay)
+        return CompletedRestore(backup, replay.last_commit_wall_s, used_witness=recovery.witness is not None)
+
+    async def _keep_unstored_segments(self, recovery: RestorePlan, replay: RecoveryOutcome) -> None:
+        """Keep the witness's segments before the fork.  If the copy becomes the primary, it stores them."""
+        assert replay.reached is not None
+        size = recovery.segment_bytes
+        for number in (each for each in recovery.witness_numbers if each < replay.reached // size):
+            assert self.witness is not None
+            name = recovery.segment_to_replay(number).file_name(size)
+            await self.witness.copy_segment(name, self.copy.spool / f"{name}{UNSTORED}")
 
     async def _restore_base_backup(self, recovery: RestorePlan) -> BaseBackup:
         """Restore the files of the best backup that can be read."""
@@ -109,13 +136,9 @@ class Recoverer:
         self.copy.check_tablespace_clash(recovery.target.wall_s)
         return backup
 
-    async def _replay_to_target(
-        self, recovery: RestorePlan, renew: Renew | None, replay: RecoveryOutcome
-    ) -> RecoveryOutcome:
-        """Replay to the target, or to the end of the WAL if that provably covers the target.
-
-        `replay` is the outcome of the previous try.
-        """
+    async def _replay_to_target(self, attempt: _Attempt, renew: Renew | None) -> _Attempt:
+        """Replay to the target, or to the end of the WAL if that provably covers the target."""
+        recovery, replay = attempt.recovery, attempt.replay
         target, feed, failure = recovery.target, self._build_wal_feed(recovery), None
         if target != RecoveryTarget(target.timeline):
             replay, failure = await self._run_recovery(feed, target, replay)
@@ -123,7 +146,7 @@ class Recoverer:
                 last_s = replay.last_commit_wall_s or recovery.backups[0].ended_wall_s
                 if has_stopped_early(recovery, replay.reached, last_s):
                     raise _target_unreached_error(recovery, replay, ArchiveError(_WRONG_CLOCK))
-                return replay
+                return replace(attempt, replay=replay)
         needed = required_end_lsn(recovery, replay.last_commit_wall_s)
         if needed is None and failure is None and renew is not None:
             try:
@@ -131,13 +154,21 @@ class Recoverer:
             except MomentUnreachable as silence:
                 text = f"{_target_unreached_error(recovery, replay, None).message}. {silence.message}"
                 raise MomentUnreachable(text, hint=silence.hint_text) from None
-            if not keeps_commits(recovery.branch.history, renewed.branch.history):
-                text = "that moment is in a history that the backups have only just got: try again"
-                raise MomentUnreachable(text)
-            return await self._replay_to_target(renewed, None, replay)
+            if renewed is not None:
+                return await self._replay_to_target(await self._adopt_plan(attempt, renewed, replay), None)
         if needed is None or target.before is not None:
             raise _target_unreached_error(recovery, replay, failure)
-        return await self._promote_at_wal_end(recovery, feed, replay, needed)
+        return replace(attempt, replay=await self._promote_at_wal_end(recovery, feed, replay, needed))
+
+    async def _adopt_plan(self, attempt: _Attempt, renewed: RestorePlan, replay: RecoveryOutcome) -> _Attempt:
+        """Continue with a later plan, after a recovery that has run out of WAL."""
+        history = attempt.recovery.branch.history
+        if not keeps_commits(history, renewed.branch.history):
+            raise MomentUnreachable("that moment is in a history that the backups have only just got: try again")
+        if renewed.witness is not None and renewed.branch.history != history:
+            # The recovery may have passed the fork of a failover that only the witness knows.
+            return _Attempt(renewed, await self._restore_base_backup(renewed), RecoveryOutcome(None))
+        return _Attempt(renewed, attempt.backup, replay)
 
     async def _promote_at_wal_end(
         self, recovery: RestorePlan, feed: WalFeed, before: RecoveryOutcome, needed: Lsn
@@ -158,7 +189,7 @@ class Recoverer:
         return replay
 
     def _build_wal_feed(self, recovery: RestorePlan) -> WalFeed:
-        return WalFeed(self.archive, recovery, self.copy.spool, self.pause)
+        return WalFeed(self.archive, recovery, self.copy.spool, self.pause, self.witness)
 
     async def _run_recovery(
         self, feed: WalFeed, target: RecoveryTarget, before: RecoveryOutcome
@@ -182,10 +213,7 @@ class Recoverer:
         self.report("a DROP DATABASE follows that moment: restoring again, to stop before it")
         before = await self._lsn_after_last_commit(recovery, backup, first)
         target = RecoveryTarget(recovery.target.timeline, before=before)
-        # The first recovery may have had more WAL, because the primary stored its latest.
-        size = recovery.segment_bytes
-        end = Lsn(max(recovery.end, (first.reached // size + 1) * size))
-        again = replace(recovery, backups=(backup,), end=end)
+        again = replace(recovery, backups=(backup,))
         await self._restore_base_backup(again)
         replay, failure = await self._run_recovery(self._build_wal_feed(again), target, RecoveryOutcome(None))
         if replay.reached is None or replay.last_commit_wall_s != first.last_commit_wall_s:
@@ -197,13 +225,9 @@ class Recoverer:
     async def _lsn_after_last_commit(self, recovery: RestorePlan, backup: BaseBackup, first: RecoveryOutcome) -> Lsn:
         """Return an LSN between the last commit of `first` and the next record."""
         assert first.reached is not None
-        size = recovery.segment_bytes
+        size, feed = recovery.segment_bytes, self._build_wal_feed(recovery)
         for number in range((first.reached - 1) // size, backup.stop // size - 1, -1):
-            name = recovery.segment_to_replay(number).file_name(size)
-            stored = recovery.files.get(name)
-            checksum = None if stored is None else stored.checksum
-            await self.archive.fetch_segment(name, self.copy.spool / name, checksum)
-            found = await self.copy.read_commits(self.copy.spool / name)
+            found = await self.copy.read_commits(await feed.fetch_segment(number))
             earlier = [each.lsn for each in found if each.lsn < first.reached]
             if earlier:
                 return Lsn(max(earlier[-1] + 1, backup.stop))
@@ -214,6 +238,8 @@ def _unexpected_end_error(recovery: RestorePlan, replay: RecoveryOutcome) -> Arc
     """Say why a recovery ended early although it got every segment that it asked for."""
     if replay.reached is None or replay.reached < recovery.end:
         return ArchiveError("the stored WAL has a damaged record")
+    if recovery.witness is not None:
+        return ArchiveError(f"it got to {replay.reached}, but the witness's WAL goes on to {recovery.witness.end}")
     return ArchiveError(f"the WAL from {recovery.end} to {recovery.branch.until} is missing")
 
 
@@ -222,6 +248,8 @@ def _target_unreached_error(
 ) -> MomentUnreachable:
     """Build the error of a recovery that ended early.  It names the last commit."""
     text = "the stored WAL ends before that moment"
+    if recovery.witness is not None:
+        text += ", and so does the witness's"
     if failure is not None:
         text = f"the restore is incomplete: {failure.message}"
     if replay.last_commit_wall_s is None:

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from flightmode.backup.restore_plan import RestorePlan
 from flightmode.errors import ArchiveError
@@ -18,6 +18,13 @@ _PAUSES_S: Final = (0.5, 2.0, 5.0)
 _PLACEHOLDER: Final = "# This timeline number is taken.\n"
 
 
+class WitnessSegments(Protocol):
+    """The segments that were fetched from the witness."""
+
+    async def copy_segment(self, name: str, into: Path) -> None:
+        """Write a segment to `into`, for the user of PostgreSQL.  Raises ArchiveError."""
+
+
 class WalFeed:
     """Provides exactly the files of the planned history, each checked against its checksum.
 
@@ -25,8 +32,15 @@ class WalFeed:
     """
 
     def __init__(
-        self, archive: BackupArchive, recovery: RestorePlan, spool: Path, pause: Pause = asyncio.sleep
+        self,
+        archive: BackupArchive,
+        recovery: RestorePlan,
+        spool: Path,
+        pause: Pause = asyncio.sleep,
+        witness: WitnessSegments | None = None,
     ) -> None:
+        self._witness = witness
+        self._end = max(recovery.end // recovery.segment_bytes, max(recovery.witness_numbers, default=-1) + 1)
         self._archive, self._recovery, self._spool, self._pause = archive, recovery, spool, pause
         self._ahead: dict[int, asyncio.Task[Path | ArchiveError]] = {}
         self._failed: dict[int, ArchiveError] = {}
@@ -41,7 +55,7 @@ class WalFeed:
         if name.endswith(".history"):
             return self._timeline_history_text(int(name[:8], 16))
         size = self._recovery.segment_bytes
-        segment, end = WalSegment.parse(name, size), self._recovery.end // size
+        segment, end = WalSegment.parse(name, size), self._end
         number = segment.number
         if segment != self._recovery.segment_to_replay(number) or number >= end or number in self._failed:
             return None
@@ -68,13 +82,19 @@ class WalFeed:
         pauses_s = list(_PAUSES_S)
         while True:
             try:
-                return await self._fetch_once(name)
+                return await self.fetch_segment(number)
             except ArchiveError as failure:
                 if not pauses_s:
                     return failure
             await self._pause(pauses_s.pop(0))
 
-    async def _fetch_once(self, name: str) -> Path:
+    async def fetch_segment(self, number: int) -> Path:
+        """Try once to get a segment from where the plan says.  Raises ArchiveError."""
+        name = self._recovery.segment_to_replay(number).file_name(self._recovery.segment_bytes)
+        if number in self._recovery.witness_numbers:
+            assert self._witness is not None
+            await self._witness.copy_segment(name, self._spool / name)
+            return self._spool / name
         file = self._recovery.files.get(name) or (await self._archive.list_segments(name[:16])).get(name)
         if file is None:
             raise ArchiveError(f"the segment {name} is not stored")

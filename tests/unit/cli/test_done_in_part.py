@@ -46,7 +46,7 @@ def test_undo(done: UndoResult, is_dry: bool, is_part: bool, monkeypatch: pytest
 @pytest.mark.parametrize("outcome", [WHOLE, PART])
 def test_restore(outcome: TableRestoreOutcome) -> None:
     async def restore_tables(_: RestoreTarget, on_restored: Mock) -> list[TableRestoreOutcome]:
-        on_restored(Mock(wall_s=0))
+        on_restored(Mock(wall_s=0, used_witness=False))
         return [outcome]
 
     with IN_PART if outcome is PART else nullcontext():

@@ -1,0 +1,74 @@
+"""Asks the witness for the WAL after the backups.  A restore goes on without it if it is unfit."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+from flightmode.backup.restore_plan import RestorePlan
+from flightmode.backup.witness_continuation import (
+    add_witness_range,
+    can_witness_continue,
+    first_wanted_lsn,
+    follow_witness_history,
+)
+from flightmode.errors import NoRoomForCopy, WitnessWalUnavailable
+from flightmode.model.backup_archive import BackupCatalog
+from flightmode.model.lsn import Lsn
+from flightmode.model.witness_wal import WitnessLog
+from flightmode.operations.local.progress_events import Report
+from flightmode.steward.backups.wal_prefetch import WitnessSegments
+
+
+class WitnessWalSource(WitnessSegments, Protocol):
+    """The witness, or a copy of its store."""
+
+    async def fetch_log(self, system_identifier: str, begin: Lsn) -> WitnessLog:
+        """Fetch the newest log, in place of an earlier fetch.  Raises WitnessWalUnavailable."""
+
+    def remove_fetched(self) -> None:
+        """Delete what was fetched.  May be repeated."""
+
+
+@dataclass(slots=True)
+class WitnessInquiry:
+    """What one restore asks of the witness."""
+
+    source: WitnessWalSource
+    report: Report
+    note: str | None = None
+    """One line that says what the witness has added, or why it has added nothing."""
+
+    async def extend_plan(
+        self, catalog: BackupCatalog, recovery: RestorePlan, check_room: Callable[[int], None] | None = None
+    ) -> RestorePlan | None:
+        """Return the plan with the witness's WAL.  None: that WAL is of no use.
+
+        `check_room` raises NoRoomForCopy if the backup no longer fits beside the fetched WAL.
+        """
+        if not can_witness_continue(recovery):
+            return None
+        try:
+            longer, log = await self._fetch_and_plan(catalog, recovery)
+            if check_room is not None:
+                check_room(longer.backups[0].database_bytes)
+        except (WitnessWalUnavailable, NoRoomForCopy) as failure:
+            self.source.remove_fetched()
+            self._say(f"the witness's WAL was not used: {' '.join(failure.message.split())}")
+            return None
+        early = "" if log.problem is None else f". The rest of its log can't be read: {log.problem}"
+        self._say(f"the backups end at {longer.end}, and the witness adds the WAL up to {log.end}{early}")
+        return longer
+
+    async def _fetch_and_plan(self, catalog: BackupCatalog, recovery: RestorePlan) -> tuple[RestorePlan, WitnessLog]:
+        system_identifier = catalog.contents.system_identifier or ""
+        log = await self.source.fetch_log(system_identifier, first_wanted_lsn(recovery))
+        followed = follow_witness_history(catalog, recovery, log)
+        if followed.end < recovery.end:
+            # A failover has forked before the end of the stored WAL.
+            log = await self.source.fetch_log(system_identifier, first_wanted_lsn(followed))
+            followed = follow_witness_history(catalog, recovery, log)
+        return add_witness_range(followed, log), log
+
+    def _say(self, note: str) -> None:
+        self.note = note
+        self.report(note)

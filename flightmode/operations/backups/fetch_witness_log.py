@@ -1,0 +1,139 @@
+"""Fetches the witness's WAL for a restore, into a temporary directory.
+
+The program runs as root, because it reads the node's key.  So it writes where PostgreSQL's user
+can put no link.  That user gets the files afterwards.
+"""
+
+import asyncio
+import hashlib
+import os
+import shutil
+import tempfile
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from flightmode.errors import ArchiveError, WitnessWalUnavailable
+from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import history_file_name, parse_history_file
+from flightmode.model.witness_wal import FetchedWal, WitnessLog
+from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.system import durable_file_operations
+from flightmode.process import ProgramUser
+from flightmode.process.drop_root_file_rights import limit_thread_to_user
+from flightmode.process.symlink_safe_path import GuardedPath
+from flightmode.witness_wal.fetch import fetch_wal
+from flightmode.witness_wal.last_record import read_wal_end
+
+_ON_DISK: Final = "/var/tmp"
+"""/tmp may be in memory."""
+_LEAST_BYTES_PER_S: Final = 200_000
+_LEAST_FREE: Final = 0.03
+_LOOK_S: Final = 0.2
+
+
+@dataclass(slots=True)
+class WitnessLogFetcher:
+    """A `WitnessWalSource` that runs `flightmode-wal`."""
+
+    config: PostgresConfig
+    sources: Sequence[Sequence[str]]
+    """The program's arguments for each store, the newest first.  The first of that cluster counts."""
+    list_passphrases: Callable[[], Awaitable[Sequence[str]]]
+    patience_s: float
+    """How long a source may take.  Each byte that it delivers earns it more time."""
+    _home: Path | None = None
+
+    async def fetch_log(self, system_identifier: str, begin: Lsn) -> WitnessLog:
+        failures = []
+        for source in self.sources:
+            try:
+                return await self._fetch_from_source(source, system_identifier, begin)
+            except (ArchiveError, OSError) as failure:
+                failures.append(failure.message if isinstance(failure, ArchiveError) else str(failure))
+        raise WitnessWalUnavailable(failures[0] if failures else "this machine has no copy of it")
+
+    async def copy_segment(self, name: str, into: Path) -> None:
+        await asyncio.to_thread(self._copy_file, name, into)
+
+    def _copy_file(self, name: str, into: Path) -> None:
+        assert self._home is not None
+        try:
+            durable_file_operations.copy(self._home / "wal" / name, into)
+            durable_file_operations.chown_to_postgres(self.config, into)
+        except OSError as failure:
+            raise WitnessWalUnavailable(f"the witness's segment {name} can't be copied: {failure}") from None
+
+    def remove_fetched(self) -> None:
+        if self._home is not None:
+            shutil.rmtree(self._home, ignore_errors=True)
+            self._home = None
+
+    async def _fetch_from_source(self, source: Sequence[str], system_identifier: str, begin: Lsn) -> WitnessLog:
+        self.remove_fetched()
+        passphrases = await self.list_passphrases()
+        with limit_thread_to_user(0, 0):
+            home = self._home = Path(tempfile.mkdtemp(prefix="flightmode-witness-", dir=_ON_DISK))
+        try:
+            secrets = _write_secrets(home, passphrases)
+            fetched = await self._fetch_in_time(source, secrets, home / "wal", begin)
+        finally:
+            self._hand_over(home)
+        if fetched.system_identifier != system_identifier:
+            raise WitnessWalUnavailable("it is another cluster's")
+        user = ProgramUser(self.config.uid, self.config.gid)
+        end = await read_wal_end(self.config.bin_dir, home / "wal", fetched, user)
+        if end is None:
+            raise WitnessWalUnavailable("it has no complete record")
+        return await asyncio.to_thread(_describe_log, GuardedPath(home / "wal"), fetched, end.position)
+
+    async def _fetch_in_time(
+        self, source: Sequence[str], secrets: Sequence[Path], into: Path, begin: Lsn
+    ) -> FetchedWal:
+        """Only proven WAL is written, so a witness can't earn time with other bytes."""
+        began_s, task = time.monotonic(), asyncio.create_task(fetch_wal(source, secrets, into, begin))
+        try:
+            while not (await asyncio.wait({task}, timeout=_LOOK_S))[0]:
+                delivered = _count_bytes(into)
+                if (took_s := time.monotonic() - began_s) > self.patience_s + delivered / _LEAST_BYTES_PER_S:
+                    raise WitnessWalUnavailable(f"it has not arrived within {took_s:.0f} s")
+                disk = shutil.disk_usage(into.parent)
+                if disk.free < disk.total * _LEAST_FREE:
+                    raise WitnessWalUnavailable(f"{_ON_DISK} has no room for it")
+            return task.result()
+        finally:
+            task.cancel()
+            await asyncio.wait({task})
+
+    def _hand_over(self, home: Path) -> None:
+        """Delete the secrets, and give the rest to PostgreSQL's user, the outer directory last."""
+        with limit_thread_to_user(0, 0):
+            for each in home.glob("secret-*"):
+                each.unlink()
+            for each in (*home.glob("wal/*"), *home.glob("wal"), home):
+                durable_file_operations.chown_to_postgres(self.config, each)
+
+
+def _count_bytes(directory: Path) -> int:
+    return sum(each.stat().st_size for each in directory.glob("*"))
+
+
+def _write_secrets(home: Path, passphrases: Sequence[str]) -> list[Path]:
+    paths = [home / f"secret-{number}" for number in range(len(passphrases))]
+    with limit_thread_to_user(0, 0):
+        for path, passphrase in zip(paths, passphrases, strict=True):
+            with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+                file.write(passphrase)
+    return paths
+
+
+def _describe_log(directory: Path, fetched: FetchedWal, end: Lsn) -> WitnessLog:
+    checksums = {}
+    for name in (each.name for each in directory.iterdir() if not each.suffix):
+        with (directory / name).open("rb") as file:
+            checksums[name] = hashlib.file_digest(file, "sha1").hexdigest()
+    text = (directory / history_file_name(fetched.timeline)).read_text() if fetched.timeline > 1 else ""
+    history = parse_history_file(fetched.timeline, text)
+    return WitnessLog(fetched.system_identifier, history, fetched.segment_bytes, checksums, end, fetched.problem)

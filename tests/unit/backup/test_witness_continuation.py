@@ -1,0 +1,82 @@
+"""Which of the witness's WAL a restore takes (B1, B2, B3)."""
+
+from dataclasses import replace
+
+import pytest
+
+from flightmode.backup.restore_plan import RestorePlan, WitnessRange, plan_restore, required_end_lsn
+from flightmode.backup.witness_continuation import add_witness_range, can_witness_continue, follow_witness_history
+from flightmode.errors import WitnessWalUnavailable
+from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, BackupCatalog, LineageBranch
+from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.witness_wal import WitnessLog
+from tests.unit.steward.backups.fake_restore import SIZE, Storage, name_of
+
+FIRST = TimelineHistory(1)
+
+
+def fork(timeline: int) -> TimelineHistory:
+    return TimelineHistory(timeline, (TimelineSwitch(1, Lsn(3 * SIZE + 50)),))
+
+
+def stored(*numbers: int, branches: tuple[LineageBranch, ...] = (LineageBranch(FIRST),)) -> BackupCatalog:
+    return Storage({name_of(each): [] for each in numbers}, branches=branches).catalog()
+
+
+def log(*names: str, history: TimelineHistory = FIRST) -> WitnessLog:
+    """Return a log that ends early in its last segment."""
+    end = Lsn(int(names[-1][16:], 16) * SIZE + 100)
+    return WitnessLog("1", history, SIZE, {each: f"sum of {each}" for each in names}, end)
+
+
+def extend(catalog: BackupCatalog, offered: WitnessLog) -> RestorePlan:
+    return add_witness_range(follow_witness_history(catalog, plan_restore(catalog, None), offered), offered)
+
+
+def test_only_segments_that_are_not_stored_come_from_the_witness_and_its_end_is_required() -> None:
+    recovery = extend(stored(1, 3), log(*map(name_of, (2, 3, 4, 5))))
+    assert recovery.witness == WitnessRange(frozenset({2, 4, 5}), Lsn(5 * SIZE + 100))
+    assert required_end_lsn(recovery, None) == 5 * SIZE + 100
+
+
+def test_a_failover_that_the_backups_never_saw_is_followed_and_its_number_is_taken() -> None:
+    catalog = stored(1, 2, 3, 4, branches=(LineageBranch(FIRST, until=Lsn(5 * SIZE)),))
+    recovery = extend(catalog, log(name_of(2), name_of(3, 2), history=fork(2)))
+    assert (recovery.target.timeline, recovery.taken, recovery.witness_numbers) == (2, 3, {3})
+    assert required_end_lsn(recovery, None) == 3 * SIZE + 100
+
+
+FOREIGN = ArchiveGap(Lsn(3 * SIZE), Lsn(4 * SIZE), 0.0, ArchiveGapCause.FOREIGN)
+WENT_BACK = stored(1, 2, branches=(LineageBranch(FIRST), LineageBranch(fork(3), 100.0)))
+NEXT = log(name_of(2), name_of(3))
+
+
+@pytest.mark.parametrize(
+    ("catalog", "offered", "why"),
+    [
+        (stored(1, 2), replace(NEXT, system_identifier="2"), "another cluster's"),
+        (stored(1, 2), log(name_of(4)), "neither it nor the backups"),
+        (stored(1, 2, 3), NEXT, "nothing after"),
+        (stored(1, 2, branches=(LineageBranch(FIRST, until=Lsn(4 * SIZE)),)), NEXT, "nothing after"),
+        (stored(1, 2), replace(NEXT, checksums=dict.fromkeys(NEXT.checksums, "other")), "other content"),
+        (stored(1, 2, 3, branches=(LineageBranch(FIRST, gaps=(FOREIGN,)),)), NEXT, "other content"),
+        (stored(1, 2, branches=(LineageBranch(fork(2)),)), NEXT, "does not continue"),
+        (WENT_BACK, NEXT, "does not continue"),
+        (stored(1, 2), log(name_of(3, 3), history=fork(3)), "does not continue"),
+        (
+            replace(stored(1, 2), lineage=replace(stored().lineage, highest=2)),
+            log(name_of(3, 2), history=fork(2)),
+            "does not continue",
+        ),
+    ],
+    ids=["cluster", "hole", "behind", "vanished", "overlap", "foreign", "older", "abandoned", "forced", "a copy's"],
+)
+def test_an_unfit_log_is_refused(catalog: BackupCatalog, offered: WitnessLog, why: str) -> None:
+    with pytest.raises(WitnessWalUnavailable, match=why):
+        extend(catalog, offered)
+
+
+def test_a_moment_of_an_abandoned_branch_does_without_the_witness() -> None:
+    assert can_witness_continue(plan_restore(WENT_BACK, 150.0))
+    assert not can_witness_continue(plan_restore(WENT_BACK, 50.0))
