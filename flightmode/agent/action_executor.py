@@ -21,7 +21,7 @@ from flightmode.errors import AgentError, FenceError, FlightmodeError
 from flightmode.fence.port import Fence, FenceStartRequest
 from flightmode.model import action as verbs
 from flightmode.model.action import Action
-from flightmode.model.cluster_state import CommitMode, RequestOutcome
+from flightmode.model.cluster_state import CommitMode, RequestOutcome, StandbyCompletion
 from flightmode.model.decision import Decision
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.postgres_state import PostgresRole
@@ -134,6 +134,8 @@ class ActionExecutor:
                 await self._hands.store.commit((Compare(key, 0),), (Put(key, codec.dump(request)),))
             case verbs.FinishRequest():
                 await self._finish_request(action)
+            case verbs.ExtendRequest():
+                await self._extend_request(action)
             case verbs.ExtendFence():
                 async with self._leases.telling:
                     await self._leases.set_fence_deadline(self._fence, action.term, action.deadline_s, counted_s)
@@ -199,6 +201,9 @@ class ActionExecutor:
             case verbs.Refill():
                 self._require_term(action.term)
                 self._jobs.begin(JobKind.REFILL, action.term, self._refill_wal(action.leader), source=action.leader)
+            case verbs.CompleteStandby():
+                self._require_term(action.term)
+                self._jobs.begin(JobKind.COMPLETE, action.term, self._complete_standby(action), source=action.leader)
             case verbs.Rewind():
                 self._require_term(action.term)
                 self._jobs.begin(JobKind.REWIND, action.term, postgres.rewind(action.leader))
@@ -207,6 +212,7 @@ class ActionExecutor:
                 | verbs.Publish()
                 | verbs.Ask()
                 | verbs.FinishRequest()
+                | verbs.ExtendRequest()
                 | verbs.ExtendFence()
                 | verbs.LiftFence()
                 | verbs.FencePostgres()
@@ -301,7 +307,9 @@ class ActionExecutor:
         """Remove exactly this request: a late write must not delete a newer one of its kind."""
         request, cluster = action.request, self._hands.cluster
         wall_s = self._hands.clock.wall_s()
-        outcome = RequestOutcome(request.id, request.kind, request.node, action.ok, action.why, wall_s)
+        outcome = RequestOutcome(
+            request.id, request.kind, request.node, action.ok, action.why, wall_s, action.completion
+        )
         key = keys.request(cluster, request.kind, request.node)
         event = keys.request_outcome(cluster, request.kind, request.node)
         same = Compare(key, self._tracker.request_revision(key))
@@ -310,6 +318,14 @@ class ActionExecutor:
         if not txn.succeeded:
             raise SwapLost(f"the {request.kind} request changed after it was read")
         _log.info("request ended", kind=request.kind, ok=action.ok, why=action.why)
+
+    async def _extend_request(self, action: verbs.ExtendRequest) -> None:
+        """Replace exactly this request: a late write must not bring back one that has ended."""
+        request = action.request
+        key = keys.request(self._hands.cluster, request.kind, request.node)
+        same = Compare(key, self._tracker.request_revision(key))
+        if not (await self._hands.store.commit((same,), (Put(key, codec.dump(request)),))).succeeded:
+            raise SwapLost(f"the {request.kind} request changed after it was read")
 
     # -------------------------------------------------------------- Postgres
 
@@ -324,6 +340,11 @@ class ActionExecutor:
         if self._hands.refilling is None:
             raise AgentError("this node has no access to the backups")
         await self._hands.refilling.fetch_missing_wal(leader)
+
+    async def _complete_standby(self, action: verbs.CompleteStandby) -> StandbyCompletion:
+        if self._hands.completer is None:
+            return StandbyCompletion(NOWHERE, witness_unused="this node has no access to the witness")
+        return await self._hands.completer.complete_standby(action.term)
 
     async def _promote(self, action: verbs.Promote) -> None:
         self._require_leadership(action.term)

@@ -21,6 +21,7 @@ from flightmode.agent.wakeup import WakeupBell
 from flightmode.decide import decide
 from flightmode.decide.builders import SOON_S
 from flightmode.decide.duplicate_node_name import find_duplicate_machine
+from flightmode.decide.election import is_completion_unwanted
 from flightmode.decide.member_record import differs_materially
 from flightmode.decide.sync_set import needs_disk_probe
 from flightmode.decide.update_memory import refresh_memory
@@ -122,6 +123,8 @@ class Agent:
         self.leases.alone = find_duplicate_machine(view) is None
         if view.store.state is not None:
             self.jobs.cancel_if_source_stale(view.store.state.leader)
+        if is_completion_unwanted(view):
+            self.jobs.cancel_nowait("the request for the failover has ended")
         if needs_disk_probe(view):
             self.prober.request_probe_now()
         if self._hands.wal_orders is not None:

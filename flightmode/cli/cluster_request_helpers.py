@@ -9,8 +9,10 @@ from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest, submit_and_wait
 
 
-async def submit_and_print(cluster: ClusterClient, request: OperatorRequest, *, json: bool, done: str = "") -> None:
-    """Send a request, wait for it, and print the outcome.  `done` replaces the cluster's message.
+async def submit_and_print(
+    cluster: ClusterClient, request: OperatorRequest, *, json: bool, done: str = ""
+) -> dict[str, object]:
+    """Send a request, wait for it, and print and return the outcome.  `done` replaces the cluster's message.
 
     Raises RequestRefused, RequestUnfinished.
     """
@@ -21,6 +23,7 @@ async def submit_and_print(cluster: ClusterClient, request: OperatorRequest, *, 
         out.print(f"requested ({outcome['id']})")
     else:
         out.print(done or str(outcome["why"]))
+    return outcome
 
 
 def confirm_cluster_name(name: str) -> None:

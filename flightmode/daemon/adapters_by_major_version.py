@@ -5,9 +5,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from flightmode.agent.complete_standby import WitnessCompleter
+from flightmode.config import policy_of
 from flightmode.daemon.factories import ConfigReloader, postgres_config
 from flightmode.errors import ConfigInvalid, DataUnreadable
-from flightmode.model.cluster_state import ClusterState
+from flightmode.model.cluster_state import ClusterState, StandbyCompletion
 from flightmode.model.failover_readiness_results import NodeReadiness
 from flightmode.model.postgres_state import FenceView, PostgresView
 from flightmode.postgres.health.promotion_readiness import ReadinessChecker
@@ -18,13 +20,14 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal.fetch_from_backup import BackupWalRefiller
+from flightmode.witness_wal.commands import locate_secret, witness_source
 
 if TYPE_CHECKING:
     from flightmode.config import Config
 
 
 class CurrentMajor:
-    """Implements `Postgres`, `WalRefiller` and `SelfTest`, by passing the calls on."""
+    """Implements `Postgres`, `WalRefiller`, `StandbyCompleter` and `SelfTest`, by passing the calls on."""
 
     def __init__(self, config: "Config", node: str, reread: ConfigReloader) -> None:
         self._file, self._node, self._reread = config, node, reread
@@ -83,6 +86,12 @@ class CurrentMajor:
 
     async def fetch_missing_wal(self, member: str) -> None:
         await self._refilling.fetch_missing_wal(member)
+
+    async def complete_standby(self, term: int) -> StandbyCompletion:
+        source, secret = witness_source(self._file, self._node), locate_secret(self._file, self._node)
+        assert source is not None, "only a cluster with a witness begins this job"
+        backups, floor = self._reread.build_backup_client, policy_of(self._file).disk_floor
+        return await WitnessCompleter(self.config, source, secret, backups, floor).complete_standby(term)
 
     async def readiness(self, proxies: tuple[str, ...]) -> NodeReadiness:
         return await self._self_test.readiness(proxies)

@@ -27,6 +27,10 @@ def describe_action(action: Action) -> str:
         case verbs.FinishRequest():
             ended = "done" if action.ok else "refused"
             return f"end the {action.request.kind} request ({ended}): {action.why}"
+        case verbs.ExtendRequest():
+            return f"keep the {action.request.kind} request open"
+        case verbs.CompleteStandby():
+            return "add the witness's WAL, and replay it"
         case verbs.ExtendFence():
             return "extend the primary's permission to run"
         case verbs.LiftFence():

@@ -9,6 +9,7 @@ term, or another node changed the state first and nothing was lost.
 from dataclasses import replace
 
 from flightmode.decide.builders import AT_ONCE_S, SOON_S, make_decision
+from flightmode.decide.complete_standby import await_completion, build_forced_outcome, decide_completion, is_completing
 from flightmode.decide.detect_leader_host_loss import find_second_observer, leader_silence_s, term_if_leader_lost
 from flightmode.decide.detect_restored_etcd import evidence_of_newer_state
 from flightmode.decide.duplicate_node_name import find_duplicate_machine
@@ -31,6 +32,8 @@ def decide_election(view: View) -> Decision | None:
     # A forced failover may be unnecessary: prefer a claim that loses no data.
     forced = _forced_failover_request(view) if reason is None else None
     if forced is not None:
+        if is_completing(view):
+            return await_completion(view, forced)
         reason = _forced_reason_if_ready(view, forced)
     if reason is None or not _can_claim(view):
         return None
@@ -39,10 +42,12 @@ def decide_election(view: View) -> Decision | None:
         # PostgreSQL stops a remaining WAL receiver in its own time: polling faster does not help.
         wake_s = SOON_S if view.server.following is None else AT_ONCE_S
         return make_decision(view, "following: detach", why, Detach(view.memory.term), wake_s=wake_s)
+    if forced is not None and (step := decide_completion(view, forced)) is not None:
+        return step
     why = f"{reason}; detached at {view.server.position}: claiming the lead"
     actions: tuple[SwapState | FinishRequest, ...] = (_build_claim_swap(view, reason, forced),)
     if forced is not None:
-        actions = (*actions, FinishRequest(forced, True, f"{view.me.name} leads now"))
+        actions = (*actions, build_forced_outcome(view, forced))
     return make_decision(view, "following: claim", why, *actions, wake_s=AT_ONCE_S)
 
 
@@ -164,6 +169,11 @@ def forced_claim_reason(view: View) -> str | None:
     """Why this node claims although acknowledged commits may be missing here; None: it does not."""
     forced = _forced_failover_request(view)
     return None if forced is None else _forced_reason_if_ready(view, forced)
+
+
+def is_completion_unwanted(view: View) -> bool:
+    """Whether the job that adds the witness's WAL has outlived its request, and keeps this node detached."""
+    return is_completing(view) and _forced_failover_request(view) is None
 
 
 def _forced_failover_request(view: View) -> ClusterRequest | None:

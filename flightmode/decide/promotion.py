@@ -8,6 +8,7 @@ S7).
 from dataclasses import replace
 
 from flightmode.decide.builders import AT_ONCE_S, SOON_S, backoff_delay_s, make_decision
+from flightmode.decide.complete_standby import is_completing
 from flightmode.decide.detect_restored_etcd import hold_if_state_outdated
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.next_timeline import timeline_for_promotion, timelines_to_skip
@@ -39,6 +40,9 @@ def decide_promotion(view: View) -> Decision:
         return make_decision(view, "leading: confirm", "confirming the term", build_renewal(view), wake_s=SOON_S)
     if not view.fence.reachable:
         return _wait_for_fence(view)
+    if is_completing(view):
+        why = "no WAL may be added after a promotion: waiting for that job to end"
+        return make_decision(view, "leading: job", why, wake_s=SOON_S)
     since_s = view.memory.promoting_since_s
     if since_s is not None:
         return _await_promotion(view, since_s)

@@ -22,7 +22,7 @@ may match on it.  `exit_status` follows sysexits.h where it has a word for it.
 
 from importlib import import_module
 
-from flightmode.errors.agent import AgentError, DutyLost
+from flightmode.errors.agent import AgentError, DutyLost, StandbyIncomplete
 from flightmode.errors.app import (
     AppChangeFailed,
     AppProgramMissing,
@@ -392,6 +392,7 @@ __all__ = [
     "StagingCopyUnusable",
     "StagingSiteUnreachable",
     "StandbyDiffers",
+    "StandbyIncomplete",
     "StatusPageNotPushed",
     "StepFailed",
     "StewardSilent",

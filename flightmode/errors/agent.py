@@ -11,6 +11,14 @@ class AgentError(FlightmodeError):
     hint = "flightmode why"
 
 
+class StandbyIncomplete(AgentError):
+    """A forced failover promoted nothing, because the witness has WAL that could not be added to the standby."""
+
+    code = "FM617"
+    exit_status = 69
+    hint = "flightmode explain FM617"
+
+
 class DutyLost(AgentError):
     """A duty of the steward has passed to another node, which continues it."""
 

@@ -8,7 +8,7 @@ and AFTER mark an order that callers have to keep. A "job" runs in the backgroun
 from dataclasses import dataclass
 from typing import Literal
 
-from flightmode.model.cluster_state import ClusterRequest, ClusterState, LeaderChange
+from flightmode.model.cluster_state import ClusterRequest, ClusterState, LeaderChange, StandbyCompletion
 from flightmode.model.major_upgrade import UpgradeStepKind
 from flightmode.model.member import MemberRecord
 from flightmode.model.postgres_state import PostgresRole
@@ -64,6 +64,14 @@ class FinishRequest:
     request: ClusterRequest
     ok: bool
     why: str
+    completion: StandbyCompletion | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ExtendRequest:
+    """Replace an open request by this copy with a later expiry."""
+
+    request: ClusterRequest
 
 
 @dataclass(frozen=True, slots=True)
@@ -252,6 +260,17 @@ class Refill:
 
 
 @dataclass(frozen=True, slots=True)
+class CompleteStandby:
+    """Add the WAL that the lost `leader` sent to the witness, and prove its replay; a job.
+
+    Only AFTER the detach, and BEFORE the claim of a forced failover.
+    """
+
+    term: int
+    leader: str
+
+
+@dataclass(frozen=True, slots=True)
 class Rewind:
     """Rewind this data directory to where it diverged from `leader`'s history (S9); a job."""
 
@@ -275,6 +294,7 @@ Action = (
     | Publish
     | Ask
     | FinishRequest
+    | ExtendRequest
     | ExtendFence
     | LiftFence
     | FencePostgres
@@ -294,6 +314,7 @@ Action = (
     | Initdb
     | Clone
     | Refill
+    | CompleteStandby
     | Rewind
     | UpgradeStep
 )

@@ -151,6 +151,22 @@ class ClusterRequest:
     """For a major upgrade: the new major."""
     within_s: float = 0.0
     """For a major upgrade: how long clients may be held."""
+    without_witness: bool = False
+    """For a forced failover: don't ask the witness for WAL."""
+
+
+@dataclass(frozen=True, slots=True)
+class StandbyCompletion:
+    """What a standby has when a forced failover promotes it."""
+
+    position: Lsn
+    """It has every commit up to here."""
+    last_commit_wall_s: float | None = None
+    """When the last transaction that it has replayed ended, by the old primary's clock.  None: unknown."""
+    added_bytes: int = 0
+    """How much WAL it got from the witness, and from the backups before that."""
+    witness_unused: str | None = None
+    """Why it did not use the witness.  None: it has replayed all WAL that the witness gave."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,3 +179,4 @@ class RequestOutcome:
     ok: bool
     why: str
     wall_s: float
+    completion: StandbyCompletion | None = None

@@ -92,6 +92,8 @@ class DecisionMemory:
     task_since_s: float = 0.0
     task_stage: str = ""
     """The stage of that work: "checkpoint", "catch up", "stop", "clone" or "settings"."""
+    completing: tuple[str, int] | None = None
+    """The request's id and the state's revision for which the last job of the kind COMPLETE began."""
     pace: CatchUpSpeed | None = None
     """Set while a switchover waits for its target."""
     namesake: str | None = None

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from flightmode.model.cluster_state import ClusterRequest, ClusterState
+from flightmode.model.cluster_state import ClusterRequest, ClusterState, StandbyCompletion
 from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.etcd_space import NOT_MEASURED, EtcdSpace
 from flightmode.model.failover_readiness_results import NOT_SURVEYED, ReadinessSurvey
@@ -75,6 +75,7 @@ class JobKind:
     INITDB = "initdb"
     CLONE = "clone"
     REFILL = "refill"
+    COMPLETE = "complete"
     REWIND = "rewind"
     START = "start"
     STOP = "stop"
@@ -104,6 +105,8 @@ class JobResult:
     ended_s: float
     error: str | None
     """`CODE: text`; None: it succeeded."""
+    completion: StandbyCompletion | None = None
+    """What a job of the kind COMPLETE has proven."""
 
     @property
     def error_code(self) -> str | None:

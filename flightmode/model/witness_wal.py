@@ -99,3 +99,18 @@ class FetchedWalEnd:
     """
     last_commit: WalCommit | None
     """The newest commit in this WAL.  None: it has no commit."""
+
+
+@dataclass(frozen=True, slots=True)
+class StandbyWal:
+    """The WAL of a detached standby that has replayed all that it has."""
+
+    system_identifier: str
+    history: TimelineHistory
+    """That of the timeline on which its WAL ends."""
+    end: Lsn
+    """Its replay position."""
+    newest_history: TimelineHistory
+    """That of its newest history file.  Its recovery follows only that timeline, or a descendant."""
+    last_commit_wall_s: float | None = None
+    """None: it has replayed no commit since its start."""

@@ -1,8 +1,10 @@
 """Manual failover: when it is refused, which node to promote, and which commits are lost."""
 
+from flightmode.decide.complete_standby import describe_unproven_copy, describe_unproven_death
 from flightmode.errors import NotNeeded, RequestWrong
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.lsn import Lsn
+from flightmode.model.policy import Policy
 from flightmode.model.status import Status, StatusNode, StatusTerm
 from flightmode.operations.checks.not_green_reasons import find_silent_leader
 
@@ -49,12 +51,17 @@ def choose_best_candidate(status: Status) -> str:
     return max(nodes, key=holds).name
 
 
-def describe_data_loss(status: Status, target: str) -> str:
+def describe_data_loss(status: Status, target: str, policy: Policy, *, without_witness: bool) -> str:
     """Describe what a failover to `target` loses.  A node in the sync set loses nothing."""
     if status.store_reachable and target in require_term(status).sync:
         return f"{target} has every acknowledged commit: nothing is lost."
+    leader, witness = require_term(status).leader, policy.wal_witness
+    loses = f"loses every commit that the leader acknowledged after the position of {target}"
+    if witness is None or without_witness:
+        return f"The cluster {loses}. {describe_unproven_death(leader)}"
     return (
-        "The cluster loses every commit that the leader acknowledged after the position of "
-        f"{target}. If the leader is only cut off, it may keep acknowledging commits until it "
-        "learns of the failover."
+        f"{target} first adds the WAL that {witness} has, and then says up to which moment it has every commit. "
+        f"If {witness} is silent or its WAL does not fit, the cluster {loses}. "
+        f"{describe_unproven_copy(leader, witness, is_awaited=policy.wait_for_witness)} "
+        f"{describe_unproven_death(leader)}"
     )

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
+from flightmode.model.cluster_state import StandbyCompletion
 from flightmode.model.failover_readiness_results import NodeReadiness
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresView
@@ -176,6 +177,18 @@ class Postgres(Protocol):
 
     async def close(self) -> None:
         """Close connections and end child processes.  The server keeps running."""
+
+
+class StandbyCompleter(Protocol):
+    """Gets the WAL that a standby lacks from the witness."""
+
+    async def complete_standby(self, term: int) -> StandbyCompletion:
+        """Add the witness's WAL of `term` to the running, detached standby, and prove its replay.
+
+        A witness that has nothing, is silent or has other WAL is no error: the result says so.
+        Raises FlightmodeError if the standby may lack commits that the witness has.  It may be
+        repeated after an interruption at any point.
+        """
 
 
 class WalRefiller(Protocol):

@@ -498,6 +498,17 @@ def test_who_holds_every_commit_is_promoted_whatever_the_others_said_last() -> N
     assert choose_best_candidate(status_of({"state": state, "nodes": nodes})) == "fra"
 
 
+@pytest.mark.slow
+def test_a_failover_passes_on_that_it_must_not_ask_the_witness(shell: Shell, nodes: Nodes) -> None:
+    gone(nodes)
+    nodes.answers[RequestKind.FAILOVER] = (True, "fra leads now")
+    ran = shell("failover", "--accept-data-loss", "--yes", "--without-witness")
+    words = " ".join(ran.err.split())
+    assert (ran.status, nodes.asked[0].without_witness) == (0, True)
+    assert "The cluster loses every commit" in words
+    assert "fra did not say whether it used the witness's WAL" in words
+
+
 def test_a_failover_may_go_on_without_asking(shell: Shell, nodes: Nodes) -> None:
     gone(nodes)
     nodes.answers[RequestKind.FAILOVER] = (True, "fra leads term 5")

@@ -50,7 +50,7 @@ async def test_each_history_is_restored_with_its_own_rows() -> None:
         await here.lab.power_off("fra")
         await here.cluster.power_on("ams")
         await misses(here, "fra", ", which ran alone, is silent")
-        await here.done("failover", "--accept-data-loss", "--yes", "--to", "ams")
+        await here.done("failover", "--accept-data-loss", "--yes", "--to", "ams", "--without-witness")
         await write_and_store(here, "ams", "new", 900)
         assert (await here.node("ams"))["timeline"] == 4
 

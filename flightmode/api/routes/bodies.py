@@ -7,6 +7,7 @@ from pydantic import BaseModel, ConfigDict, Field, RootModel, ValidationError
 from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.routes.record_operator_request import RequestProgress
 from flightmode.errors import FlightmodeError, RequestWrong
+from flightmode.model.cluster_state import StandbyCompletion
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -74,6 +75,7 @@ class Failover(StrictBody):
 
     to: str
     accept_data_loss: bool = Field(False, description="Must be true.")
+    without_witness: bool = Field(False, description="Don't add the witness's WAL. Commits that only it has are lost.")
 
 
 class Pause(StrictBody):
@@ -96,6 +98,15 @@ class Accepted(ApiAnswer):
     expires_wall_s: float
 
 
+class CompletionAnswer(ApiAnswer):
+    """What the new primary of a forced failover has."""
+
+    position: str = Field(description="It has every commit up to this WAL position.")
+    last_commit_wall_s: float | None = Field(description="And up to this moment; null: unknown.")
+    added_bytes: int = Field(description="How much WAL it got from the witness, and from the backups before that.")
+    witness_unused: str | None = Field(description="Why it did not use the witness; null: it has all of its WAL.")
+
+
 class OutcomeAnswer(ApiAnswer):
     """The status of a request."""
 
@@ -104,6 +115,7 @@ class OutcomeAnswer(ApiAnswer):
     ok: bool | None = Field(description="Whether the request succeeded; null: it is still open.")
     why: str | None
     wall_s: float | None
+    completion: CompletionAnswer | None = Field(None, description="Only after a forced failover.")
 
 
 class PrimaryAnswer(ApiAnswer):
@@ -165,4 +177,16 @@ def build_outcome_body(standing: RequestProgress) -> OutcomeAnswer:
         ok=None if outcome is None else outcome.ok,
         why=None if outcome is None else outcome.why,
         wall_s=None if outcome is None else outcome.wall_s,
+        completion=None if outcome is None else _build_completion_body(outcome.completion),
+    )
+
+
+def _build_completion_body(completion: StandbyCompletion | None) -> CompletionAnswer | None:
+    if completion is None:
+        return None
+    return CompletionAnswer(
+        position=str(completion.position),
+        last_commit_wall_s=completion.last_commit_wall_s,
+        added_bytes=completion.added_bytes,
+        witness_unused=completion.witness_unused,
     )

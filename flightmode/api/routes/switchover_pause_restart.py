@@ -80,7 +80,7 @@ class ClusterRequestRoutes:
         view = require_view(self.agent)
         if body.to == (view.store.state.leader if view.store.state else None):
             raise RequestWrong(f"{body.to} is already the leader")
-        return await self._submit_request(RequestKind.FAILOVER, body.to, caller)
+        return await self._submit_request(RequestKind.FAILOVER, body.to, caller, without_witness=body.without_witness)
 
     async def pause(self, request: Request) -> Response:
         caller, body = caller_of(request), await bodies.parse_body(request, bodies.Pause)
@@ -123,13 +123,16 @@ class ClusterRequestRoutes:
         within_s: float | None = None,
         *,
         standby_only: bool = False,
+        without_witness: bool = False,
         log: AuditLog | None = None,
     ) -> Response:
         """Record a request.  With `log`, it is only accepted together with its entry there."""
         wall_s = self.agent.wall_s()
         expires_wall_s = wall_s + (within_s or PATIENCE_S[kind])
         name = uuid.uuid4().hex
-        asked = ClusterRequest(name, kind, node, caller, expires_wall_s, until_wall_s, standby_only)
+        asked = ClusterRequest(
+            name, kind, node, caller, expires_wall_s, until_wall_s, standby_only, without_witness=without_witness
+        )
         audit_entry = audit_log.build_audit_entry(asked, wall_s)
         if log is None:
             await store_request(self.store, self.cluster, asked, wall_s)

@@ -7,9 +7,9 @@ import typer
 from rich.table import Table
 
 from flightmode.cli.cluster_request_helpers import confirm_cluster_name, submit_and_print
-from flightmode.cli.commands.switchover import Wait
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import err, format_time
+from flightmode.config import policy_of
 from flightmode.errors import RequestWrong
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.status import Status
@@ -23,6 +23,9 @@ from flightmode.operations.failover import (
 )
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
+_WAIT_S = 120.0
+_WAIT_HELP = "Seconds to wait for the result; 0: don't wait. Default: 120, and longer while the node adds WAL."
+
 
 def failover(
     accept_data_loss: Annotated[
@@ -31,10 +34,13 @@ def failover(
     to: Annotated[
         str | None, typer.Option("--to", help="The node to promote. Default: the node with the most data.")
     ] = None,
+    without_witness: Annotated[
+        bool, typer.Option("--without-witness", help="Don't add the witness's WAL. Commits that only it has are lost.")
+    ] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for the cluster's name.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
-    wait: Wait = 120,
+    wait: Annotated[float | None, typer.Option("--wait", metavar="SECONDS", help=_WAIT_HELP, min=0)] = None,
     json: AsJson = False,
 ) -> None:
     """Promote a node even though it may lack acknowledged commits.
@@ -43,6 +49,8 @@ def failover(
     lost primary was alone: try to start its machine again. Use this command only if the machine
     will never come back, or if waiting costs more than the newest commits. While the primary is
     alive, the command is refused.
+    The node first adds the witness's copy of the WAL, so that usually little or nothing is lost.
+    If the witness has commits that can't be added, the command fails and promotes nothing.
     First make sure that the old machine is off. If it is only cut off from etcd, it still
     acknowledges commits, and the cluster loses all of them.
     During a pause, the command promotes a node that has every commit. Then nothing is lost.
@@ -58,19 +66,26 @@ def failover(
             status = (await fetch_freshest_status(cluster)).status
             refuse_if_leader_alive(status)
             target = wished or choose_best_candidate(status)
-            err.print(build_candidates_table(status, target))
+            loss = describe_data_loss(status, target, policy_of(cluster_dir.config), without_witness=without_witness)
+            err.print(build_candidates_table(status, target, loss))
             if not yes:
                 confirm_cluster_name(cluster_dir.config.cluster.name)
             # The target then signs the order itself, so no difference of keys can stop it.
             cluster.prefer_node(target)
             body: dict[str, object] = {"to": target, "accept_data_loss": True}
-            request = OperatorRequest("/failover", body, wait, lambda s: s.writes == target)
-            await submit_and_print(cluster, request, json=json)
+            if without_witness:
+                # An older release refuses a key that it does not know.
+                body["without_witness"] = True
+            wait_s = _WAIT_S if wait is None else wait
+            request = OperatorRequest("/failover", body, wait_s, lambda s: s.writes == target, wait is None)
+            outcome = await submit_and_print(cluster, request, json=json)
+            if not outcome["open"] and outcome.get("completion") is None:
+                err.print(f"{target} did not say whether it used the witness's WAL. An older release does not use it.")
 
     asyncio.run(go())
 
 
-def build_candidates_table(status: Status, target: str) -> Table:
+def build_candidates_table(status: Status, target: str, loss: str) -> Table:
     """Build a table of each database node's last known WAL position, and what may be lost."""
     state = require_term(status)
     table = Table(title=f"promoting {target}: what it may lack", title_justify="left", box=None, expand=False)
@@ -85,7 +100,7 @@ def build_candidates_table(status: Status, target: str) -> Table:
     table.caption_justify = "left"
     table.caption = (
         f"{state.leader} leads term {state.term} since {format_time(state.since_wall_s)}, mode "
-        f"{state.mode}. {describe_data_loss(status, target)} Its data directory is kept: when it "
+        f"{state.mode}. {loss} Its data directory is kept: when it "
         f"comes back, it is not overwritten unless a copy is saved. {target} takes over once "
         f"{state.leader} has been silent for its whole ttl. Turn its machine off first."
     )

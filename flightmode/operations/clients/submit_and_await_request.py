@@ -1,6 +1,7 @@
 """Sends a request to the cluster, and waits until it has been carried out."""
 
 import asyncio
+import math
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Iterable
@@ -39,6 +40,8 @@ class OperatorRequest:
     """0: only make the request."""
     then: Callable[[Status], bool] | None = None
     """What /status must show before the request counts as done."""
+    follows_expiry: bool = False
+    """Wait `wait_s` again whenever the cluster has put off the request's expiry, because it works on it."""
 
 
 def operator_client(place: NodeContacts, tls: tuple[Path, str], only: str | None = None) -> ClusterClient:
@@ -69,9 +72,16 @@ async def submit_and_wait(
     accepted: dict[str, Any] = (await cluster.post(request.path, request.body)).body
     if request.wait_s <= 0:
         return {**accepted, "open": True}
-    until_s = time.monotonic() + request.wait_s
     followed = DecisionReporter(report)
-    outcome = await _poll_until_result(until_s, lambda: _fetch_outcome(cluster, accepted["id"], followed))
+    expires_wall_s = accepted["expires_wall_s"] if request.follows_expiry else math.inf
+    while True:
+        until_s = time.monotonic() + request.wait_s
+        outcome = await _poll_until_result(until_s, lambda: _fetch_outcome(cluster, accepted["id"], followed))
+        if outcome is not None or followed.expiries.get(accepted["id"], 0.0) <= expires_wall_s:
+            break
+        expires_wall_s = followed.expiries[accepted["id"]]
+    if request.follows_expiry:
+        until_s = time.monotonic() + request.wait_s
     if outcome is None:
         whose = f" to {request.body['node']}" if "node" in request.body else ""
         text = f"the request{whose} was not carried out within {request.wait_s:.0f} s; it stays open "
@@ -147,6 +157,8 @@ class DecisionReporter:
         self._report = report
         self._rules: dict[str, str] = {}
         self._why = ""
+        self.expiries: dict[str, float] = {}
+        """When each open request expires, by its id."""
         self._began_s = time.monotonic()
 
     @property
@@ -156,6 +168,7 @@ class DecisionReporter:
 
     def report_new_decision(self, status: Status) -> None:
         self._why = status.why or self._why
+        self.expiries |= {each.id: each.expires_wall_s for each in status.requests}
         node, rule = status.node, status.rule
         # Track it per node: while the leader is silent, the other nodes answer in turns.
         if rule is None or self._rules.get(node) == rule:

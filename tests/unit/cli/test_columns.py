@@ -94,7 +94,7 @@ SCREENS: dict[str, Callable[[], object]] = {
     "why": lambda: out.print(render_decision({**DECISION, "did": [WHY]})),
     "backup list": lambda: backup._print_backups(backups(), 0.02),
     "changes": changed,
-    "failover": lambda: out.print(failover.build_candidates_table(status_of(status()), NODE), WHY),
+    "failover": lambda: out.print(failover.build_candidates_table(status_of(status()), NODE, ""), WHY),
     "progress": lambda: make_progress_printer(json=False)(ProvisionProgress(NODE, 3, 40, WHY, ended=True, said=WHY)),
     "plan": lambda: provision.show_plan([HostPlan(NODE, (), (ProvisionStep(WHY),))], json=False),
 }

@@ -425,7 +425,7 @@ def test_pictures_can_be_drawn_of_nothing() -> None:
         told = build_cluster_status(view(store=each), None, NOW_S).model_dump(mode="json")
         console.print(render_status(told))
         if told["state"]:
-            console.print(build_candidates_table(status_of(told), "fra"))
+            console.print(build_candidates_table(status_of(told), "fra", ""))
     text = console.export_text()
     assert "no cluster yet" in text
     assert "etcd does not answer ams: this may be out of date" in text

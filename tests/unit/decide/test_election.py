@@ -149,9 +149,9 @@ def test_a_standby_that_lost_the_race_follows_again():
 
 
 class TestTheHumanEscapeHatch:
-    """Tests of `failover --accept-data-loss`."""
+    """Tests of `failover --accept-data-loss`.  test_complete_standby.py has the steps with the witness."""
 
-    forced = request(RequestKind.FAILOVER, "fra")
+    forced = request(RequestKind.FAILOVER, "fra", without_witness=True)
 
     def test_it_waits_until_the_old_permission_is_certainly_over(self):
         early = store(SOLO, state_changed_s=NOW_S - 4.9, requests=(self.forced,))

@@ -30,7 +30,7 @@ from tests.unit.decide.views import (
     verbs,
 )
 
-FORCE = (request(RequestKind.FAILOVER, "fra"),)
+FORCE = (request(RequestKind.FAILOVER, "fra", without_witness=True),)
 LED = replace(SOLO, leader="fra", previous="ams")
 
 

@@ -1,0 +1,136 @@
+"""The steps between the detach and the claim of a forced failover: add the witness's WAL, and prove it.
+
+No automatic failover comes here.  A node in the sync set has every acknowledged commit.
+"""
+
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Final
+
+from flightmode.decide.builders import SOON_S, make_decision
+from flightmode.decide.operator_requests import build_planned_stop
+from flightmode.decide.primary_permission import cluster_state_of
+from flightmode.model.action import CompleteStandby, ExtendRequest, FinishRequest
+from flightmode.model.cluster_state import ClusterRequest, CommitMode, StandbyCompletion
+from flightmode.model.decision import Decision
+from flightmode.model.view import JobKind, View
+
+_REQUEST_LASTS_S: Final = 120.0
+_EXTEND_EVERY_S: Final = 20.0
+_CANCELLED: Final = "FM620"
+
+
+def is_completing(view: View) -> bool:
+    """Whether the job runs that adds the witness's WAL."""
+    return view.job is not None and view.job.kind == JobKind.COMPLETE
+
+
+def await_completion(view: View, request: ClusterRequest) -> Decision:
+    """Wait for the job, and keep the request open.  The job ends by itself when it makes no progress.
+
+    The expiry moves in etcd, because a leader without data gives way only to an open request.
+    """
+    why = f"replaying this node's WAL and that of {view.policy.wal_witness}: now at {view.server.replayed}"
+    until_s = view.wall_s + _REQUEST_LASTS_S
+    is_due = until_s - request.expires_wall_s >= _EXTEND_EVERY_S
+    extend = (ExtendRequest(replace(request, expires_wall_s=until_s)),) if is_due else ()
+    return make_decision(view, "following: completing", why, *extend)
+
+
+def decide_completion(view: View, request: ClusterRequest) -> Decision | None:
+    """Return the next step of a detached standby.  None: it may claim."""
+    if _has_every_commit(view) or _find_reason_not_to_ask(view, request) is not None:
+        return None
+    result = view.job_result(JobKind.COMPLETE)
+    # A leader that has renewed since the job began may have sent more WAL.
+    if result is None or view.memory.completing != _name_attempt(view, request) or result.error_code == _CANCELLED:
+        return _begin_completion(view, request)
+    if result.completion is None:
+        return _handle_failure(view, request, result.error or "")
+    if view.server.replayed >= result.completion.position:
+        return None
+    if view.looked_s <= result.ended_s:
+        return make_decision(view, "following: completing", "checking the replay position", wake_s=SOON_S)
+    # PostgreSQL has restarted since the proof.
+    return _begin_completion(view, request)
+
+
+def _name_attempt(view: View, request: ClusterRequest) -> tuple[str, int]:
+    return request.id, view.store.state_revision
+
+
+def _begin_completion(view: View, request: ClusterRequest) -> Decision:
+    state = cluster_state_of(view)
+    memory = replace(view.memory, completing=_name_attempt(view, request))
+    why = f"asking {view.policy.wal_witness} for the WAL that this node lacks"
+    complete = CompleteStandby(state.term, state.leader)
+    return make_decision(view, "following: complete", why, complete, memory=memory, wake_s=SOON_S)
+
+
+def _handle_failure(view: View, request: ClusterRequest, error: str) -> Decision:
+    if view.server.outgrown:
+        why = "the WAL needs higher settings than this standby has: restarting PostgreSQL"
+        memory = replace(view.memory, completing=None)
+        return make_decision(view, "following: outgrown", why, build_planned_stop(view), memory=memory, wake_s=SOON_S)
+    me = view.me.name
+    why = (
+        f"{me} was not promoted, because it may lack commits that {view.policy.wal_witness} has. {error}. "
+        "Remove the cause and repeat the command. To give those commits up, type "
+        f"`flightmode failover --to {me} --accept-data-loss --without-witness`"
+    )
+    return make_decision(view, "following: incomplete", why, FinishRequest(request, False, why), wake_s=SOON_S)
+
+
+def _has_every_commit(view: View) -> bool:
+    state = cluster_state_of(view)
+    return state.mode is CommitMode.SYNC and view.me.name in state.sync
+
+
+def _find_reason_not_to_ask(view: View, request: ClusterRequest) -> str | None:
+    if view.policy.wal_witness is None:
+        return "the cluster has no witness"
+    return f"{request.asked_by} chose --without-witness" if request.without_witness else None
+
+
+def build_forced_outcome(view: View, request: ClusterRequest) -> FinishRequest:
+    """End the request of a claim that `decide_completion` allows, and say what the new primary has."""
+    me, position = view.me.name, view.server.position
+    if _has_every_commit(view):
+        completion = StandbyCompletion(position, witness_unused="this node has every acknowledged commit")
+        return FinishRequest(request, True, f"{me} leads now, with every acknowledged commit", completion)
+    result, unasked = view.job_result(JobKind.COMPLETE), _find_reason_not_to_ask(view, request)
+    proven = result.completion if result is not None and unasked is None else None
+    completion = proven or StandbyCompletion(position, witness_unused=unasked)
+    return FinishRequest(request, True, f"{me} leads now. {_describe_completion(view, completion)}", completion)
+
+
+def _describe_completion(view: View, completion: StandbyCompletion) -> str:
+    leader, witness, wall_s = cluster_state_of(view).leader, view.policy.wal_witness, completion.last_commit_wall_s
+    moment = "" if wall_s is None else f"{datetime.fromtimestamp(wall_s, UTC):%Y-%m-%d %H:%M:%S.%f} UTC, at "
+    has = f"It has every commit up to {moment}WAL position {completion.position}."
+    if witness is None or completion.witness_unused is not None:
+        return (
+            f"{has} It did not use the witness's WAL: {completion.witness_unused}. "
+            f"Any later commit of {leader} is lost. {describe_unproven_death(leader)}"
+        )
+    got = f"It got {completion.added_bytes:,} bytes of WAL from {witness}, and" if completion.added_bytes else "It"
+    unproven = describe_unproven_copy(leader, witness, is_awaited=view.policy.wait_for_witness)
+    return f"{has} {got} has replayed all that {witness} gave. {unproven} {describe_unproven_death(leader)}"
+
+
+def describe_unproven_copy(leader: str, witness: str, *, is_awaited: bool) -> str:
+    """Say why the witness may lack acknowledged commits."""
+    if is_awaited:
+        return f"Flightmode can't prove that {leader} never went on without {witness}: such commits are lost."
+    return (
+        f"Flightmode can't prove that {witness} was not behind, because commits did not wait for it "
+        "([witness] wait_in_solo is off): later commits are lost."
+    )
+
+
+def describe_unproven_death(leader: str) -> str:
+    """Say what a leader that is only cut off does."""
+    return (
+        f"Flightmode can't prove that {leader} is dead. If it is only cut off, it may keep acknowledging "
+        "commits until it learns of the failover, and those are lost."
+    )

@@ -1,0 +1,139 @@
+"""A forced failover adds the witness's WAL before its claim."""
+
+from dataclasses import replace
+
+import pytest
+
+from flightmode.decide import decide
+from flightmode.decide.election import is_completion_unwanted
+from flightmode.decide.judge_witness_wal import find_log_misfit, has_more_wal
+from flightmode.model.action import ExtendRequest, FinishRequest
+from flightmode.model.cluster_state import ClusterPause, RequestKind, StandbyCompletion
+from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.view import JobKind, LastRenewal, RunningAgentJob, View
+from flightmode.model.witness_wal import FetchedWal, StandbyWal
+from tests.unit.decide import views
+from tests.unit.decide.views import DETACHED, HERE, NOW_S, ON_3, POLICY, SOLO, SYNC, SYSTEM, WALL_S, verbs
+
+FORCED = views.request(RequestKind.FAILOVER, "fra", expires_wall_s=WALL_S + 110)
+LATE = views.store(SOLO, state_changed_s=NOW_S - 5.1, requests=(FORCED,))
+RUNNING = RunningAgentJob(JobKind.COMPLETE, 3, NOW_S - 1, "ams")
+PROVEN = StandbyCompletion(HERE, WALL_S, 4096)
+
+
+def after_job(completion: StandbyCompletion | None = PROVEN, error: str | None = None, **changes: object) -> View:
+    first = views.follower(store=LATE, server=DETACHED)
+    ended = replace(views.result(JobKind.COMPLETE, error=error), completion=completion)
+    return replace(first, memory=decide(first).memory, results=(ended,), **changes)  # type: ignore[arg-type]
+
+
+def outcome_of(view: View) -> FinishRequest:
+    (finish,) = (each for each in decide(view).actions if isinstance(each, FinishRequest))
+    return finish
+
+
+def test_it_detaches_then_completes_and_only_then_claims() -> None:
+    assert verbs(decide(views.follower(store=LATE))) == ["Detach"]
+    assert verbs(decide(views.follower(store=LATE, server=DETACHED))) == ["CompleteStandby"]
+    assert verbs(decide(after_job(job=RUNNING))) == []
+    assert verbs(decide(after_job())) == ["claim", "FinishRequest"]
+
+
+@pytest.mark.parametrize(("waits", "doubt"), [(True, "ams never went on without wit"), (False, "wit was not behind")])
+def test_the_outcome_says_what_it_has_and_what_is_unproven(waits: bool, doubt: str) -> None:
+    finish = outcome_of(after_job(policy=replace(POLICY, wait_for_witness=waits)))
+    assert (finish.ok, finish.completion) == (True, PROVEN)
+    assert "up to 2027-01-15 08:00:00.000000 UTC, at WAL position 0/5000000" in finish.why
+    assert f"can't prove that {doubt}" in finish.why
+    assert "can't prove that ams is dead" in finish.why
+
+
+def test_without_a_usable_witness_it_goes_on_and_says_why() -> None:
+    finish = outcome_of(after_job(StandbyCompletion(HERE, witness_unused="it hangs")))
+    assert finish.ok
+    assert "did not use the witness's WAL: it hangs" in finish.why
+
+
+def test_commits_that_could_not_be_added_are_given_up_only_by_a_person() -> None:
+    failed = after_job(None, "FM617: a gap")
+    assert verbs(decide(failed)) == ["FinishRequest"]
+    finish = outcome_of(failed)
+    assert not finish.ok
+    assert "FM617: a gap" in finish.why
+    assert "--without-witness" in finish.why
+    anyway = replace(failed, store=replace(LATE, requests=(replace(FORCED, id="r2", without_witness=True),)))
+    assert verbs(decide(anyway)) == ["claim", "FinishRequest"]
+    assert "ada chose --without-witness" in outcome_of(anyway).why
+
+
+@pytest.mark.parametrize(
+    "stale",
+    [
+        after_job(store=replace(LATE, state_revision=91)),
+        after_job(None, "FM617: a gap", store=replace(LATE, requests=(replace(FORCED, id="r2"),))),
+        after_job(None, "FM620: the job was cancelled"),
+        after_job(server=replace(DETACHED, replayed=Lsn(HERE - 8))),
+    ],
+    ids=["the leader has renewed", "a new request", "cancelled", "received but not replayed"],
+)
+def test_an_outdated_result_begins_the_job_again(stale: View) -> None:
+    assert verbs(decide(stale)) == ["CompleteStandby"]
+
+
+def test_wal_that_needs_higher_settings_restarts_the_standby() -> None:
+    assert verbs(decide(after_job(None, "FM617: stands", server=replace(DETACHED, outgrown=True)))) == ["StopPostgres"]
+
+
+def test_a_long_job_keeps_its_request_open_and_ends_with_it() -> None:
+    working = after_job(job=RUNNING, wall_s=WALL_S + 100)
+    assert ExtendRequest(replace(FORCED, expires_wall_s=WALL_S + 220)) in decide(working).actions
+    assert not is_completion_unwanted(working)
+    assert is_completion_unwanted(replace(working, store=replace(LATE, requests=())))
+
+
+def test_a_node_in_the_sync_set_never_asks_the_witness() -> None:
+    assert verbs(decide(views.silent_leader(server=DETACHED))) == ["claim"]
+    paused = replace(LATE, state=replace(SYNC, pause=ClusterPause(WALL_S + 60, "ada")))
+    assert "every acknowledged commit" in outcome_of(views.follower(store=paused, server=DETACHED)).why
+
+
+def test_nothing_is_promoted_while_wal_may_still_be_added() -> None:
+    leads = views.follower(
+        store=views.store(replace(SOLO, leader="fra")), server=DETACHED, renewed=LastRenewal(3, NOW_S - 0.1, solo=True)
+    )
+    assert "Promote" in verbs(decide(leads))
+    assert "Promote" not in verbs(decide(replace(leads, job=RUNNING)))
+
+
+STANDBY = StandbyWal(SYSTEM, ON_3, HERE, ON_3)
+LOG = FetchedWal(SYSTEM, 3, 3, 1 << 24, Lsn(0), Lsn(HERE + 8))
+
+
+def forked(timeline: int, at: int) -> TimelineHistory:
+    return TimelineHistory(timeline, (*ON_3.ancestors, TimelineSwitch(3, Lsn(at))))
+
+
+@pytest.mark.parametrize(
+    ("standby", "log", "history", "misfit"),
+    [
+        (STANDBY, LOG, ON_3, None),
+        (STANDBY, LOG, forked(5, HERE), None),
+        (STANDBY, replace(LOG, system_identifier="1"), ON_3, "another database"),
+        (STANDBY, replace(LOG, term=2), ON_3, "of term 2"),
+        (STANDBY, LOG, forked(4, HERE - 8), "another history"),
+        (STANDBY, LOG, ON_3.truncate_at(2), "another history"),
+        (STANDBY, LOG, TimelineHistory(3, ON_3.ancestors[:1]), "another history"),
+        (replace(STANDBY, newest_history=forked(4, HERE)), LOG, forked(6, HERE), "another history"),
+    ],
+)
+def test_only_a_log_that_continues_the_standby_fits(
+    standby: StandbyWal, log: FetchedWal, history: TimelineHistory, misfit: str | None
+) -> None:
+    found = find_log_misfit(standby, log, history, 3)
+    assert found is None if misfit is None else misfit in str(found)
+
+
+def test_a_log_that_ends_with_the_standby_has_no_more() -> None:
+    assert has_more_wal(STANDBY, LOG)
+    assert not has_more_wal(STANDBY, replace(LOG, end=HERE))
