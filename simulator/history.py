@@ -402,6 +402,24 @@ class TwoDisksPromised:
     until_s: float
 
 
+@dataclass(frozen=True, slots=True)
+class WitnessWalOffered:
+    """The rows that a forced failover's job has fetched for its standby.  A new job begins with none."""
+
+    at_s: float
+    node: str
+    rows: frozenset[int]
+
+
+@dataclass(frozen=True, slots=True)
+class StandbyWalChanged:
+    """That job has put WAL in place, and so many records of the standby are gone."""
+
+    at_s: float
+    node: str
+    lost: int
+
+
 Fact = (
     StateChanged
     | StateKnown
@@ -433,6 +451,8 @@ Fact = (
     | Standing
     | Committed
     | TwoDisksPromised
+    | WitnessWalOffered
+    | StandbyWalChanged
 )
 F = TypeVar("F")
 

@@ -16,6 +16,7 @@ from flightmode.model.decision import Decision
 from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.model.policy import Policy
 from flightmode.model.view import View
+from flightmode.postgres.port import StandbyCompleter
 from flightmode.witness_wal.port import WalSender
 from simulator.fence import FenceProcess, SimFence
 from simulator.heartbeat_port import SimPulse
@@ -86,6 +87,7 @@ class SimNode:
         self.server: SimServer | None = None
         self.fence: FenceProcess | None = None
         self.wal_sender: WalSender | None = None
+        self.build_completer: Callable[[Callable[[], object]], StandbyCompleter | None] = lambda gate: None
         self.waits_for_witness = policy.wait_for_witness
         self.upgrade_disk = Disk()
         self.agent: Agent | None = None
@@ -152,7 +154,7 @@ class SimNode:
         clock, pulse = self.host.clock, self.pulse
         hands = AgentAdapters(clock, store, CLUSTER, postgres, fence, placing, pulse, refilling=postgres)
         wal_orders = None if self.wal_sender is None else WalOrderKeeper(self.wal_sender)
-        hands = replace(hands, major=major, wal_orders=wal_orders)
+        hands = replace(hands, major=major, wal_orders=wal_orders, completer=self.build_completer(gate))
         identity = NodeIdentity(self.node, f"machine-{self.host.name}", "sim")
         policy = replace(self._policy, nodes=nodes, ttl_s=self.ttl_s, wait_for_witness=self.waits_for_witness)
         self.agent = Agent(identity, policy, hands, self.journal)

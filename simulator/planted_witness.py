@@ -1,4 +1,4 @@
-"""The planted bugs of the witness's WAL (S13)."""
+"""The planted bugs of the witness's WAL (S13, S14)."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -129,6 +129,36 @@ _BY_PLAN = (
             "a planned stop waits for the witness",
             (("agent/stop_postgres_gracefully.py", "        dismiss_witness()\n", "        pass\n"),),
             breaks=("I9",),
+        ),
+    ),
+    (
+        "a-forced-standby-whose-proof-fails-once",
+        Mutant(
+            "a forced standby claims before its replay is proven",
+            (
+                (
+                    "decide/complete_standby.py",
+                    'return _handle_failure(view, request, result.error or "")',
+                    "return None",
+                ),
+            ),
+            breaks=("S14",),
+        ),
+    ),
+    (
+        "a-forced-standby-ahead-of-the-witness",
+        Mutant(
+            "a witness that is behind overwrites a forced standby",
+            (("decide/judge_witness_wal.py", "return log.end > standby.end", "return True"),),
+            breaks=("S14",),
+        ),
+    ),
+    (
+        "a-forced-standby-with-another-history",
+        Mutant(
+            "a forced standby accepts another history",
+            (("decide/judge_witness_wal.py", "if not _is_on_history(standby, history):", "if False:"),),
+            breaks=("S14",),
         ),
     ),
 )

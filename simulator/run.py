@@ -174,7 +174,7 @@ def run(plan: Plan) -> Result:
 
 async def _play(plan: Plan, history: History) -> float:
     world = World(plan.seed, plan.weather, history, plan.policy)
-    nemesis = witness_faults.WitnessFaults(world) if plan.witness else Faults(world)
+    nemesis = witness_faults.WitnessFaults(world, has_backups=plan.backups) if plan.witness else Faults(world)
     world.start()
     nemesis.plan(plan.faults)
     await asyncio.sleep(plan.lasts_s)

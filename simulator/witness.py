@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from flightmode.model.cluster_state import CommitMode
 from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import TimelineHistory
 from flightmode.model.witness_wal import WalSendOrder, WalSendReport
 from simulator.history import Committed
 from simulator.network import Stream
@@ -25,19 +26,23 @@ class WitnessLog:
 
     begin: int
     end: int
+    system: str
+    history: TimelineHistory
+    records: list[Record]
+    """All up to `end`.  Those before `begin` stand for the backups."""
 
 
 class SimWitness:
     """The store.  It gives each database node a sender, and notes where each commit is."""
 
-    def __init__(self, world: World) -> None:
-        self.world = world
+    def __init__(self, world: World, *, has_backups: bool) -> None:
+        self.world, self.has_backups = world, has_backups
         self.host = world.hosts[WITNESS]
         self.logs: dict[int, WitnessLog] = {}
         self.rows: set[int] = set()
         """Every row that it has ever flushed, also before it was replaced."""
         self.troubles: list[str] = []
-        """hung | down | full | slow; one may be there twice."""
+        """hung | down | full | slow | loses files; one may be there twice."""
         self.slow_s = 0.0
         """While it is slow, each record takes so long."""
         self.reload_late_s = 0.0
@@ -95,7 +100,8 @@ class SimWalSender:
         log = witness.logs.get(order.term)
         begin = min(max(order.keep_from, data.wal.begin), data.wal.flushed_end)
         if log is None or not begin <= log.end <= data.wal.flushed_end:
-            log = witness.logs[order.term] = WitnessLog(begin, begin)
+            earlier = data.wal.records[: data.wal.index(begin)]
+            log = witness.logs[order.term] = WitnessLog(begin, begin, data.system, data.history, earlier)
         self.link = WitnessLink(witness, server, order.term, log)
         server.senders[WITNESS] = self.link.walsender
         self.link.walsender.pump()
@@ -153,6 +159,7 @@ class WitnessLink:
         if self._out.closed or self._witness.host.stalled:
             return
         flushed, self._unflushed = self._unflushed[:count], self._unflushed[count:]
+        self._log.records += (record for record in flushed if record.end > self._log.end)
         self._log.end = max(self._log.end, flushed[-1].end)
         self._witness.rows.update(record.row for record in flushed if record.row is not None)
         self._reply()

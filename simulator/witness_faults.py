@@ -1,8 +1,10 @@
 """What goes wrong with the witness's WAL, and what must hold meanwhile."""
 
+from functools import partial
 from random import Random
 
 from flightmode.model.policy import Policy
+from simulator.complete_standby import SimCompleter
 from simulator.fault import Fault
 from simulator.fault_plan import Faults
 from simulator.history import Struck, TwoDisksPromised
@@ -42,9 +44,11 @@ def draw_last_story(dice: Random, policy: Policy) -> tuple[tuple[Fault, ...], fl
 class WitnessFaults(Faults):
     """The faults of a run whose witness gets WAL."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, *, has_backups: bool) -> None:
         super().__init__(world)
-        self._witness = SimWitness(world)
+        self._witness = SimWitness(world, has_backups=has_backups)
+        for name, server in world.servers.items():
+            world.nodes[name].build_completer = partial(SimCompleter, self._witness, server)
 
     def _trouble(self, fault: Fault, trouble: str) -> None:
         self._witness.troubles.append(trouble)
@@ -56,6 +60,10 @@ class WitnessFaults(Faults):
     def _fill_witness(self, fault: Fault, node: str) -> None:
         """It answers, and flushes nothing."""
         self._trouble(fault, "full")
+
+    def _lose_fetched_files(self, fault: Fault, node: str) -> None:
+        """Only a part of the witness's WAL reaches a standby's replay."""
+        self._trouble(fault, "loses files")
 
     def _slow_witness(self, fault: Fault, node: str) -> None:
         """Each record takes `amount` seconds."""

@@ -220,7 +220,7 @@ class World:
             return
         told = [self._answered(op) for op in ops if op.key.startswith(self._events)]
         for op in ops:
-            gone = self._open.pop(op.key, None)
+            gone = None if isinstance(op, Put) else self._open.pop(op.key, None)
             if gone is not None and gone not in told:
                 self.history.add(Unanswered(self.loop.time(), client.node, gone))
             if op.key == self._members.get(client.node):
@@ -429,6 +429,8 @@ class World:
         until_s = wall_s + for_s if kind is RequestKind.PAUSE else None
         name, ends_s = f"r{next(self._requests)}", wall_s + expires_s
         request = ClusterRequest(name, kind, node, "operator", ends_s, until_s, standby_only)
+        # Only a run that waits for the witness sends it WAL.
+        request = replace(request, without_witness=kind is RequestKind.FAILOVER and not self.policy.wait_for_witness)
         key = keys.request(CLUSTER, kind, node)
         if self.etcd.full:
             self.tell("operator", f"{kind} {node or ''}: etcd refuses it")

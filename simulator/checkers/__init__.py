@@ -31,7 +31,12 @@ from simulator.checkers.switchover import (
     writes_stop_for_who_is_near,
 )
 from simulator.checkers.timeline_used_once import a_timeline_is_used_once
-from simulator.checkers.witness import awaited_witness_has_commits, sync_mode_ignores_witness, two_disks_hold_commits
+from simulator.checkers.witness import (
+    awaited_witness_has_commits,
+    completion_loses_nothing,
+    sync_mode_ignores_witness,
+    two_disks_hold_commits,
+)
 from simulator.history import History
 
 ALL: tuple[Checker, ...] = (
@@ -64,6 +69,7 @@ ALL: tuple[Checker, ...] = (
     sync_mode_ignores_witness,
     awaited_witness_has_commits,
     two_disks_hold_commits,
+    completion_loses_nothing,
     nothing_of_ours_breaks,
 )
 

@@ -505,7 +505,6 @@ def test_a_failover_passes_on_that_it_must_not_ask_the_witness(shell: Shell, nod
     ran = shell("failover", "--accept-data-loss", "--yes", "--without-witness")
     words = " ".join(ran.err.split())
     assert (ran.status, nodes.asked[0].without_witness) == (0, True)
-    assert "The cluster loses every commit" in words
     assert "fra did not say whether it used the witness's WAL" in words
 
 
