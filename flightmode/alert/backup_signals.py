@@ -5,12 +5,14 @@ from typing import Final
 
 from flightmode.alert.signal import CUSTOMERS_UNAFFECTED, AlertLevel, AlertSignal
 from flightmode.backup.describe_page_damage import describe_page_damage, is_page_check_pending
+from flightmode.backup.second_storage_lag import describe_second_storage_lag
 from flightmode.backup.verification_schedule import describe_unreadable
 from flightmode.backup.wal_gaps import describe_reported_damage
-from flightmode.errors import BackupsDamaged, BackupsLate, BackupsUnsound, PagesDamaged
+from flightmode.errors import BackupsDamaged, BackupsLate, BackupsUnsound, PagesDamaged, SecondStorageStale
 from flightmode.model.backup_archive import BackupReport, RehearsalReport, WalReport
 from flightmode.model.damaged_pages import PageReport
 from flightmode.model.format_duration import humanize_duration
+from flightmode.model.second_storage import SecondStorageReport
 from flightmode.model.status import BACKUPS_FAILING_S
 
 _FIRST_S: Final = 3600.0
@@ -31,6 +33,15 @@ def backup_signals(
         *_late_backup_signals(stored, kept, late_s, wall_s),
         *_failed_rehearsal_signals(rehearsed, wall_s),
     )
+
+
+def second_storage_signals(report: SecondStorageReport | None, wall_s: float) -> tuple[AlertSignal, ...]:
+    """Warn of a stale second storage.  A new one gets time for its first copy."""
+    if report is None or (text := describe_second_storage_lag(report, wall_s)) is None:
+        return ()
+    cause, after_s = f"{text[0].upper()}{text[1:]}", _FIRST_S if report.newest_wall_s is None else 0.0
+    code, hint = SecondStorageStale.code, SecondStorageStale.hint
+    return (AlertSignal(code, "", AlertLevel.WARNING, CUSTOMERS_UNAFFECTED, cause, hint, after_s=after_s),)
 
 
 def damaged_page_signals(

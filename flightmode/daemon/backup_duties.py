@@ -8,6 +8,7 @@ from flightmode.config import locations_of
 from flightmode.config.backup import name_storage
 from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.daemon.rehearsal_duty import build_rehearsal_duty
+from flightmode.daemon.second_storage_duties import build_second_storage_duties
 from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY
 from flightmode.model.deletion_protection_report import PROTECTION_DUTY
 from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal
@@ -84,4 +85,5 @@ def build_backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty
         Duty(retain_wal.NAME, DutyPlacement.EVERYWHERE, 10.0, hold.work),
         Duty(archive_from_standby.NAME, DutyPlacement.EVERYWHERE, archive_from_standby.EVERY_S, lend.work),
         Duty(PROTECTION_DUTY, DutyPlacement.LEADER, probe_deletion_protection.EVERY_S, trial.work),
+        *build_second_storage_duties(config, node, store, plan, old.run_if_upgrade_final),
     )

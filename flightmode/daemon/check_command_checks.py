@@ -6,13 +6,14 @@ import shutil
 import socket
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, Literal
 
 from flightmode.backup.deletion_protection_verdict import judge_protection
+from flightmode.config import Config
 from flightmode.config.parameter_units import unit_value_problem
-from flightmode.daemon.factories import archive_config
+from flightmode.daemon.factories import archive_config, second_archive_config
 from flightmode.daemon.fence_launcher import find_fence_binary
 from flightmode.errors import ConfigInvalid, FlightmodeError, shell_quote
 from flightmode.model.backup_archive import StorageTrial
@@ -33,6 +34,7 @@ from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.provision.distribute_node_secrets import list_withheld_secrets
 from flightmode.provision.postgres_settings_check import build_dry_run
 from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.pgbackrest_settings import ArchiveConfig
 from flightmode.repository.pgbackrest_versions import check_version
 from flightmode.repository.port import BackupArchive
 from flightmode.repository.run_pgbackrest import installed_version
@@ -233,8 +235,18 @@ def check_backup_storage(place: ClusterDir, node: str) -> Iterator[NodeCheckResu
     wanted = place.config.backup.kind is not None
     if not wanted or place.config.nodes[node].kind is NodeKind.WITNESS:
         return
+    yield from _check_one_storage(place, node, archive_config)
+    for result in _check_one_storage(place, node, second_archive_config):
+        yield replace(result, what=f"[backup.second]: {result.what}")
+
+
+def _check_one_storage(
+    place: ClusterDir, node: str, build: Callable[[Config, str], ArchiveConfig | None]
+) -> Iterator[NodeCheckResult]:
     try:
-        archive = PgBackRest(archive_config(place.config, node), answer_s=_STORAGE_S)
+        if (storage := build(place.config, node)) is None:
+            return
+        archive = PgBackRest(storage, answer_s=_STORAGE_S)
         count, trial = asyncio.run(_probe_backup_storage(archive, place.config.cluster.postgres_major))
     except FlightmodeError as wrong:
         yield _result_from_error(wrong)

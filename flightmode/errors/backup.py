@@ -74,6 +74,13 @@ class StoredFileDiffers(ArchiveError):
     code = "FM908"
 
 
+class StoredFileDamaged(ArchiveError):
+    """A file in the first backup storage is damaged or missing, so the second storage can't get it."""
+
+    code = "FM919"
+    hint = "flightmode backup rehearse"
+
+
 class ClusterUnclear(ArchiveError):
     """The storage has backups of several clusters with this name. Say which one to restore."""
 

@@ -96,6 +96,13 @@ class BackupsUnsound(AlertOnly):
     hint = "flightmode backup rehearse"
 
 
+class SecondStorageStale(AlertOnly):
+    """The second storage of the backups lacks what the first has."""
+
+    code = "FM920"
+    hint = "flightmode backup list"
+
+
 class StewardSilent(AlertOnly):
     """A node's steward is silent: that node can't make backups or send alerts."""
 

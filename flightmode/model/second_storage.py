@@ -31,3 +31,5 @@ class SecondStorageReport:
     """When it last had all that the first storage had, with the older history.  None: never yet."""
     problem: str | None = None
     """Why the last attempt to copy failed."""
+    archive_every_s: float = 60.0
+    """How long a change may wait for its segment to end."""

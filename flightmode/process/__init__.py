@@ -3,12 +3,12 @@
 import asyncio
 import os
 import signal
-from asyncio.subprocess import Process
+from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
 from flightmode.process.secrets_unix_group import hide_secrets
 
@@ -46,7 +46,7 @@ async def run_program(
     *,
     user: ProgramUser | None = None,
     within_s: float | None = None,
-    given: bytes | None = None,
+    given: bytes | IO[bytes] | None = None,
 ) -> ProgramResult:
     """Run a program to its end, as `user` (None: ourselves), with `given` as its standard input.
 
@@ -55,10 +55,11 @@ async def run_program(
 
     Raises OSError if it can't be started.
     """
-    process = await _start_as_user(argv, environment, user, reads=given is not None)
+    stdin = DEVNULL if given is None else PIPE if isinstance(given, bytes) else given
+    process = await _start_as_user(argv, environment, user, stdin)
     try:
         async with asyncio.timeout(within_s):
-            output, complaint = await process.communicate(given)
+            output, complaint = await process.communicate(given if isinstance(given, bytes) else None)
     finally:
         await _kill_process_group(process)
     assert process.returncode is not None
@@ -69,12 +70,12 @@ async def run_program(
 async def stream_program(
     argv: Sequence[str],
     environment: Mapping[str, str],
-    take: Callable[[bytes], None],
+    take: Callable[[bytes], object],
     *,
     user: ProgramUser | None = None,
 ) -> ProgramResult:
     """Like `run_program`, but hand the output to `take` piece by piece, and keep none of it."""
-    process = await _start_as_user(argv, environment, user, reads=False)
+    process = await _start_as_user(argv, environment, user, DEVNULL)
     assert process.stdout is not None
     assert process.stderr is not None
     complaint = asyncio.create_task(process.stderr.read())
@@ -88,25 +89,25 @@ async def stream_program(
 
 
 async def _start_as_user(
-    argv: Sequence[str], environment: Mapping[str, str], user: ProgramUser | None, *, reads: bool
+    argv: Sequence[str], environment: Mapping[str, str], user: ProgramUser | None, stdin: int | IO[bytes]
 ) -> Process:
     drops = user if os.geteuid() == 0 else None
     gid = None if drops is None else drops.gid
     hiding = nullcontext() if user is None else hide_secrets(gid, user.reads)
     with hiding as confine:
-        return await _await_start_shielded(asyncio.create_task(_spawn(argv, environment, drops, reads, confine)))
+        return await _await_start_shielded(asyncio.create_task(_spawn(argv, environment, drops, stdin, confine)))
 
 
 async def _spawn(
     argv: Sequence[str],
     environment: Mapping[str, str],
     drops: ProgramUser | None,
-    reads: bool,
+    stdin: int | IO[bytes],
     confine: Callable[[], None] | None,
 ) -> Process:
     return await asyncio.create_subprocess_exec(
         *argv,
-        stdin=asyncio.subprocess.PIPE if reads else asyncio.subprocess.DEVNULL,
+        stdin=stdin,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
         env=environment,

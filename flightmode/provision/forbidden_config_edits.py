@@ -25,6 +25,9 @@ def find_forbidden_edits(config: Config, wanted: DesiredHost, facts: HostFacts) 
     is_debian_s = facts.version == "12" and config.cluster.postgres_major <= 15
     if config.backup.kind is BackupStorageKind.SFTP and PROGRAM in wanted.packages and is_debian_s:
         yield "has Debian 12, whose pgBackRest lacks SFTP: choose another backup.kind"
+    second = config.backup.second
+    if second is not None and second.kind is BackupStorageKind.SFTP and PROGRAM in wanted.packages and is_debian_s:
+        yield "has Debian 12, whose pgBackRest lacks SFTP: choose another backup.second.kind"
     if _serves_another_cluster(wanted, facts):
         yield ANOTHER_S
     elif wanted.role is HostRole.APP:

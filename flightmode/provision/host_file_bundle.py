@@ -33,7 +33,7 @@ from flightmode.provision.desired_state import HostBundle
 from flightmode.provision.distribute_node_secrets import OF_THE_ENTRY
 from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.read_config_referenced_files import read_named_files
-from flightmode.repository.pgbackrest_settings import PASSPHRASE, RENEWALS, all_secret_names
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, RENEWALS, all_secret_names, second_secret_names
 from flightmode.repository.status_page_bucket import read_access_key
 
 APP_SECRET = "app"
@@ -116,7 +116,7 @@ def _read_backup_secrets(config: Config, secrets: Path) -> dict[str, bytes]:
     create_missing_secrets(secrets, (PASSPHRASE,))
     found = {}
     renewals = (RENEWALS,) if (secrets / RENEWALS).exists() else ()
-    for name in (*renewals, *all_secret_names(config.backup.kind)):
+    for name in (*renewals, *all_secret_names(config.backup.kind), *second_secret_names(config.backup)):
         if not (secrets / name).exists():
             text = f"{secrets / name} is missing: the key for the backup storage"
             raise BundleMissing(text, hint=f"sensible-editor {secrets / name}")

@@ -21,7 +21,7 @@ from flightmode.pki.password_change_log import CHANGES
 from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.postgres.system.password_files import OWN
-from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, PASSPHRASE, RENEWALS, SSH_KEY
+from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, PASSPHRASE, RENEWALS, SECOND_FILES, SSH_KEY
 
 RENEWAL_RECORD: Final = "ca/renewal.json"
 NOT_SECRET: Final = (ADMISSIONS, CHANGES, CA_SECRET, RENEWALS)
@@ -139,6 +139,13 @@ ALL_SECRETS: Final = (
         _DATABASES,
         "reading, writing and deleting the encrypted backups",
         names=(KEY_ID, KEY, SSH_KEY),
+        by_hand=f"Make a new key at the provider, save it, {_PROVISION}. Then revoke the old one",
+    ),
+    SecretKind(
+        "the key of the second backup storage",
+        _DATABASES,
+        "reading, writing and deleting the encrypted backups there",
+        names=tuple(SECOND_FILES.values()),
         by_hand=f"Make a new key at the provider, save it, {_PROVISION}. Then revoke the old one",
     ),
     SecretKind(

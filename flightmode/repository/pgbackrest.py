@@ -86,6 +86,11 @@ class PgBackRest:
         return self._read_only or replace(self._given, stanza=self._read_ancestry()[-1].stanza)
 
     @property
+    def config(self) -> ArchiveConfig:
+        """The settings with this client's stanza, and with the passphrase that `read_contents` has found."""
+        return self._config
+
+    @property
     def _writable_config(self) -> ArchiveConfig:
         """Like `_config`, for a command that changes the stanza.  Raises ArchiveError.
 
@@ -228,14 +233,14 @@ class PgBackRest:
         return [str(path) for path in backups[0]["error-list"]]
 
     async def list_segments(self, folder: str = "") -> dict[str, StoredFile]:
-        version = await self._find_current_wal_folder()
+        version = await self.find_current_wal_folder()
         if version is None:
             return {}
         listed = await (self._list_wal_subfolder(version, folder) if folder else self._list_all_wal(version))
         found = ((_STORED.fullmatch(name), each) for name, each in listed.items())
         return {at[1]: StoredFile(float(each["time"]), at[2]) for at, each in found if at}
 
-    async def _find_current_wal_folder(self) -> str | None:
+    async def find_current_wal_folder(self) -> str | None:
         """Return the WAL folder of the current major version, which has the highest suffix."""
         versions = [name for name in await self._list_folder("") if re.fullmatch(r"\d+-\d+", name)]
         return max(versions, key=lambda name: int(name.partition("-")[2]), default=None)
@@ -258,7 +263,7 @@ class PgBackRest:
         return await self._list_folder(f"{version}/{name}", _FOLDER_S)
 
     async def read_timeline_history(self, timeline: int) -> str:
-        path = f"{await self._find_current_wal_folder()}/{history_file_name(timeline)}"
+        path = f"{await self.find_current_wal_folder()}/{history_file_name(timeline)}"
         return await self._run_with_timeout(pgbackrest_commands.read_file_argv(self._config, path))
 
     async def read_lineage(self) -> Lineage | None:
@@ -301,7 +306,7 @@ class PgBackRest:
         await self._run(pgbackrest_commands.expire_wal_argv(self._writable_config, fulls), _EXPIRE_S)
 
     async def total_bytes(self) -> int:
-        version = await self._find_current_wal_folder()
+        version = await self.find_current_wal_folder()
         wal = {} if version is None else await self._list_all_wal(version)
         backups = json.loads(await self._run(pgbackrest_commands.list_backup_files_argv(self._config), _EXPIRE_S))
         return sum(int(each.get("size", 0)) for each in (*wal.values(), *backups.values()))

@@ -53,6 +53,11 @@ def list_backup_files_argv(config: ArchiveConfig) -> tuple[str, ...]:
     return _build_argv(config, "repo-ls", "--output=json", "--recurse", f"backup/{config.stanza}")
 
 
+def list_folder_argv(config: ArchiveConfig, folder: str, *, recurse: bool) -> tuple[str, ...]:
+    """List any folder of the repository.  An empty name is its root."""
+    return _build_argv(config, "repo-ls", "--output=json", *filter(None, ("--recurse" if recurse else "", folder)))
+
+
 def read_file_argv(config: ArchiveConfig, path: str) -> tuple[str, ...]:
     """Print a stored file, decrypted."""
     return _build_argv(config, "repo-get", f"archive/{config.stanza}/{path}")
@@ -115,6 +120,11 @@ def lineage_file_argv(config: ArchiveConfig, verb: str, name: str) -> tuple[str,
     positions, which the names of the stored files show too.
     """
     return _build_argv(config, f"repo-{verb}", "--raw", f"lineage/{config.stanza}/{name}")
+
+
+def rebuild_index_argv(config: ArchiveConfig) -> tuple[str, ...]:
+    """List each backup that has a manifest in `backup.info`.  With our retention, no backup or WAL expires."""
+    return _build_argv(config, "expire")
 
 
 def expire_backup_argv(config: ArchiveConfig, label: str) -> tuple[str, ...]:

@@ -1,8 +1,9 @@
 """Runs pgBackRest, and classifies its errors."""
 
+import asyncio
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from flightmode import process
@@ -62,9 +63,16 @@ _OF_S3: Final = re.compile("<Code>(.*?)</Code>.*?<Message>(.*?)</Message>", re.D
 
 
 async def run_pgbackrest(
-    config: ArchiveConfig, argv: Sequence[str], *, within_s: float | None, given: bytes | None = None
+    config: ArchiveConfig,
+    argv: Sequence[str],
+    *,
+    within_s: float | None,
+    given: bytes | None = None,
+    take: Callable[[bytes], object] | None = None,
 ) -> str:
     """Run pgBackRest as PostgreSQL's user, with `given` as its input, and return its output.
+
+    With `take`, the output goes there as bytes instead.
 
     A timeout or a cancellation kills it and its children.  Raises ProgramMissing, or ArchiveError
     or one of its subclasses.
@@ -80,7 +88,10 @@ async def run_pgbackrest(
     if argv[-1] in ("restore", "expire"):
         environment |= _DESPITE_BAD_PAGES
     try:
-        ended = await process.run_program(argv, environment, user=user, within_s=within_s, given=given)
+        if take is None:
+            ended = await process.run_program(argv, environment, user=user, within_s=within_s, given=given)
+        else:
+            ended = await asyncio.wait_for(process.stream_program(argv, environment, take, user=user), within_s)
     except FileNotFoundError:
         text = f"{PROGRAM} is not installed"
         raise ProgramMissing(text, hint=f"apt-get install {PROGRAM}") from None

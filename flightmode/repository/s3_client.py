@@ -5,6 +5,7 @@ Each request is signed as in the AWS reference, "Signature Version 4 for API req
 
 import hashlib
 import hmac
+import os
 import ssl
 import urllib.error
 import urllib.request
@@ -12,7 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from http.client import HTTPException
-from typing import TYPE_CHECKING, Final
+from typing import IO, TYPE_CHECKING, Final
 from urllib.parse import quote
 
 from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, ArchiveConfig
@@ -55,8 +56,25 @@ def backup_bucket(config: ArchiveConfig) -> S3Bucket:
     return S3Bucket(config.place, config.secrets[KEY_ID], config.secrets[KEY])
 
 
+def hash_body(body: bytes | IO[bytes], algorithm: str) -> bytes:
+    """Return the digest of a request's body.  A file is left at its start."""
+    digest = hashlib.new(algorithm, body if isinstance(body, bytes) else b"", usedforsecurity=False)
+    if not isinstance(body, bytes):
+        body.seek(0)
+        while piece := body.read(1 << 20):
+            digest.update(piece)
+        body.seek(0)
+    return digest.digest()
+
+
 def send_request(
-    bucket: S3Bucket, method: str, name: str, query: str, headers: Mapping[str, str], within_s: float, body: bytes = b""
+    bucket: S3Bucket,
+    method: str,
+    name: str,
+    query: str,
+    headers: Mapping[str, str],
+    within_s: float,
+    body: bytes | IO[bytes] = b"",
 ) -> S3Response:
     """Send one signed request.  A failure is an answer too."""
     request = _build_signed_request(bucket, method, name, query, headers, body)
@@ -81,11 +99,11 @@ def send_request(
 
 
 def _build_signed_request(
-    signer: S3Bucket, method: str, name: str, query: str, more: Mapping[str, str], body: bytes
+    signer: S3Bucket, method: str, name: str, query: str, more: Mapping[str, str], body: bytes | IO[bytes]
 ) -> urllib.request.Request:
     """Build a request for the file `name`, or for the bucket if that is empty."""
     now = datetime.now(UTC)
-    place, content = signer.place, hashlib.sha256(body).hexdigest()
+    place, content = signer.place, hash_body(body, "sha256").hex()
     bucket = quote(place.bucket, safe="")
     in_path = place.uri_style == "path"
     host = place.endpoint if in_path else f"{bucket}.{place.endpoint}"
@@ -106,5 +124,7 @@ def _build_signed_request(
     headers["authorization"] = (
         f"AWS4-HMAC-SHA256 Credential={signer.key_id}/{scope}, SignedHeaders={names}, Signature={proof}"
     )
+    if not isinstance(body, bytes):
+        headers["content-length"] = str(os.fstat(body.fileno()).st_size)
     url = f"https://{host}{path}?{query}".removesuffix("?")
     return urllib.request.Request(url, body or None, headers=headers, method=method)

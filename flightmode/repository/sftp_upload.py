@@ -1,10 +1,11 @@
 """Writes a file to the backups' SFTP server, with the keys that pgBackRest uses."""
 
 import hashlib
+import io
 import posixpath
 import warnings
 from contextlib import suppress
-from typing import Final
+from typing import IO, Final
 
 from cryptography.utils import CryptographyDeprecationWarning
 
@@ -31,7 +32,7 @@ class _Client(asyncssh.SSHClient):
         return hashlib.sha256(key.public_data).hexdigest() == self._fingerprint
 
 
-async def upload_file(config: ArchiveConfig, draft: str, path: str, content: bytes) -> None:
+async def upload_file(config: ArchiveConfig, draft: str, path: str, content: bytes | IO[bytes]) -> None:
     """Write `draft`, and rename it to `path`.  Raises ArchiveError, or one of its subclasses."""
     place = config.place
     try:
@@ -65,12 +66,14 @@ async def upload_file(config: ArchiveConfig, draft: str, path: str, content: byt
         raise ArchiveUnreachable(f"the SFTP server does not answer: {wrong}") from None
 
 
-async def _write_and_rename(files: asyncssh.SFTPClient, draft: str, path: str, content: bytes) -> None:
+async def _write_and_rename(files: asyncssh.SFTPClient, draft: str, path: str, content: bytes | IO[bytes]) -> None:
     """Only OpenSSH's extensions flush a file, and rename over another."""
     if not await files.isdir(home := posixpath.dirname(path)):
         await files.makedirs(home, asyncssh.SFTPAttrs(permissions=0o750), exist_ok=True)
     async with files.open(draft, "wb", asyncssh.SFTPAttrs(permissions=0o640)) as file:
-        await file.write(content)
+        source = io.BytesIO(content) if isinstance(content, bytes) else content
+        while piece := source.read(1 << 22):
+            await file.write(piece)
         with suppress(asyncssh.SFTPOpUnsupported):
             await file.fsync()
     try:

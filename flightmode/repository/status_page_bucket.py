@@ -42,7 +42,8 @@ def read_access_key(secrets_dir: Path, read_secret: ReadSecret) -> tuple[str, st
         raise FileMissing(text, hint=f"install -m 600 /dev/null {shell_quote(path)}")
     key_id, key = read_secret(secrets_dir, KEY_ID), read_secret(secrets_dir, KEY)
     for ours, name in ((key_id, pgbackrest_settings.KEY_ID), (key, pgbackrest_settings.KEY)):
-        if (secrets_dir / name).exists() and read_secret(secrets_dir, name) == ours:
+        theirs = (name, pgbackrest_settings.SECOND_FILES[name])
+        if any((secrets_dir / each).exists() and read_secret(secrets_dir, each) == ours for each in theirs):
             text = "the status page has the key of the backups: create one for its bucket alone"
             raise FileMissing(text, hint=f"sensible-editor {shell_quote(secrets_dir / KEY_ID)}")
     return key_id, key

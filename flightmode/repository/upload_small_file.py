@@ -1,15 +1,15 @@
-"""Writes a small file into the backup storage, for a pgBackRest that can't.
+"""Writes a file into the backup storage, for a pgBackRest that can't.
 
 pgBackRest 2.60 has removed `repo-put`.  The file gets the same path, content and mode as from that
 command, and appears only when it is complete.
 """
 
 import asyncio
-import hashlib
+import os
 import posixpath
 import secrets
 from base64 import b64encode
-from typing import Final
+from typing import IO, Final
 
 from flightmode import process
 from flightmode.config.backup_storage_kinds import BackupStorageKind
@@ -18,6 +18,8 @@ from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest_settings import ArchiveConfig
 from flightmode.repository.run_pgbackrest import classify_error
 
+_SILENT_S: Final = 60.0
+"""A thread can't be cancelled, so it must give up by itself."""
 _WRITE: Final = """set -e
 umask 027
 mkdir -p "$1"
@@ -27,15 +29,19 @@ mv -fT "$2" "$3"
 sync "$1" "$1/.." """
 
 
-async def upload(config: ArchiveConfig, name: str, content: bytes, within_s: float) -> None:
+async def upload(config: ArchiveConfig, name: str, content: bytes | IO[bytes], within_s: float) -> None:
     """Write `name` below the repository's path.  Raises ArchiveError, or one of its subclasses."""
     path = posixpath.join(config.place.path, name)
     draft = f"{path}.{secrets.token_hex(4)}.tmp"
+    if not isinstance(content, bytes):
+        # Through the end, so that the descriptor moves too, and not only Python's buffer.
+        content.seek(0, os.SEEK_END)
+        content.seek(0)
     try:
         async with asyncio.timeout(within_s):
             match config.place.kind:
                 case BackupStorageKind.S3:
-                    await asyncio.to_thread(_upload_to_bucket, config, path, content, within_s)
+                    await asyncio.to_thread(_upload_to_bucket, config, path, content, min(within_s, _SILENT_S))
                 case BackupStorageKind.SFTP:
                     # asyncssh is large, and only this kind needs it.
                     from flightmode.repository import sftp_upload
@@ -48,9 +54,9 @@ async def upload(config: ArchiveConfig, name: str, content: bytes, within_s: flo
         raise ArchiveUnreachable(text) from None
 
 
-def _upload_to_bucket(config: ArchiveConfig, path: str, content: bytes, within_s: float) -> None:
+def _upload_to_bucket(config: ArchiveConfig, path: str, content: bytes | IO[bytes], within_s: float) -> None:
     """A bucket with object lock demands the checksum."""
-    checksum = b64encode(hashlib.md5(content, usedforsecurity=False).digest()).decode()
+    checksum = b64encode(s3_client.hash_body(content, "md5")).decode()
     headers = {"content-md5": checksum, "content-type": "application/octet-stream"}
     signer = s3_client.backup_bucket(config)
     answer = s3_client.send_request(signer, "PUT", path.lstrip("/"), "", headers, within_s, content)
@@ -61,7 +67,7 @@ def _upload_to_bucket(config: ArchiveConfig, path: str, content: bytes, within_s
         raise classify_error(said, by="the backup storage")
 
 
-async def _write_to_directory(config: ArchiveConfig, draft: str, path: str, content: bytes) -> None:
+async def _write_to_directory(config: ArchiveConfig, draft: str, path: str, content: bytes | IO[bytes]) -> None:
     """Write in a process of PostgreSQL's user, which can be ended if a network disk hangs."""
     argv = ("sh", "-c", _WRITE, "sh", posixpath.dirname(path), draft, path)
     environment = {"LC_ALL": "C", "PATH": "/usr/bin:/bin"}

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
-from flightmode.alert.backup_signals import backup_signals, damaged_page_signals
+from flightmode.alert.backup_signals import backup_signals, damaged_page_signals, second_storage_signals
 from flightmode.alert.signal import AlertSignal
 from flightmode.backup.describe_page_damage import current_page_reports
 from flightmode.model.backup_archive import (
@@ -14,6 +14,7 @@ from flightmode.model.backup_archive import (
     WalReport,
 )
 from flightmode.model.damaged_pages import PageReport, page_report_name
+from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
 from flightmode.steward.duty import DutyReports
 
 
@@ -31,4 +32,5 @@ async def read_backup_signals(
     stored = await reports.read_report(WalReport, ARCHIVE_DUTY)
     kept = await reports.read_report(BackupReport, BACKUP_DUTY)
     rehearsed = await reports.read_report(RehearsalReport, REHEARSAL_DUTY)
-    return (*damaged_page_signals(kept, pages, now_s), *backup_signals(stored, kept, rehearsed, late_s, now_s))
+    second = second_storage_signals(await reports.read_report(SecondStorageReport, SECOND_DUTY), now_s)
+    return (*damaged_page_signals(kept, pages, now_s), *backup_signals(stored, kept, rehearsed, late_s, now_s), *second)

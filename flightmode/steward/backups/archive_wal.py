@@ -28,6 +28,7 @@ from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
+    BackupCatalog,
     BackupReport,
     EndMarkerRequest,
     RehearsalRequest,
@@ -121,6 +122,15 @@ class WalArchiveDuty:
         """The day and the rehearsal for which old WAL was last read back."""
         self._marked: tuple[int, str] | None = None
         """In which term the last commit for a `EndMarkerRequest` was made, and for which."""
+
+    @property
+    def catalog(self) -> BackupCatalog | None:
+        """What the last round knew of the repository."""
+        return self._uploader.catalog
+
+    def request_audit(self) -> None:
+        """Make the next round list the repository, because somebody else has changed it."""
+        self._audited_s = None
 
     async def work(self, context: DutyContext) -> None:
         if await self._is_upgrade_undecided(context.state):

@@ -1,0 +1,146 @@
+"""Decides what the second storage gets from the first, and what it deletes.
+
+A copy only adds what the second storage lacks.  What expires there depends only on what it holds
+itself.  So a first storage that is emptied or damaged takes nothing from it.
+"""
+
+import math
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from flightmode.backup.retention import expirable_backup_labels
+from flightmode.backup.schedule import BackupSchedule
+from flightmode.backup.stanza_naming import list_earlier_stanzas
+from flightmode.backup.timeline_lineage import newest_lineage, replace_live_branch
+from flightmode.backup.wal_gaps import find_missing_segments, gap_cause_by_segment
+from flightmode.model.backup_archive import (
+    ArchiveGap,
+    ArchiveGapCause,
+    BackupCatalog,
+    BaseBackup,
+    Lineage,
+    LineageBranch,
+    WalSegment,
+    expected_segments,
+    segment_in_history,
+)
+from flightmode.model.lsn import NOWHERE
+from flightmode.model.stanza import Ancestry
+
+_AFTER_BIRTH_S: Final = 86400.0
+"""A restore needs a commit after its moment.  So a parent's files count for a while after it was copied."""
+
+
+@dataclass(frozen=True, slots=True)
+class ChainCopy:
+    """What the second storage lacks of one full backup, its incremental ones, and the WAL since."""
+
+    files: tuple[str, ...]
+    """The segments and .history files.  They are copied before the backups."""
+    backups: tuple[BaseBackup, ...]
+    """Oldest first.  Each needs those before it."""
+
+
+def list_stanzas_to_copy(ancestry: Ancestry) -> dict[str, float]:
+    """Return the stanzas of this cluster's past, the newest first, each with the time of its last wanted file.
+
+    The cluster that this one was restored from may still run.  What it stores later is not our past.
+    """
+    own = {ancestry[-1].stanza, *list_earlier_stanzas(ancestry)}
+    ends_s = [*(each.wall_s + _AFTER_BIRTH_S for each in ancestry[1:]), math.inf]
+    pairs = reversed(list(zip(ancestry, ends_s, strict=True)))
+    return {each.stanza: math.inf if each.stanza in own else end_s for each, end_s in pairs}
+
+
+def plan_copies(
+    first: BackupCatalog, second: BackupCatalog, expired: Collection[str] = (), until_wall_s: float = math.inf
+) -> tuple[ChainCopy, ...]:
+    """Return what to copy, the newest chain first, because it protects the present.
+
+    `expired` has the full backups that the second storage does not keep.
+    """
+    size, held = first.contents.segment_bytes, {each.label for each in second.contents.complete}
+    offered = [
+        each
+        for each in first.contents.complete
+        if each.label not in held and each.full_backup_label not in expired and each.ended_wall_s <= until_wall_s
+    ]
+    unusable, highest = _list_unusable_segments(first), (second.recorded or second.lineage).highest
+    # A restore would guess the meaning of a timeline that the stored lineage does not know.
+    lacking = sorted(
+        name
+        for name, file in first.files.items()
+        if name not in second.files and name not in unusable
+        if int(name[:8], 16) <= highest and file.wall_s <= until_wall_s
+    )
+    known, copies = [*second.contents.complete, *offered], []
+    for full in sorted({each.full_backup_label for each in known}, reverse=True):
+        start = min(WalSegment(x.timeline, x.start // size) for x in known if x.full_backup_label == full)
+        files = tuple(name for name in lacking if name.endswith(".history") or name >= start.file_name(size))
+        lacking = sorted({*lacking} - {*files})
+        copies.append(ChainCopy(files, tuple(each for each in offered if each.full_backup_label == full)))
+    return tuple(each for each in copies if each.files or each.backups)
+
+
+def _list_unusable_segments(catalog: BackupCatalog) -> set[str]:
+    size = catalog.contents.segment_bytes
+    return {
+        segment_in_history(branch.history, number, size).file_name(size)
+        for branch in catalog.lineage.branches
+        for number, cause in gap_cause_by_segment(branch.gaps, size).items()
+        if cause in (ArchiveGapCause.FOREIGN, ArchiveGapCause.DAMAGED)
+    }
+
+
+def choose_whole_backups(
+    chain: Sequence[BaseBackup], lineage: Lineage, stored: Collection[str], size: int
+) -> Sequence[BaseBackup]:
+    """Return the chain up to its last backup whose own WAL is `stored`, and that is not known to be unreadable."""
+    readable = chain[: next((at for at, each in enumerate(chain) if each.unreadable), len(chain))]
+    whole = [at for at, each in enumerate(readable) if any(_has_wal(each, x, stored, size) for x in lineage.branches)]
+    return readable[: whole[-1] + 1] if whole else ()
+
+
+def _has_wal(backup: BaseBackup, branch: LineageBranch, stored: Collection[str], size: int) -> bool:
+    begin, end = backup.start // size, (backup.stop - 1) // size + 1
+    is_on_branch = branch.history.contains_position(backup.timeline, backup.stop)
+    return is_on_branch and not find_missing_segments(branch.history, begin, end, size, stored)
+
+
+def list_unwanted_backups(
+    offered: Sequence[BaseBackup],
+    held: Sequence[BaseBackup],
+    live: LineageBranch,
+    schedule: BackupSchedule,
+    rehearsed: str | None,
+) -> set[str]:
+    """Return the offered full backups that would expire at once beside the `held` ones.
+
+    A first storage whose key can't delete offers them for ever.
+    """
+    found = set()
+    for full in (each for each in offered if each.label == each.full_backup_label):
+        beside = sorted({each.label: each for each in (full, *held)}.values(), key=lambda each: each.label)
+        found |= {full.label} & {*expirable_backup_labels(beside, live, schedule, rehearsed)}
+    return found
+
+
+def merge_lineages(first: BackupCatalog, second: BackupCatalog) -> Lineage:
+    """Return the lineage for the second storage.  It has no gap where only the first has lost WAL."""
+    size, merged = first.contents.segment_bytes, newest_lineage((first.lineage, second.recorded))
+    assert merged is not None
+
+    def is_gap(branch: LineageBranch, gap: ArchiveGap) -> bool:
+        segments = expected_segments(branch.history, gap.begin // size, gap.end // size, size)
+        return gap.cause is ArchiveGapCause.FOREIGN or any(x.file_name(size) not in second.files for x in segments)
+
+    branches = (replace(x, gaps=tuple(gap for gap in x.gaps if is_gap(x, gap))) for x in merged.branches)
+    return Lineage(tuple(branches), max(merged.highest, first.lineage.highest))
+
+
+def drop_storage_claims(lineage: Lineage) -> Lineage:
+    """Keep which history was live when, and drop how far the first storage has the live one's WAL."""
+    branches = tuple(replace(each, gaps=()) for each in lineage.branches)
+    live = replace(branches[-1], since=NOWHERE, until=NOWHERE, newest_wall_s=None)
+    return replace_live_branch(replace(lineage, branches=branches), live)

@@ -1,0 +1,320 @@
+"""The second storage of the backups, with real pgBackRest, PostgreSQL and S3."""
+
+import asyncio
+import shutil
+import time
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import IO, Any
+from unittest.mock import Mock
+
+import pytest
+
+from flightmode.backup.schedule import BackupSchedule
+from flightmode.config.backup import Backup
+from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.daemon.second_storage_duties import build_copying_duties
+from flightmode.errors import ArchiveError, ArchiveTaken, ArchiveUnreachable
+from flightmode.model.backup_archive import ARCHIVE_DUTY, BackupKind
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
+from flightmode.model.stanza import ClusterOrigin
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
+from flightmode.postgres.wal.waldump import SegmentReader
+from flightmode.repository import copy_stanza
+from flightmode.repository.old_passphrase_chain import encrypt_old_passphrase
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig, with_passphrase
+from flightmode.repository.upload_small_file import upload
+from flightmode.steward.backups.archive_wal import WalArchiveDuty
+from flightmode.steward.duty import DutyContext
+from tests.integration.object_storage import SECRETS, ObjectStorage
+from tests.integration.postgres_server import Machine, Node, need
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.slow,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed"),
+]
+
+
+@dataclass
+class _Reports:
+    """The reports in etcd, as one duty sees them."""
+
+    published: dict[str, Any]
+    duty: str
+
+    async def read_report(self, kind: type, duty: str) -> Any:
+        return self.published.get(duty)
+
+    async def read_request(self, kind: type, duty: str) -> Any:
+        return None
+
+    async def read_readings(self) -> Any:
+        return ()
+
+    async def publish(self, value: object) -> None:
+        self.published[self.duty] = value
+
+
+@dataclass
+class _Steward:
+    """A primary, its two storages, and the duties that fill them.  A test runs each round itself."""
+
+    machine: Machine
+    primary: Node
+    first: ArchiveConfig
+    second: ArchiveConfig
+    system_identifier: str
+    schedule: BackupSchedule = field(default_factory=lambda: BackupSchedule(86400, 3600, 4))
+    published: dict[str, Any] = field(default_factory=dict)
+    _hours: int = 0
+
+    def restart(self) -> None:
+        server, base = self.primary.config, self.primary.config.data_dir.parent
+        reader = SegmentReader(server, base / "read")
+        self._archive = WalArchiveDuty(LocalWal(server), PgBackRest(self.first), reader)
+        self._wal, self._history = build_copying_duties(self.first, self.second, server, reader, self.schedule, Mock())
+
+    def _context(self, duty: str) -> DutyContext:
+        state = Mock(term=1, upgrade=None, leader="ams", system_identifier=self.system_identifier)
+        return DutyContext("ams", time.time(), state, (), _Reports(self.published, duty))
+
+    async def store_wal_in_first(self) -> None:
+        self._archive.request_audit()
+        await self._archive.work(self._context(ARCHIVE_DUTY))
+
+    async def store_wal_in_second(self) -> SecondStorageReport:
+        await self._wal.work(self._context(SECOND_DUTY))
+        report: SecondStorageReport = self.published[SECOND_DUTY]
+        return report
+
+    async def copy_history(self) -> None:
+        """Run a pass as the next hour would."""
+        self._hours += 2
+        context = self._context("")
+        await self._history.work(replace(context, wall_s=context.wall_s + self._hours * 3600))
+
+    async def finish_segment(self) -> str:
+        await self.primary.sql("SELECT pg_logical_emit_message(true, 'test', 'a segment')")
+        ((name,),) = await self.primary.sql("SELECT pg_walfile_name(pg_switch_wal())")
+        return str(name)
+
+    async def back_up(self, kind: BackupKind = BackupKind.FULL) -> str:
+        archive = PgBackRest(self.first)
+        await archive.prepare()
+        await self.primary.sql("SELECT pg_create_physical_replication_slot('k' || txid_current(), true)")
+        await archive.back_up(kind)
+        await self.store_wal_in_first()
+        return (await archive.read_contents()).complete[-1].label
+
+    async def restore_from_second(self, label: str, stanza: str = "main") -> None:
+        """pgBackRest checks each file that it restores."""
+        room = self.machine.base / f"restored-{label}"
+        room.mkdir(mode=0o700)
+        self.machine._own(room)
+        reader = PgBackRest(self.second).read_only_client(stanza, room)
+        await reader.read_contents()
+        await reader.restore(room, label)
+        assert (room / "global" / "pg_control").exists()
+
+
+def _locate(config: ArchiveConfig, name: str) -> Path:
+    return Path(config.place.path, name)
+
+
+def _read_files(config: ArchiveConfig, pattern: str) -> dict[Path, bytes]:
+    return {each: each.read_bytes() for each in _locate(config, "").glob(pattern) if each.is_file()}
+
+
+async def _list_labels(config: ArchiveConfig) -> list[str]:
+    return [each.label for each in (await PgBackRest(config).read_contents()).complete]
+
+
+async def _list_wal(config: ArchiveConfig) -> dict[str, str | None]:
+    return {name: file.checksum for name, file in (await PgBackRest(config).list_segments()).items()}
+
+
+@pytest.fixture
+def bucket() -> Iterator[ObjectStorage]:
+    with ObjectStorage() as made:
+        yield made
+
+
+@pytest.fixture
+async def steward() -> AsyncIterator[_Steward]:
+    need("15")
+    async with Machine("15") as machine:
+        primary = await machine.primary("ams")
+        server, configs = primary.config, []
+        for name in ("first", "second"):
+            (machine.base / name).mkdir()
+            machine._own(machine.base / name)
+            place = Backup(kind=BackupStorageKind.DIRECTORY, path=str(machine.base / name))
+            secrets, home = {PASSPHRASE: "open", **SECRETS}, machine.base / "ams" / name
+            where = (server.data_dir, server.socket_dir, server.port, server.uid, server.gid)
+            configs.append(ArchiveConfig("main", place, secrets, server.secrets_dir, home, *where))
+        ((identifier,),) = await primary.sql("SELECT system_identifier::text FROM pg_control_system()")
+        made = _Steward(machine, primary, configs[0], replace(configs[1], is_second=True), str(identifier))
+        made.restart()
+        yield made
+
+
+async def test_a_new_bucket_gets_the_history_and_catches_up_after_it_hung(
+    steward: _Steward, bucket: ObjectStorage
+) -> None:
+    steward.second = replace(steward.second, place=bucket.section())
+    steward.restart()
+    labels = [await steward.back_up(), await steward.back_up(BackupKind.INCREMENTAL)]
+    with pytest.raises(ArchiveError, match="nothing has been copied"):
+        await steward.store_wal_in_second()
+    await steward.copy_history()
+    report = await steward.store_wal_in_second()
+    assert (report.newest_backup, report.problem) == (labels[-1], None)
+    assert report.newest_wall_s is not None
+    assert report.complete_wall_s is not None
+
+    bucket.freeze()
+    missed = await steward.finish_segment()
+    hanging = [asyncio.create_task(each) for each in (steward.store_wal_in_second(), steward.copy_history())]
+    labels.append(await steward.back_up(BackupKind.INCREMENTAL))
+    assert missed in await _list_wal(steward.first)
+    for task in hanging:
+        task.cancel()
+    ends = await asyncio.gather(*hanging, return_exceptions=True)
+    assert all(isinstance(each, asyncio.CancelledError | ArchiveUnreachable) for each in ends)
+    (steward.primary.config.data_dir / "pg_wal" / missed).unlink()
+    bucket.thaw()
+
+    await steward.copy_history()
+    assert (await steward.store_wal_in_second()).newest_backup == labels[-1]
+    await steward.store_wal_in_first()
+    assert await _list_labels(steward.second) == labels
+    assert await _list_wal(steward.second) == await _list_wal(steward.first)
+    shutil.rmtree(steward.first.place.path)
+    await steward.restore_from_second(labels[-1])
+
+
+async def test_a_wiped_first_storage_takes_nothing_and_its_new_backups_arrive(steward: _Steward) -> None:
+    old = await steward.back_up()
+    await steward.copy_history()
+    await steward.store_wal_in_second()
+    before = _read_files(steward.second, "*/main/*/**/*")
+    for each in ("archive", "backup", "lineage"):
+        shutil.rmtree(_locate(steward.first, each))
+
+    name = await steward.finish_segment()
+    with pytest.raises(ArchiveError, match="the first storage has no backups"):
+        await steward.copy_history()
+    assert (await steward.store_wal_in_second()).newest_backup == old
+    assert name in await _list_wal(steward.second)
+
+    # The first storage begins anew, with other keys in its indexes.
+    steward.published.pop(ARCHIVE_DUTY)
+    steward.restart()
+    new = await steward.back_up()
+    await steward.copy_history()
+    assert await _list_labels(steward.second) == [old, new]
+    assert all(x.read_bytes() == content for x, content in before.items() if "latest" not in x.parts)
+    await steward.restore_from_second(new)
+
+    steward.schedule = BackupSchedule(1, 1, 1)
+    steward.restart()
+    await steward.store_wal_in_second()
+    await steward.copy_history()
+    assert await _list_labels(steward.second) == [new]
+
+
+async def test_a_new_timeline_reaches_the_second_storage_while_the_first_is_dead(steward: _Steward) -> None:
+    label = await steward.back_up()
+    await steward.copy_history()
+    await steward.store_wal_in_second()
+    shutil.rmtree(steward.first.place.path)
+    await steward.primary.stop()
+    await steward.primary.start(PostgresRole.STANDBY)
+    await steward.primary.sql("SELECT pg_promote()")
+    steward.restart()
+    began_s, name = time.time(), await steward.finish_segment()
+    await steward.store_wal_in_second()
+    report = await steward.store_wal_in_second()
+    assert report.newest_backup == label
+    assert (report.newest_wall_s or 0.0) >= began_s
+    assert {name, "00000002.history"} <= (await _list_wal(steward.second)).keys()
+    lineage = await PgBackRest(steward.second).read_lineage()
+    assert lineage is not None
+    assert [(each.history.timeline, each.gaps) for each in lineage.branches] == [(2, ())]
+
+
+async def test_an_interrupted_or_damaged_backup_is_not_listed(
+    steward: _Steward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    label = await steward.back_up()
+
+    async def lose_answer(config: ArchiveConfig, name: str, content: bytes | IO[bytes], within_s: float) -> None:
+        await upload(config, name, content, within_s)
+        if name.endswith(".manifest.copy"):
+            raise ArchiveUnreachable("the line is cut")
+
+    bundle = _locate(steward.first, f"backup/main/{label}/bundle/1")
+    sound = bundle.read_bytes()
+    bundle.write_bytes(sound[:99] + bytes([sound[99] ^ 1]) + sound[100:])
+    await steward.copy_history()
+    report = await steward.store_wal_in_second()
+    assert "bundle/1 can't be copied" in str(report.problem)
+    assert (report.newest_backup, report.complete_wall_s) == (None, None)
+
+    bundle.write_bytes(sound)
+    with monkeypatch.context() as patch:
+        patch.setattr(copy_stanza, "upload", lose_answer)
+        with pytest.raises(ArchiveUnreachable):
+            await steward.copy_history()
+    assert await _list_labels(steward.second) == []
+
+    _locate(steward.second, f"backup/main/{label}/bundle/1").write_bytes(bytes(len(sound)))
+    await steward.copy_history()
+    assert (await steward.store_wal_in_second()).problem is None
+    await steward.restore_from_second(label)
+
+
+async def test_the_stanza_of_an_older_passphrase_is_copied_too(steward: _Steward) -> None:
+    old = await steward.back_up()
+    birth = ClusterOrigin(
+        "main--20260101T000000Z", time.time(), sealed_passphrase=encrypt_old_passphrase("open", "new")
+    )
+    steward.first, steward.second = (
+        replace(with_passphrase(each, "new"), renewed=(ClusterOrigin("main"), birth))
+        for each in (steward.first, steward.second)
+    )
+    steward.published.clear()
+    steward.restart()
+    new = await steward.back_up()
+    await steward.copy_history()
+    assert await _list_labels(steward.second) == [new]
+    # Only the storage itself leads to the older passphrase.
+    steward.second = replace(steward.second, renewed=())
+    await steward.restore_from_second(old)
+
+
+async def test_another_clusters_repository_and_the_first_under_another_name_are_refused(steward: _Steward) -> None:
+    await steward.back_up()
+    other = steward.machine.node("lhr")
+    await other.server.initdb()
+    await other.start(PostgresRole.PRIMARY)
+    where = other.config
+    await PgBackRest(
+        replace(steward.second, data_dir=where.data_dir, socket_dir=where.socket_dir, port=where.port)
+    ).prepare()
+    home = _locate(steward.second, "")
+    before = _read_files(steward.second, "*/**/*")
+    for work in (steward.copy_history, steward.store_wal_in_second):
+        with pytest.raises(ArchiveTaken):
+            await work()
+    assert _read_files(steward.second, "*/**/*") == before
+
+    shutil.rmtree(home)
+    home.symlink_to(steward.first.place.path)
+    with pytest.raises(ArchiveError, match="the same storage"):
+        await steward.copy_history()
