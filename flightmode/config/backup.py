@@ -97,15 +97,6 @@ class Backup(BackupStorage):
         default=None, description="A second storage, best at another provider. It gets every backup and all WAL."
     )
 
-    def with_second_storage(self) -> "Backup | None":
-        """Return these settings with the second storage in place of the first.  None: there is none."""
-        return None if self.second is None else self.model_copy(update={**dict(self.second), "second": None})
-
-
-def name_storage(storage: BackupStorage) -> str:
-    """Return a name that changes whenever the settings point to another place."""
-    return f"{storage.kind}:{storage.endpoint}{storage.host}/{storage.bucket}{storage.path}"
-
 
 _BUCKET: Final = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 _HOST: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?")

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.config import locations_of
-from flightmode.config.backup import name_storage
+from flightmode.config.backup_places import name_storage
 from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.daemon.rehearsal_duty import build_rehearsal_duty
 from flightmode.daemon.second_storage_duties import build_second_storage_duties

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import etcd_endpoints, locations_of
+from flightmode.config.backup_places import with_second_storage
 from flightmode.config.derived_values import client_hba_lines, postgres_parameters
 from flightmode.errors import FlightmodeError, NoBackups
 from flightmode.machine.nat_listen_address import listen_address
@@ -168,7 +169,7 @@ def second_archive_config(config: "Config", node: str) -> ArchiveConfig | None:
 
     It needs no key of the first storage, and has its own locks.  Raises like `archive_config`.
     """
-    place = config.backup.with_second_storage()
+    place = with_second_storage(config.backup)
     return None if place is None else _build_archive_config(config, node, place, is_second=True)
 
 

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 from flightmode.backup.stanza_naming import list_earlier_stanzas
 from flightmode.config import locations_of
-from flightmode.config.backup import name_storage
+from flightmode.config.backup_places import name_storage
 from flightmode.daemon.factories import archive_config, postgres_config, second_archive_config
 from flightmode.errors import ConfigError
 from flightmode.model.backup_archive import REHEARSAL_DUTY, RehearsalRequest

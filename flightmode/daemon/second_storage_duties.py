@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.config import locations_of
-from flightmode.config.backup import name_storage
+from flightmode.config.backup_places import name_storage
 from flightmode.daemon.factories import archive_config, postgres_config, second_archive_config
 from flightmode.errors import FlightmodeError
 from flightmode.model.second_storage import SECOND_DUTY

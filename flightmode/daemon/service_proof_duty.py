@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
-from flightmode.config.backup import name_storage
+from flightmode.config.backup_places import name_storage
 from flightmode.daemon.alert_duties import build_alert_channels, read_heartbeat_url
 from flightmode.daemon.factories import archive_config, second_archive_config
 from flightmode.errors import ArchiveError, FlightmodeError, NotDelivered, StoreError

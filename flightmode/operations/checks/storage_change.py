@@ -1,7 +1,7 @@
 """Checks an edit that gives the cluster another first storage."""
 
 from flightmode.backup.second_storage_state import check_storage_change
-from flightmode.config.backup import name_storage
+from flightmode.config.backup_places import name_storage
 from flightmode.errors import FlightmodeError
 from flightmode.operations.backups.list_and_request import fetch_backups
 from flightmode.operations.clients.submit_and_await_request import operator_client

@@ -91,6 +91,9 @@ class _CopyPass:
     """None: the second storage was not listed in this term, so nothing expires."""
     rehearsed: str | None
     unreadable: Collection[str]
+    """The backups that the first storage can't read back."""
+    doubted: Collection[str] = ()
+    """Those that either storage can't read back.  No backup expires in their favour."""
     damage: list[str] = field(default_factory=list)
     """Why single files could not be copied."""
 
@@ -126,7 +129,9 @@ class SecondHistoryDuty:
         # A pass that is cancelled leaves no pause.
         self._news, self._pause = news, (context.wall_s, 0.0)
         rehearsed, unreadable = None if tried is None else tried.passed, list_unreadable_backups(tried)
+        read_back = () if tried is None or tried.second is None else tried.second.read
         now = _CopyPass(context.wall_s, context.state.system_identifier, self._ancestry(), live, rehearsed, unreadable)
+        now.doubted = (*unreadable, *(each.unreadable for each in read_back if each.unreadable))
         try:
             await self._copy_and_expire(now)
         except (FlightmodeError, OSError) as failure:
@@ -168,7 +173,7 @@ class SecondHistoryDuty:
         second = await self._prepare_stanza(transfer, first, is_ended=not is_live and until_wall_s == math.inf)
         expired, live, size = set[str](), now.live, first.contents.segment_bytes
         if is_live and live is not None:
-            offered, held = first.contents.complete, mark_unreadable(second.contents, now.unreadable).complete
+            offered, held = first.contents.complete, mark_unreadable(second.contents, now.doubted).complete
             expired = second_storage_plan.list_unwanted_backups(offered, held, live, self._schedule, now.rehearsed)
         stored = {*second.files}
         for chain in second_storage_plan.plan_copies(first, second, expired, until_wall_s):
@@ -216,7 +221,7 @@ class SecondHistoryDuty:
         held = await self._access.archive.read_contents()
         if held.system_identifier not in (None, now.system_identifier):
             raise ArchiveTaken("the second storage has the backups of another cluster: choose another `path`")
-        return mark_unreadable(held, now.unreadable)
+        return mark_unreadable(held, now.doubted)
 
     async def _is_stanza_outdated(self, now: _CopyPass, stanza: str) -> bool:
         """Whether the second storage's own backups have replaced a stanza that has ended."""

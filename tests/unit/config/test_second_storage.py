@@ -3,6 +3,7 @@
 import pytest
 
 from flightmode.config.backup import Backup, BackupStorage, find_backup_mistakes
+from flightmode.config.backup_places import with_second_storage
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.repository.pgbackrest_settings import second_secret_names
 
@@ -35,7 +36,8 @@ def test_it_needs_a_first_storage() -> None:
 
 def test_it_takes_the_schedule_of_the_first_and_nothing_of_its_storage() -> None:
     backup = FIRST.model_copy(update={"second": SAME})
-    second = backup.with_second_storage()
+    second = with_second_storage(backup)
     assert second is not None
     assert (second.keep_full, second.region, second.second) == (2, "us-east-1", None)
+    assert backup.region == "here"
     assert second_secret_names(backup) == ("backup-second-key-id", "backup-second-key")

@@ -160,3 +160,14 @@ def test_the_api_expects_proofs_of_the_nodes_that_have_needs(more: str, needs: d
     found = ((node, list_required_services(to_plain_config(config), node, lambda: 0.0)) for node in config.nodes)
     assert {node: x.words.split()[-1] for node, its in found for x in its} == needs
     assert expected_reporters(config).provers == tuple(needs)
+
+
+def test_a_second_storage_gets_its_duties_and_a_missing_key_does_not_stop_the_first(tmp_path: Path) -> None:
+    more = '[backup]\nkind = "directory"\n[backup.second]\nkind = "s3"\nbucket = "other"\nendpoint = "s3.example"\n'
+    (tmp_path / "secrets").mkdir(mode=0o700)
+    write_private(tmp_path / "secrets" / "backup-passphrase", "open\n")
+    wanted = {"archive", "second-storage", "second-history"}
+    assert duties("ams", tmp_path, more=more).keys() & wanted == wanted - {"second-history"}
+    for name in ("backup-second-key-id", "backup-second-key"):
+        write_private(tmp_path / "secrets" / name, "sesame\n")
+    assert duties("ams", tmp_path, more=more).keys() >= wanted
