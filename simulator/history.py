@@ -388,6 +388,8 @@ class Committed:
     """The setting names the witness, for new sessions or for its walsender."""
     witness_named: bool
     """The setting names the witness, and the checkpointer has read that."""
+    has_waited: bool
+    """The checkpointer's flag is set: commits wait for somebody."""
     on_witness: bool
     on_standby: bool
     completes_standby: bool

@@ -122,6 +122,7 @@ class SimWalSender:
             is_sync=state is not None and state.mode is CommitMode.SYNC and state.leader == server.name,
             witness_counts=is_named or (walsender is not None and WITNESS in walsender.sync_names),
             witness_named=is_named and is_written and now_s > server.sessions.flag_s,
+            has_waited=server.sessions.waits,
             on_witness=row in self.witness.rows,
             on_standby=max(ends, default=0) >= end,
             completes_standby=log is not None and log.begin <= max(ends, default=end) and end <= log.end,

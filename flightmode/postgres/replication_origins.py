@@ -20,7 +20,8 @@ SELECT current_setting(%s)::int, current_setting('track_commit_timestamp')::bool
         WHERE slot_type = 'physical' AND slot_name::text <> ALL (%s::text[])
     UNION SELECT 'the connection ' || quote_literal(application_name) FROM pg_stat_replication AS r
         WHERE application_name <> ALL (%s::text[])
-          AND (usename, client_port) IS DISTINCT FROM ('flightmode_replication', -1)
+          AND (usename, client_port, starts_with(application_name, 'flightmode_'))
+            IS DISTINCT FROM ('flightmode_replication', -1, true)
           AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = r.pid AND datid IS NOT NULL)
     ORDER BY 1)
 """

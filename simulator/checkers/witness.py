@@ -27,9 +27,14 @@ def two_disks_hold_commits(history: History, policy: Policy) -> Iterator[Violati
     """S13: beside a sound witness, a standby has each commit or can be completed with it."""
     for promise in history.of(TwoDisksPromised):
         commits = (each for each in history.of(Committed) if promise.at_s <= each.at_s <= promise.until_s)
-        alone = next((each for each in commits if not (each.on_standby or each.completes_standby)), None)
+        alone = next((each for each in commits if not _is_on_two_disks(each)), None)
         if alone is not None:
-            yield Violation(alone.at_s, "S13", f"row {alone.row} would be lost with the disk of {alone.node}")
+            yield Violation(alone.at_s, "S13", f"row {alone.row} could be lost with the disk of {alone.node}")
+
+
+def _is_on_two_disks(commit: Committed) -> bool:
+    """A commit that waited for nobody is there only by luck."""
+    return commit.has_waited and (commit.on_standby or commit.completes_standby)
 
 
 def completion_loses_nothing(history: History, policy: Policy) -> Iterator[Violation]:

@@ -78,7 +78,11 @@ async def test_origins_wait_until_every_reader_of_the_wal_runs_with_room(
     assert await ams.sql(COUNT) == [(0,)]
     theirs = "SELECT FROM pg_stat_replication WHERE application_name = 'theirs'"
     await until(lambda: ams.sql(theirs), "the stranger has left", equals=[])
-    assert await keep.ensure_origins() == ()
+    sender = f"host={ams.config.socket_dir} port={ams.config.port} user=flightmode_replication"
+    async with await psycopg.AsyncConnection.connect(
+        sender, replication="true", application_name="flightmode_wit", autocommit=True
+    ):
+        assert await keep.ensure_origins() == (), "the witness is no stranger"
     assert await ams.sql(COUNT) == [(ORIGINS,)]
     await use_origins(ams, 12)
     in_use = "SELECT count(*) FROM pg_replication_origin_status"
