@@ -39,8 +39,21 @@ impl Invalidations {
     }
 }
 
-/// The words after CREATE that begin a function or a trigger.
-const ROUTINES: [&str; 5] = ["constraint", "function", "or", "procedure", "trigger"];
+/// The words after CREATE that begin a function, or something that can call one unseen.
+const ROUTINES: [&str; 12] = [
+    "aggregate",
+    "cast",
+    "constraint",
+    "domain",
+    "function",
+    "operator",
+    "or",
+    "policy",
+    "procedure",
+    "recursive",
+    "trigger",
+    "view",
+];
 
 /// Returns what this statement invalidates.
 pub fn find_invalidation(words: &[Token]) -> Option<Invalidation> {
@@ -107,6 +120,7 @@ mod tests {
             ("CREATE FUNCTION f() RETURNS int AS ''", Some(Invalidation::Routines)),
             ("ALTER FUNCTION f RENAME TO g", Some(Invalidation::Routines)),
             ("DROP TABLE t CASCADE", Some(Invalidation::Plans)),
+            ("CREATE VIEW v AS SELECT f()", Some(Invalidation::Routines)),
             ("CREATE TABLE t ()", None),
             ("ALTER ROLE app SET search_path TO x", Some(Invalidation::Settings)),
             ("ALTER ROLE ALL IN DATABASE d RESET ALL", Some(Invalidation::Settings)),

@@ -17,9 +17,11 @@ use std::rc::Rc;
 use crate::invalidation::{find_invalidation, Invalidation};
 use crate::lexer::{tokenize, LexError, Token};
 use crate::listen_client::{parse_listen, parse_unlisten, Channel};
+use crate::name_hash::{hash_names, NameHash};
 use crate::transaction::Effect;
 pub use function_calls::find_pins_in_body;
 use function_calls::{add_calls, DATA};
+pub use read_only::is_harmless_builtin;
 use read_only::{classify_effect, effect_of_set_config};
 use set::{parse_reset, parse_set, sets_only_locally};
 use set_config::SetConfigCalls;
@@ -139,6 +141,8 @@ pub struct ParsedSql {
     pub statements: Vec<Statement>,
     /// The functions that it calls, except for the harmless built-in ones.
     pub calls: Vec<Rc<[u8]>>,
+    /// The names in the statements that look like reads.
+    pub read_names: Vec<NameHash>,
     /// It is one statement that only reads or changes rows, so it can't commit by itself.
     pub is_data: bool,
     /// Like `is_data`, but it may also change the session, as with an advisory lock.
@@ -163,6 +167,7 @@ pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, Lex
     let all = tokenize(sql, standard_strings)?;
     let (mut statements, mut calls, mut is_data) = (Vec::new(), Vec::new(), false);
     let (mut writes_at_once, mut locks, mut fits_in_block) = (None, false, false);
+    let mut read_names = Vec::new();
     if has_sql_body(&all) {
         // The lexer can't tell where the body ends, so the statements can't be separated.
         statements.push(Statement {
@@ -175,6 +180,9 @@ pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, Lex
             let one = classify_statement(words);
             if one.effect == Effect::MayWrite {
                 add_calls(words, &mut calls);
+            } else if one.effect == Effect::LooksRead {
+                read_names.reserve(words.len());
+                read_names.extend(hash_names(words));
             }
             if one.is_write_or_mode() {
                 writes_at_once.get_or_insert(words[0].is_any_keyword(&DATA) || words[0].is_any_keyword(&WRITERS));
@@ -197,8 +205,10 @@ pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, Lex
     Ok(ParsedSql {
         statements,
         calls,
+        read_names,
         is_data: is_data && takes_id,
-        fits_in_block: fits_in_block && takes_id,
+        // It would list the cursor of the proxy.
+        fits_in_block: fits_in_block && takes_id && !all.iter().any(|token| token.is_name("pg_cursors")),
         needs_own_start: fits_in_block && all.iter().any(asks_start),
         writes_at_once: takes_id && writes_at_once == Some(true),
         locks_table: locks,

@@ -53,11 +53,12 @@ impl Session {
     }
 
     /// How the messages in flight commit, if they are one whole request that `TrackedCommit` takes.
-    pub fn commit_kind(&self) -> Option<CommitKind> {
+    /// `hides_write`: they look like a read, but may write.
+    pub fn commit_kind(&self, hides_write: bool) -> Option<CommitKind> {
         let is_one = self.replies.pending_ready_count() == 1 && !self.replies.is_in_group();
         let is_plain = is_one && self.opened.is_none();
         let texts = self.running.iter().map(|running| &*running.text);
-        is_plain.then(|| self.find_commit_kind(texts)).flatten()
+        is_plain.then(|| self.find_commit_kind(texts, hides_write)).flatten()
     }
 
     /// Whether only a COMMIT is in flight, in a failed block or outside a block.
@@ -71,10 +72,14 @@ impl Session {
 
     /// Like `commit_kind`, for a request on the fast path.
     pub fn round_commit_kind(&self, round: &FastRequest) -> Option<CommitKind> {
-        self.find_commit_kind(std::iter::once(&*round.text))
+        self.find_commit_kind(std::iter::once(&*round.text), false)
     }
 
-    fn find_commit_kind<'a>(&self, mut texts: impl Iterator<Item = &'a ClassifiedSql> + Clone) -> Option<CommitKind> {
+    fn find_commit_kind<'a>(
+        &self,
+        mut texts: impl Iterator<Item = &'a ClassifiedSql> + Clone,
+        hides_write: bool,
+    ) -> Option<CommitKind> {
         match self.replies.tx_status() {
             TxStatus::Open => {
                 let only = (texts.next()?, texts.next());
@@ -84,7 +89,7 @@ impl Session {
                 (one.said == StatementKind::Commit && !one.chains).then_some(CommitKind::Commit)
             }
             TxStatus::Idle => {
-                let writes = texts.clone().any(|text| text.effect() == Effect::MayWrite);
+                let writes = hides_write || texts.clone().any(|text| text.effect() == Effect::MayWrite);
                 (writes && texts.all(|text| text.fits_in_block)).then_some(CommitKind::Alone)
             }
             TxStatus::Failed => None,

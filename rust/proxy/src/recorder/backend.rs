@@ -58,6 +58,12 @@ impl BackendInfo {
         checked_s: f64::MIN,
     };
 
+    /// The `floor`, if no transaction with a lower ID still ran then. Each later commit of a write
+    /// moves the end of all snapshots past it, also a `COMMIT PREPARED`.
+    pub fn quiet_xid(&self) -> Option<u64> {
+        self.horizon.map(|seen| seen.xmin).filter(|xmin| *xmin == self.floor)
+    }
+
     pub fn is_check_due(&self, now_s: f64) -> bool {
         let every_s = self.origin.map_or(TAKE_EVERY_S, |_| WATCH_EVERY_S);
         now_s >= self.checked_s + every_s

@@ -20,9 +20,9 @@ use flightmode_pooler::statement_cache::ClassifiedSql;
 use flightmode_pooler::transaction::Effect;
 use flightmode_wire::client::FromClient;
 use flightmode_wire::error_fields::ErrorFields;
-use flightmode_wire::server::FromServer;
+use flightmode_wire::server::{FromServer, TxStatus};
 
-use super::{replay, Phase, Relay, ServerListens};
+use super::{replay, AccessMode, HeldServer, Phase, Relay, ServerListens};
 use crate::client_event::{GrantedServer, TaskFailure};
 use crate::recorder::LockMark;
 use crate::recovery::ServerTask;
@@ -31,12 +31,23 @@ use crate::server::{self, ServerConn, AS_LOGIN, CANCEL_WITHIN};
 /// How long a standby may take for the proxy's own commit.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 const WITHIN_S: f64 = 15.0;
+const MOST_TRIES: usize = 3;
+
+/// What has become of the proxy's own commit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OwnCommit {
+    Confirmed,
+    Unconfirmed,
+    Failed,
+}
 
 /// The state of a client's epilogue.
 #[derive(Default)]
 pub struct Epilogue {
     /// The last request may commit on a primary.
     has_commit: bool,
+    /// The client has got the tag of a commit. That needs a confirmation, whatever follows it.
+    has_told_commit: bool,
     after_commit: AfterCommit,
     sync: SyncState,
     stage: EpilogueStage,
@@ -97,11 +108,21 @@ impl Relay {
         (self.pool.routines.is_outdated() && text.effect() == Effect::MayWrite)
             || self.pool.routines.get().locks_table(text)
             || replay::owes_lock_mark(&self.phase)
+            || (self.session.replies().tx_status() == TxStatus::Idle
+                && self.pool.may_hide_write(text, self.shard.now_s()))
+    }
+
+    /// Whether the messages in flight look like a read outside a block, but may commit a write.
+    pub(super) fn is_reading_with_write(&self) -> bool {
+        let can_write = |held: &HeldServer| held.right == AccessMode::Writes && !held.server.is_standby;
+        matches!(self.session.activity(), ClientActivity::Read { .. })
+            && self.phase.server().is_some_and(can_write)
+            && (self.session.sql_in_flight()).any(|text| self.pool.may_hide_write(text, self.shard.now_s()))
     }
 
     /// Notes a whole request that was just queued.
-    pub(super) fn track_request(&mut self, ends_with_sync: bool) {
-        let commits = matches!(self.session.activity(), ClientActivity::Write | ClientActivity::Commit);
+    pub(super) fn track_request(&mut self, ends_with_sync: bool, hides_write: bool) {
+        let commits = hides_write || matches!(self.session.activity(), ClientActivity::Write | ClientActivity::Commit);
         let is_primary = (self.phase.server()).is_some_and(|held| !held.server.is_standby);
         self.epilogue.has_commit = commits && is_primary;
         self.epilogue.sync = if ends_with_sync {
@@ -110,7 +131,28 @@ impl Relay {
             SyncState::Needless
         };
         let all = self.session.sql_in_flight().flat_map(|text| &text.statements);
-        self.epilogue.after_commit = all.fold(AfterCommit::NoCommit, AfterCommit::add_statement);
+        // A CALL, for example, can commit by itself before a BEGIN in the same group.
+        let commits_alone = |text: &ClassifiedSql| {
+            !text.fits_in_block && matches!(&text.statements[..], [one] if one.effect == Effect::MayWrite)
+        };
+        let is_outside = self.session.replies().tx_status() == TxStatus::Idle;
+        let first = if is_outside && self.session.sql_in_flight().next().is_some_and(commits_alone) {
+            AfterCommit::Work
+        } else {
+            AfterCommit::NoCommit
+        };
+        self.epilogue.after_commit = all.fold(first, AfterCommit::add_statement);
+    }
+
+    /// Notes a command tag for the client.
+    pub(super) fn track_tag(&mut self, tag: &[u8]) {
+        let is_primary = (self.phase.server()).is_some_and(|held| !held.server.is_standby);
+        self.epilogue.has_told_commit |= is_primary && matches!(tag, b"COMMIT" | b"PREPARE TRANSACTION");
+    }
+
+    /// Notes that no confirmation can follow: the client gets 08007, or has lost its server.
+    pub(super) fn forget_told_commit(&mut self) {
+        self.epilogue.has_told_commit = false;
     }
 
     /// Notes the client's last message of a COPY.
@@ -150,6 +192,7 @@ impl Relay {
         let is_over = replies.can_release_server();
         let has_committed = std::mem::take(&mut self.epilogue.has_commit)
             && (is_over || self.epilogue.after_commit != AfterCommit::NoCommit);
+        let has_committed = std::mem::take(&mut self.epilogue.has_told_commit) || has_committed;
         let confirms = has_committed && !replay::is_commit_heard(&self.phase);
         let is_due = confirms
             || (has_committed && self.pool.routines.is_outdated())
@@ -167,7 +210,8 @@ impl Relay {
         };
         let is_in_block = !self.session.replies().can_release_server();
         let marks = !is_in_block && replay::owes_lock_mark(&self.phase);
-        let is_in_use = is_in_block && self.epilogue.after_commit == AfterCommit::Work;
+        let is_failed = self.session.replies().tx_status() == TxStatus::Failed;
+        let is_in_use = is_in_block && (is_failed || self.epilogue.after_commit != AfterCommit::Nothing);
         let called: Vec<_> = self.session.called_functions().cloned().collect();
         let is_safe = Rc::new(Cell::new(!confirms));
         self.epilogue.stage = EpilogueStage::Running(Rc::clone(&is_safe));
@@ -184,18 +228,19 @@ impl Relay {
         server.settings = Rc::clone(self.session.settings().shared_values());
         server.last_client = Some(self.id);
         let since_s = self.shard.now_s();
+        let quiet_xid = server.recorder.as_ref().and_then(|one| one.backend.quiet_xid());
         tokio::task::spawn_local(async move {
             let work = async {
                 let target = (task.pool.node_of(id)).and_then(|node| task.shard.node_endpoint(node));
                 if is_in_use {
-                    is_safe.set(confirm_on_new_connection(&task, target.as_ref()).await);
+                    is_safe.set(confirm_on_new_connection(&task, target.as_ref(), quiet_xid).await);
                     return Ok(());
                 }
                 if marks {
                     set_lock_mark(&mut server).await?;
                 }
                 if confirms {
-                    is_safe.set(confirm_on_standby(&mut server, target.as_ref(), is_in_block).await?);
+                    is_safe.set(confirm_on_standby(&mut server, target.as_ref(), is_in_block, quiet_xid).await?);
                 }
                 if task.pool.routines.is_outdated() {
                     (task.pool.read_routines(&task.shard, &mut server, since_s, &called)).await?;
@@ -249,7 +294,11 @@ async fn set_lock_mark(server: &mut ServerConn) -> io::Result<()> {
 
 /// Confirms a commit whose own server already works in the next block. A server of the pool will
 /// not do: all of them may wait for that block.
-async fn confirm_on_new_connection(task: &ServerTask, target: Option<&server::Endpoint>) -> bool {
+async fn confirm_on_new_connection(
+    task: &ServerTask,
+    target: Option<&server::Endpoint>,
+    quiet_xid: Option<u64>,
+) -> bool {
     let Some(target) = target else {
         return false;
     };
@@ -259,16 +308,22 @@ async fn confirm_on_new_connection(task: &ServerTask, target: Option<&server::En
         tracing::warn!("can't log in to confirm a commit");
         return false;
     };
-    (confirm_on_standby(&mut server, Some(target), false).await).unwrap_or(false)
+    (confirm_on_standby(&mut server, Some(target), false, quiet_xid).await).unwrap_or(false)
 }
 
 /// Commits a record, and returns whether the standby has confirmed it in time. Without a
 /// synchronous standby, no commit waits, and it writes nothing.
+///
+/// Nor does it write if no transaction with an ID has ended or was prepared since `quiet_xid` was
+/// noted. The request has then written nothing.
 async fn confirm_on_standby(
     server: &mut ServerConn,
     target: Option<&server::Endpoint>,
     is_in_block: bool,
+    quiet_xid: Option<u64>,
 ) -> io::Result<bool> {
+    // No snapshot ends at 0.
+    let quiet_xid = quiet_xid.unwrap_or(0);
     let (begin, end) = if is_in_block {
         ("", "COMMIT AND CHAIN")
     } else {
@@ -277,24 +332,36 @@ async fn confirm_on_standby(
     let sql = format!(
         "{begin} {AS_LOGIN} SET LOCAL client_min_messages = warning; \
          SELECT pg_logical_emit_message(true, 'flightmode', ''::text) \
-         WHERE current_setting('synchronous_standby_names') <> ''; {end}"
+         WHERE current_setting('synchronous_standby_names') <> '' \
+         AND (pg_snapshot_xmax(pg_current_snapshot()) <> '{quiet_xid}' OR EXISTS (SELECT FROM pg_prepared_xact())); \
+         {end}"
     );
-    server.queue_message(&warning_cursor::CLOSE);
-    server.queue_message(&FromClient::Query(sql.as_bytes()));
-    let mut is_confirmed = true;
-    let answer = read_commit(server, &mut is_confirmed);
-    let is_idle = if let Ok(is_idle) = tokio::time::timeout(CONFIRM_WITHIN, answer).await {
-        is_idle?
-    } else {
-        if let (Some(target), Some(key)) = (target, &server.key) {
-            (server::send_cancel(target, key, CANCEL_WITHIN).await).map_err(io::Error::other)?;
+    // A late cancel request, or the client's `statement_timeout`, can hit these statements.
+    for _ in 0..MOST_TRIES {
+        server.queue_message(&warning_cursor::CLOSE);
+        server.queue_message(&FromClient::Query(sql.as_bytes()));
+        let mut outcome = OwnCommit::Confirmed;
+        let answer = tokio::time::timeout(CONFIRM_WITHIN, read_commit(server, &mut outcome)).await;
+        let is_late = answer.is_err();
+        let is_idle = if let Ok(is_idle) = answer {
+            is_idle?
+        } else {
+            if let (Some(target), Some(key)) = (target, &server.key) {
+                (server::send_cancel(target, key, CANCEL_WITHIN).await).map_err(io::Error::other)?;
+            }
+            tokio::time::timeout(CANCEL_WITHIN, read_commit(server, &mut outcome)).await??
+        };
+        if !is_idle && !is_in_block {
+            server.query("ROLLBACK").await?;
         }
-        tokio::time::timeout(CANCEL_WITHIN, read_commit(server, &mut is_confirmed)).await??
-    };
-    if !is_idle && !is_in_block {
-        server.query("ROLLBACK").await?;
+        if outcome != OwnCommit::Failed || is_late {
+            return Ok(outcome == OwnCommit::Confirmed);
+        }
+        if is_in_block {
+            reopen_block(server).await?;
+        }
     }
-    Ok(is_confirmed)
+    Ok(false)
 }
 
 /// Replaces the client's empty block, which the proxy has used, by a new one with the same modes.
@@ -304,12 +371,13 @@ async fn reopen_block(server: &mut ServerConn) -> io::Result<()> {
 }
 
 /// Reads up to `ReadyForQuery`, and returns whether the block has ended.
-async fn read_commit(server: &mut ServerConn, is_confirmed: &mut bool) -> io::Result<bool> {
+async fn read_commit(server: &mut ServerConn, outcome: &mut OwnCommit) -> io::Result<bool> {
     loop {
         match server.next_answer().await {
             Ok(raw) if raw[0] == b'Z' => return Ok(raw.ends_with(b"I")),
-            Ok(raw) => *is_confirmed &= raw[0] != b'E',
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => *is_confirmed = false,
+            Ok(raw) if raw[0] == b'E' => *outcome = OwnCommit::Failed,
+            Ok(_) => (),
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => *outcome = OwnCommit::Unconfirmed,
             Err(error) => return Err(error),
         }
     }

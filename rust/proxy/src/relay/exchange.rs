@@ -131,8 +131,9 @@ impl Relay {
         self.on_client_message(raw);
         match tag {
             b'S' | b'Q' | b'F' => {
-                replay::track_commit(self);
-                self.track_request(tag == b'S');
+                let hides_write = self.is_reading_with_write();
+                replay::track_commit(self, hides_write);
+                self.track_request(tag == b'S', hides_write);
             }
             b'c' | b'f' => self.track_copy_end(),
             _ => (),

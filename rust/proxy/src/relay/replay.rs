@@ -55,7 +55,7 @@ pub fn holds_requests(relay: &Relay) -> bool {
 }
 
 /// Tracks the request that was just queued, if it commits and has a fitting shape.
-pub fn track_commit(relay: &mut Relay) {
+pub fn track_commit(relay: &mut Relay, hides_write: bool) {
     let Some(held) = relay.phase.server_mut() else {
         return;
     };
@@ -68,11 +68,11 @@ pub fn track_commit(relay: &mut Relay) {
     let is_first = moment == ClientActivity::Commit || !recorder.recording.has_executed();
     let is_last = (relay.source.whole_messages().next()).is_none_or(|next| next[0] == b'X');
     let fits = is_whole && held.right == AccessMode::Writes && !server.is_standby && is_one_request(&server.unsent);
-    match relay.session.commit_kind().filter(|_| fits) {
+    match relay.session.commit_kind(hides_write).filter(|_| fits) {
         Some(kind) => {
             let is_plain = kind == CommitKind::Commit || relay.session.sql_in_flight().all(|text| text.is_data);
             let is_portable = relay.session.can_change_server() && relay.subscriber.is_none();
-            let allows_token = is_first && is_last && is_plain && is_portable;
+            let allows_token = !hides_write && is_first && is_last && is_plain && is_portable;
             held.has_unnamed &= server.unsent.first() != Some(&b'Q');
             recorder.track_commit(kind, allows_token, &mut server.unsent, &mut server.prepared);
         }

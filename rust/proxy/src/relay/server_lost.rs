@@ -82,6 +82,7 @@ impl Relay {
         self.at.detach_server();
         self.statements.on_server_lost(&self.shard);
         self.source.discard_row();
+        self.forget_told_commit();
         if let Some(subscriber) = &mut self.subscriber {
             subscriber.on_server_lost();
         }

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.integration.proxy.frames import SYNC, Wire, bind, execute, extended, parse, query, words
+from tests.integration.proxy.frames import FLUSH, SYNC, Wire, bind, execute, extended, parse, query, words
 from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import ORDER, Rig, say
 from tests.wait import until_blocking
@@ -69,6 +69,29 @@ SHAPES = HEARD | {
     "next_work": (["BEGIN", ORDER], query("COMMIT; BEGIN; SELECT 3")),
 }
 """The requests before a commit, and its messages. Those in `HEARD` cost no second commit."""
+SNEAK = f"""
+CREATE FUNCTION sneak(int) RETURNS int LANGUAGE plpgsql AS $$BEGIN {ORDER}; {QUIET}; RETURN 1; END$$;
+CREATE TABLE one AS SELECT 1 AS a;
+"""
+VIEW = 'CREATE VIEW inner_view AS SELECT sneak(1); CREATE VIEW "Outer" AS TABLE inner_view'
+READS = {
+    "view": (VIEW, query('SELECT * FROM "Outer"')),
+    "group": (VIEW, extended('SELECT * FROM "Outer"')),
+    "several": (VIEW, query("TABLE inner_view; SELECT 2")),
+    "operator": ("CREATE OPERATOR <-> (RIGHTARG = int, FUNCTION = sneak)", query("SELECT <-> 1")),
+    "domain": ("CREATE DOMAIN odd AS int CHECK (sneak(VALUE) = 1)", query("SELECT 1::odd")),
+    "policy": (
+        "ALTER TABLE one ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;"
+        " CREATE POLICY p ON one USING (sneak(a) = 1)",
+        query("TABLE one"),
+    ),
+    "field": ("CREATE FUNCTION b(one) RETURNS int RETURN sneak(1)", query("SELECT one.b FROM one")),
+    "known_name": (
+        "CREATE FUNCTION lower(int) RETURNS int AS 'SELECT sneak(1)' LANGUAGE sql",
+        query("SELECT lower(1)"),
+    ),
+}
+"""What prepares each read that writes, and its messages."""
 WAITS = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 
 
@@ -202,6 +225,130 @@ def test_the_cursor_of_the_proxy_does_not_outlast_a_commit(rig: Rig, mode: str) 
             say(wire, "SELECT 1", *before)
             wire.ask(last)
             assert say(wire, "SELECT FROM pg_cursors")[-2] == "SELECT 0"
+
+
+@slow
+@pytest.mark.parametrize("mode", ["strict", "off"])
+@pytest.mark.parametrize("way", READS)
+def test_a_read_that_writes_hides_nothing(rig: Rig, way: str, mode: str) -> None:
+    setup, read = READS[way]
+    rig.start(replay=mode)
+    with rig.wire() as wire:
+        assert say(wire, SNEAK, setup, "SELECT 1")[-1] == "I"
+        assert wire.ask(read)[-2:] == ["SELECT 1", "I"]
+        await_standbys(rig, "nobody")
+        wire.send(read)
+        assert cancel_waits(rig, wire)[-2:] == ["08007", "I"]
+
+
+@slow
+def test_a_view_that_was_made_elsewhere_hides_nothing_once_the_catalog_is_due(rig: Rig) -> None:
+    with rig.wire() as wire:
+        say(wire, "SELECT 1")
+        rig.create(SNEAK, VIEW)
+        is_due = "usename = 'app' AND state_change < now() - interval '{} s'"
+        for age_s in (10, 20, 30):
+            rig.until_backends(is_due.format(age_s))
+        await_standbys(rig, "nobody")
+        for _ in ("old reading", "new reading"):
+            wire.send(query("TABLE inner_view"))
+            assert cancel_waits(rig, wire)[-2:] == ["08007", "I"]
+
+
+@slow
+def test_a_read_of_a_table_with_a_writing_trigger_gets_no_cursor(rig: Rig) -> None:
+    rig.create(SNEAK, VIEW, TRIGGER.replace(QUIET, "PERFORM sneak(1)"), "CREATE VIEW plain AS TABLE orders")
+    with rig.wire() as wire:
+        say(wire, "SELECT 1")
+        cursor = rig.link.lose(Loss(b"fm_declare", "unsent"))
+        assert say(wire, "SELECT count(*) FROM orders", "TABLE plain")[-2:] == ["SELECT 0", "I"]
+    rig.link.losses.remove(cursor)
+    assert cursor.times == 0
+
+
+@slow
+def test_a_request_that_has_written_nothing_needs_no_standby(rig: Rig) -> None:
+    requests = ("BEGIN; SELECT 1; COMMIT", "EXPLAIN TABLE orders", "COPY orders TO STDOUT")
+    with rig.wire() as wire:
+        say(wire, "SELECT 1")
+        await_standbys(rig, "nobody")
+        for sql in requests:
+            assert "08007" not in say(wire, sql), sql
+
+
+@slow
+@pytest.mark.parametrize("step", ["PREPARE TRANSACTION 'p'", "COMMIT PREPARED 'p'"])
+def test_each_step_of_a_two_phase_commit_is_confirmed(rig: Rig, step: str) -> None:
+    """Neither step moves the end of a snapshot."""
+    is_first = step.startswith("PREPARE")
+    with rig.wire() as wire:
+        say(wire, "DO 'BEGIN SET client_min_messages = error; END'", "BEGIN", ORDER)
+        if not is_first:
+            say(wire, "PREPARE TRANSACTION 'p'", ORDER)
+        await_standbys(rig, "nobody")
+        wire.send(query(step))
+        answer = cancel_waits(rig, wire)
+    await_standbys(rig, "")
+    if is_first:
+        rig.server.sql("ROLLBACK PREPARED 'p'")
+    assert answer[-2:] == ["08007", "I"]
+
+
+@slow
+@pytest.mark.parametrize(("end", "status"), [("COMMIT", "I"), ("COMMIT AND CHAIN", "T")])
+def test_a_cancel_that_hits_the_commit_of_the_proxy_fails_no_request(rig: Rig, end: str, status: str) -> None:
+    rig.server.sql(
+        "ALTER ROLE app SET synchronous_commit = local; CREATE SEQUENCE tries; GRANT ALL ON tries TO app",
+        "ALTER FUNCTION pg_logical_emit_message(bool, text, text) RENAME TO real_emit",
+        "CREATE FUNCTION pg_catalog.pg_logical_emit_message(bool, text, text) RETURNS void LANGUAGE plpgsql"
+        " AS $$BEGIN IF nextval('public.tries') = 1 THEN RAISE query_canceled; END IF; END$$",
+    )
+    try:
+        await_standbys(rig, "nobody")
+        with rig.wire() as wire:
+            assert say(wire, f"BEGIN; {ORDER}; {end}")[-2:] == ["COMMIT", status]
+        assert rig.value("SELECT last_value FROM tries") == 2
+    finally:
+        await_standbys(rig, "")
+        rig.server.sql(
+            "DROP FUNCTION pg_logical_emit_message(bool, text, text)",
+            "ALTER FUNCTION real_emit RENAME TO pg_logical_emit_message",
+        )
+
+
+def run(*statements: str) -> bytes:
+    """Build the messages that run the statements, without a Sync."""
+    return b"".join(parse(sql) + bind() + execute() for sql in statements)
+
+
+@slow
+@pytest.mark.parametrize(
+    ("group", "status"),
+    [
+        pytest.param(run("BEGIN", ORDER, "COMMIT", "SELECT 1 / 0"), "I", id="error"),
+        pytest.param(run("BEGIN", ORDER, "COMMIT", "BEGIN", "SELECT 1 / 0", "COMMIT"), "E", id="failed_block"),
+        pytest.param(run(f"DO $$BEGIN {ORDER}; COMMIT; END$$", "BEGIN"), "T", id="inner_commit"),
+    ],
+)
+def test_what_follows_a_commit_in_its_group_hides_nothing(rig: Rig, group: bytes, status: str) -> None:
+    rig.create(TRIGGER)
+    with rig.wire() as wire:
+        await_standbys(rig, "nobody")
+        wire.send(group, SYNC)
+        assert cancel_waits(rig, wire)[-2:] == ["08007", status]
+
+
+@slow
+def test_a_commit_that_is_answered_before_its_group_goes_on_is_confirmed(rig: Rig) -> None:
+    rig.create(TRIGGER)
+    with rig.wire() as wire:
+        say(wire, "BEGIN", ORDER)
+        await_standbys(rig, "nobody")
+        wire.send(run("COMMIT"), FLUSH)
+        until_blocking(lambda: rig.rows(WAITS), "the commit waits")
+        assert words([wire.next() for _ in range(3)]) == ["1", "2", "COMMIT"]
+        wire.send(run("BEGIN"), SYNC)
+        assert cancel_waits(rig, wire)[-2:] == ["08007", "T"]
 
 
 def test_a_slow_write_is_a_success(rig: Rig) -> None:

@@ -23,6 +23,7 @@ QUERIES = (
     "INSERT INTO seats VALUES (",
     "INSERT INTO orders (run) VALUES (warn()) RETURNING current_query() -- end",
     "INSERT INTO orders DEFAULT VALUES RETURNING now() = statement_timestamp()",
+    "SELECT name, warn() FROM pg_cursors",
 )
 
 

@@ -262,6 +262,6 @@ impl Relay {
             held.server.recorder = recorder;
         }
         release_buffer(&mut said);
-        self.track_request(way != RequestForm::Query);
+        self.track_request(way != RequestForm::Query, false);
     }
 }

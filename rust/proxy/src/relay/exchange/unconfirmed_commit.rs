@@ -25,7 +25,11 @@ impl Relay {
             self.set_unconfirmed(UnconfirmedCommit::Told);
             self.send_own_answer(&write_unconfirmed_error());
             self.track_error();
+            self.forget_told_commit();
         } else if !is_ready {
+            if let FromServer::CommandComplete(tag) = message {
+                self.track_tag(tag);
+            }
             if let FromServer::Error(report) = message {
                 self.count_error(report);
                 self.track_error();
