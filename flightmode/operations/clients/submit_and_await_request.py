@@ -93,13 +93,13 @@ async def submit_and_wait(
     return outcome
 
 
-async def await_all_requests(asked: Iterable[Awaitable[None]]) -> None:
+async def await_all_requests(asked: Iterable[Awaitable[object]]) -> None:
     """Await all requests, so that one node that is down doesn't stop the others.
 
     Raises the first failure, with the messages of the others added.
     """
     ended = await asyncio.gather(*asked, return_exceptions=True)
-    failures = [each for each in ended if each is not None]
+    failures = [each for each in ended if isinstance(each, BaseException)]
     if not failures:
         return
     if isinstance(failures[0], FlightmodeError):
