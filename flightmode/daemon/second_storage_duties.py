@@ -29,7 +29,8 @@ from flightmode.steward.backups.copy_to_second_storage import (
     SecondStorageAccess,
     SecondStorageProgress,
 )
-from flightmode.steward.duty import Duty, DutyPlacement
+from flightmode.steward.backups.first_backup_to_second_storage import SecondStorageStart
+from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.store.port import Store
 
 if TYPE_CHECKING:
@@ -93,7 +94,15 @@ def build_copying_duties(
     )
     wal = SecondWalDuty(archive, place, second.place.archive_every_s, progress)
     history = SecondHistoryDuty(access, partial(read_full_ancestry, first), schedule, progress)
+    write_to_first = partial(PgBackRest(first).write_test_file, server.name)
+    start = SecondStorageStart(PgBackRest(second), partial(read_full_ancestry, first), write_to_first)
+
+    async def fill_history(context: DutyContext) -> None:
+        if await start.back_up_if_needed(context):
+            progress.has_changed = True
+        await history.work(context)
+
     return (
         Duty(SECOND_DUTY, DutyPlacement.LEADER, 5.0, wal.work, alone=partial(run_alone, archive.work_without_etcd)),
-        Duty(copy_to_second_storage.NAME, DutyPlacement.LEADER, 5.0, history.work),
+        Duty(copy_to_second_storage.NAME, DutyPlacement.LEADER, 5.0, fill_history),
     )

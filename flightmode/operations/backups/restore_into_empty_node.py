@@ -28,7 +28,7 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Store
 
 _REPAIR_FIRST: Final = (
-    "new backups need a first storage that works: check it with `flightmode backup list`. If it is gone for good, "
+    "planned backups need a first storage that works: check it with `flightmode backup list`. If it is gone for good, "
     "make the second one the first now: flightmode explain storage-is-gone"
 )
 

@@ -1,0 +1,84 @@
+"""The second storage becomes the first, or stands in for one that has never worked."""
+
+import time
+from dataclasses import replace
+
+import pytest
+
+from flightmode.errors import ArchiveError
+from flightmode.model.backup_archive import ARCHIVE_DUTY, BackupKind, WalReport
+from flightmode.model.stanza import ClusterOrigin
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
+from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.postgres.restore.run_superuser_queries import query_catalogs
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.pgbackrest_settings import ArchiveConfig
+from tests.integration.test_second_storage import _list_labels, _locate, _Steward, pytestmark, steward
+
+__all__ = ["pytestmark", "steward"]
+
+
+async def write_note(steward: _Steward, word: str) -> float:
+    """Commit a row, finish its segment, and return a moment after it."""
+    await steward.primary.sql("CREATE TABLE IF NOT EXISTS notes (id serial, word text)")
+    await steward.primary.sql("INSERT INTO notes (word) VALUES (%s)", word)
+    after_s = time.time()
+    await steward.finish_segment()
+    return after_s
+
+
+async def restore_notes(steward: _Steward, storage: ArchiveConfig, wall_s: float | None) -> list[str]:
+    own = steward.primary.config
+    scratch = ScratchServer(own, own.data_dir.with_name("restored"))
+    nobody = LocalWal(replace(own, socket_dir=own.data_dir.parent))
+    try:
+        await NodeRestore(PgBackRest(storage), nobody, scratch, ignore_progress).start_scratch_server(wall_s)
+        copy = replace(own, socket_dir=scratch.room)
+        return [word for (word,) in await query_catalogs(copy, "postgres", "SELECT word FROM public.notes ORDER BY id")]
+    finally:
+        await scratch.remove()
+
+
+async def test_a_swap_keeps_every_moment_and_both_storages_go_on(steward: _Steward) -> None:
+    labels = [await steward.back_up()]
+    early_s = await write_note(steward, "early")
+    await steward.store_wal_in_first()
+    await steward.copy_history()
+    await steward.store_wal_in_second()
+    await write_note(steward, "only in the old storage")
+    await steward.store_wal_in_first()
+
+    steward.first, steward.second = replace(steward.second, is_second=False), replace(steward.first, is_second=True)
+    steward.restart()
+    await write_note(steward, "late")
+    await steward.store_wal_in_first()
+    stored: WalReport = steward.published[ARCHIVE_DUTY]
+    assert (stored.problem, stored.gaps, stored.sought, stored.emptied_wall_s) == (None, (), (), None)
+    assert await restore_notes(steward, steward.first, None) == ["early", "only in the old storage", "late"]
+    assert await restore_notes(steward, steward.first, early_s) == ["early"]
+
+    labels.append(await steward.back_up(BackupKind.INCREMENTAL))
+    await steward.copy_history()
+    assert await _list_labels(steward.first) == await _list_labels(steward.second) == labels
+
+
+async def test_a_cluster_from_backups_uses_the_second_storage_while_the_first_is_gone(steward: _Steward) -> None:
+    ancestry = (ClusterOrigin("main"), ClusterOrigin("main--20261221T140307Z", 2.0, 1.0))
+    (steward.primary.config.data_dir / stanza_ancestry_file.NAME).write_text(stanza_ancestry_file.dump(ancestry))
+    await steward.primary.sql("SELECT pg_create_physical_replication_slot('kept', true)")
+    first = _locate(steward.first, "")
+    first.chmod(0)
+    for work in (steward.store_wal_in_first, steward.copy_history):
+        with pytest.raises(ArchiveError):
+            await work()
+    await write_note(steward, "without the first")
+    assert (await steward.store_wal_in_second()).newest_backup is not None
+    assert await restore_notes(steward, steward.second, None) == ["without the first"]
+
+    first.chmod(0o700)
+    label = await steward.back_up()
+    await steward.copy_history()
+    assert (await _list_labels(steward.second))[1:] == [label]
