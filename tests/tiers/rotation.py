@@ -22,6 +22,7 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
         f"{_IN}test_rehearsals.py",
         f"{_IN}test_bad_days.py",
     ),
+    ("flightmode/witness_wal/", "rust/wal/"): (f"{_IN}test_wal_program.py",),
     ("flightmode/store/",): (
         f"{_IN}test_etcd_faults.py",
         f"{_IN}test_conformance_etcd.py",

@@ -1,0 +1,124 @@
+"""Measures one cluster for `witness.py`, and prints a line of JSON for each state of the witness.
+
+It also runs with the `flightmode` of e7cd0cbe, which has other names and no copy of the WAL.
+"""
+
+import asyncio
+import json
+import re
+import signal
+import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import psycopg
+
+from flightmode.agent.clock import SystemClock
+from flightmode.demo.cluster.cluster import DemoCluster
+
+IS_OLD = sys.argv[1:] == ["older"]
+if IS_OLD:
+    from flightmode.demo import failures as faults
+    from flightmode.demo.failures import Stage as ScenarioStage
+    from flightmode.demo.failures import rehearse as run_scenario
+    from flightmode.demo.lab.loopback import LoopbackLab
+    from flightmode.demo.load.direct import Workload as DirectWorkload
+else:
+    from chaos.direct_workload import DirectWorkload
+    from flightmode.demo import failure_scenarios as faults
+    from flightmode.demo.failure_scenarios import ScenarioStage, run_scenario
+    from flightmode.demo.lab.loopback_lab import LoopbackLab
+    from flightmode.witness_wal.commands import serve_arguments
+    from flightmode.witness_wal.fetch import find_program
+
+BIN = Path("/usr/lib/postgresql/15/bin")
+DATABASES, WITNESS = ("ams", "fra"), "wit"
+ONE_WAY_S = 0.05
+SECONDS = 6
+
+
+async def forward_late(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    loop = asyncio.get_running_loop()
+    with suppress(ConnectionError):
+        while data := await reader.read(1 << 16):
+            loop.call_later(ONE_WAY_S, lambda data=data: writer.is_closing() or writer.write(data))
+    loop.call_later(ONE_WAY_S, writer.close)
+
+
+@asynccontextmanager
+async def make_witness_distant(cluster: DemoCluster) -> AsyncIterator[None]:
+    """Move the store to the next port, behind a delay.  etcd stays near, so the figures show the WAL's share."""
+    witness, store = cluster.config.nodes[WITNESS], cluster.find_process(WITNESS, "wal")
+    store.kill()
+    await store.wait()
+    arguments = serve_arguments(cluster.config, WITNESS, witness.host)
+    arguments[arguments.index("--port") + 1] = str(witness.wal_port + 1)
+    await cluster.lab.spawn(WITNESS, [str(find_program()), *arguments], log=cluster.directory / "distant.log")
+
+    async def connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        far_reader, far_writer = await asyncio.open_connection(witness.host, witness.wal_port + 1)
+        await asyncio.gather(forward_late(reader, far_writer), forward_late(far_reader, writer))
+
+    server = await asyncio.start_server(connect, witness.host, witness.wal_port)
+    try:
+        yield
+    finally:
+        server.close()
+
+
+async def find_primary(cluster: DemoCluster) -> str:
+    for name in DATABASES:
+        async with await psycopg.AsyncConnection.connect(cluster.conninfo(name), autocommit=True) as session:
+            if await (await session.execute("SELECT pg_is_in_recovery()")).fetchone() == (False,):
+                await session.execute("CREATE TABLE IF NOT EXISTS rate (line text)")
+                return name
+    raise RuntimeError("no node is the primary")
+
+
+async def count_commits(cluster: DemoCluster) -> float:
+    """Return the commits a second of eight clients that insert one row each."""
+    options = ("--no-vacuum", "--client=8", f"--time={SECONDS}", "--file=-")
+    place, pipe = cluster.conninfo(await find_primary(cluster)), asyncio.subprocess.PIPE
+    run = await asyncio.create_subprocess_exec(BIN / "pgbench", *options, place, stdin=pipe, stdout=pipe)
+    output, _ = await run.communicate(b"INSERT INTO rate VALUES (md5(random()::text))")
+    found = re.search(rb"tps = ([\d.]+)", output)
+    if run.returncode or found is None:
+        raise RuntimeError(f"pgbench has failed: {output!r}")
+    return float(found[1])
+
+
+async def measure_case(case: str, cluster: DemoCluster) -> None:
+    figures: dict[str, Any] = {"case": case, "commits a second": await count_commits(cluster)}
+    clock = SystemClock()
+    workload = DirectWorkload({name: cluster.conninfo(name) for name in DATABASES}, clients=8, clock=clock)
+    async with workload:
+        await (workload.prepare() if IS_OLD else workload.create_tables())
+        workload.start()
+        stage = ScenarioStage(cluster, workload, clock, lambda _: None)
+        for name, fault in (("switchover", faults.SWITCHOVER), ("kill", faults.KILL), ("power", faults.POWER)):
+            result = await run_scenario(fault, stage)
+            figures[name] = result.gap_s if IS_OLD else result.write_gap_s
+        await workload.stop()
+    async with await psycopg.AsyncConnection.connect(cluster.conninfo(await find_primary(cluster))) as session:
+        await session.execute("DROP OWNED BY app")
+    print(json.dumps(figures), flush=True)
+
+
+async def measure_cluster() -> None:
+    lab = LoopbackLab((*DATABASES, WITNESS))
+    async with lab, DemoCluster(lab, BIN, guards={"crashes_max": 100}) as cluster:
+        await cluster.start()
+        await cluster.make_database()
+        await measure_case("older release" if IS_OLD else "healthy witness", cluster)
+        if not IS_OLD:
+            cluster.find_process(WITNESS, "wal").send_signal(signal.SIGSTOP)
+            await measure_case("hung witness", cluster)
+            async with make_witness_distant(cluster):
+                await measure_case("witness at 100 ms", cluster)
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    asyncio.run(measure_cluster())
