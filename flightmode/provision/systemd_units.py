@@ -314,7 +314,8 @@ def wal_store_unit(config: Config, node: str, user: str, listen_host: str) -> st
     places = locations_of(config, node)
     make = f"ExecStartPre=-/bin/mkdir -p -m 0700 {quote_argument(str(places.witness_wal_dir))}\n"
     options = _BEHIND_FIREWALL + make + render_sandbox_options((places.tls_dir,), (places.state_dir,)) + NO_PRIVILEGES
-    return _render_wal_unit("keeps a copy of the WAL", user, serve_arguments(config, node, listen_host), options)
+    arguments = [*serve_arguments(config, node, listen_host), "--crl-file", str(RETIRED)]
+    return _render_wal_unit("keeps a copy of the WAL", user, arguments, options)
 
 
 def _render_wal_unit(what: str, user: str, arguments: Iterable[str], options: str) -> str:

@@ -1,8 +1,11 @@
 """The witness's copy equals PostgreSQL's WAL, and a witness in trouble holds nothing up."""
 
 import asyncio
+import json
 import shutil
 import signal
+import socket
+import ssl
 import subprocess
 import time
 from collections.abc import Iterator
@@ -10,10 +13,13 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from postgres_servers import Server, give
+from cryptography import x509
+from postgres_servers import HOST, Server, give
 
 from flightmode.errors import WitnessWalUnavailable
 from flightmode.model.witness_wal import FetchedWal
+from flightmode.pki.app_certificates import revoke_certificate
+from flightmode.pki.authority import CertificateAuthority
 from flightmode.witness_wal.commands import directory_source
 from flightmode.witness_wal.fetch import fetch_wal
 from tests.integration.wal_program import NAME, ROW, WalRig, kill_process, read_position, read_value, start_wal_rig
@@ -165,7 +171,8 @@ def test_a_new_timeline_begins_before_its_fork_although_the_witness_was_ahead(
 
 
 @slow
-def test_a_primary_that_was_reset_to_a_snapshot_is_not_spliced(rig: WalRig) -> None:
+@pytest.mark.parametrize("term", [1, 2])
+def test_a_primary_that_was_reset_to_a_snapshot_is_not_spliced(rig: WalRig, term: int) -> None:
     begin, snapshot = read_position(rig.ams), rig.base / "snapshot"
     rig.ams.stop()
     subprocess.run(["cp", "-a", rig.ams.data, snapshot], check=True)
@@ -179,9 +186,11 @@ def test_a_primary_that_was_reset_to_a_snapshot_is_not_spliced(rig: WalRig) -> N
     snapshot.rename(rig.ams.data)
     rig.ams.start()
     rig.ams.sql("INSERT INTO orders SELECT 'other' FROM generate_series(1, 1000)")
+    rig.write_order(rig.ams, term, keep_from=begin)
     rig.start_sender(rig.ams)
     check_copy(rig, rig.ams)
     assert len(rig.list_logs()) == 2
+    assert [path.parent.name for path in rig.store_dir.glob("*/kept")] == ["0000000001"]
 
 
 @slow
@@ -189,8 +198,10 @@ def test_a_new_log_begins_if_the_primary_lacks_the_wanted_wal_or_the_secret_chan
     begin = read_position(rig.ams)
     rig.ams.sql("ALTER SYSTEM SET wal_keep_size = 0", "SELECT pg_reload_conf()", *NEXT_SEGMENT, "CHECKPOINT")
     rig.ams.sql(*NEXT_SEGMENT, "CHECKPOINT")
+    oldest = read_position(rig.ams)
+    rig.ams.sql(*NEXT_SEGMENT, *NEXT_SEGMENT)
     rig.write_order(rig.ams, keep_from=begin)
-    assert check_copy(rig, rig.ams).begin > begin
+    assert begin < check_copy(rig, rig.ams).begin <= oldest
     before = rig.list_logs()[-1]["log"]
     rig.secret.write_text("a new secret")
     until_blocking(lambda: rig.list_logs()[-1]["log"] > before, "a new log begins")
@@ -227,3 +238,43 @@ def test_only_a_database_node_s_certificate_is_admitted(rig: WalRig) -> None:
     rig.await_flush(rig.ams)
     with pytest.raises(WitnessWalUnavailable, match="does not know this certificate"):
         fetch(rig, rig.source("wit"))
+
+
+@slow
+def test_a_revoked_certificate_is_refused_although_it_has_a_node_s_name(rig: WalRig) -> None:
+    (rig.base / "ca" / "apps").mkdir(parents=True)
+    CertificateAuthority.create("shop").save(rig.base / "ca")
+    kill_process(rig.store)
+    rig.start_store("--crl-file", rig.base / "ca" / "apps" / "retired.crl")
+    rig.write_order(rig.ams)
+    rig.await_flush(rig.ams)
+    revoke_certificate(rig.base, x509.load_pem_x509_certificate((rig.base / "wit-tls" / "node.crt").read_bytes()))
+    fetch(rig)
+    revoke_certificate(rig.base, x509.load_pem_x509_certificate((rig.base / "ams-tls" / "node.crt").read_bytes()))
+    with pytest.raises(WitnessWalUnavailable, match="does not know this certificate"):
+        fetch(rig)
+
+
+def encode_control(control: object) -> bytes:
+    body = json.dumps(control).encode()
+    return b"c" + len(body).to_bytes(4) + body
+
+
+@slow
+@pytest.mark.parametrize(("ahead", "problem"), [(0, "more often than it is asked"), (1 << 30, "unexpected message")])
+def test_the_sender_leaves_a_witness_that_floods_it_or_confirms_unsent_wal(
+    rig: WalRig, ahead: int, problem: str
+) -> None:
+    kill_process(rig.store)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(rig.base / "wit-tls" / "node.crt", rig.base / "wit-tls" / "node.key")
+    begin = int(read_position(rig.ams)) >> 24 << 24
+    first, later = (
+        encode_control({"flushed": {"begin": begin, "end": begin + n, "older_logs": 0}}) for n in (0, ahead)
+    )
+    with socket.create_server((HOST, rig.port)) as listener:
+        listener.settimeout(20)
+        rig.write_order(rig.ams, keep_from=begin)
+        with context.wrap_socket(listener.accept()[0], server_side=True) as witness:
+            witness.sendall(encode_control("end") + first + later * 500)
+            until_blocking(lambda: problem in rig.read_problem(), "the sender has left")

@@ -2,18 +2,32 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::path::Path;
+
+use nix::fcntl::{posix_fadvise, PosixFadviseAdvice};
+
+#[cfg(test)]
+thread_local! {
+    /// Sees each file and directory before its sync.
+    pub static WATCHER: std::cell::Cell<fn(&File)> = const { std::cell::Cell::new(|_| ()) };
+}
 
 pub fn sync_file(file: &File) -> io::Result<()> {
     #[cfg(test)]
-    crate::tests::power_cut::record_sync(file);
-    file.sync_data()
+    WATCHER.get()(file);
+    file.sync_data().or_else(|error| {
+        // Linux now calls the unwritten pages clean, so a later flush would succeed. Drop them
+        // from its cache: the file is then read again from the disk.
+        posix_fadvise(file.as_raw_fd(), 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+        Err(error)
+    })
 }
 
 /// Makes the names in a directory durable.
 pub fn sync_directory(path: &Path) -> io::Result<()> {
     let directory = File::open(path)?;
     #[cfg(test)]
-    crate::tests::power_cut::record_sync(&directory);
+    WATCHER.get()(&directory);
     directory.sync_all()
 }

@@ -1,7 +1,7 @@
 //! `list` and `fetch`: read a store, over the network or from a copy of its directory.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,8 +12,8 @@ use crate::cipher::{read_secret, LogSecret};
 use crate::durable::{sync_directory, sync_file};
 use crate::header::{format_lsn, Header};
 use crate::log::{create_file, Log, LogReader};
-use crate::message::{Control, Inbox, Message};
-use crate::piece::Piece;
+use crate::message::{Control, Inbox, LogSummary, Message};
+use crate::piece::{Piece, MOST_WAL_BYTES};
 use crate::store::{choose_log, read_logs};
 use crate::tls::{connect_to_witness, WitnessStream};
 use crate::{invalid_data, limit_time, with_subject, Lsn};
@@ -65,19 +65,21 @@ async fn ask_witness(host: &str, port: u16, tls_dir: &Path, request: Control) ->
 
 /// Returns what the witness says that it has, the oldest log first. Only a fetch proves it.
 pub async fn list_logs(source: &Source) -> io::Result<Value> {
-    let logs = match source {
+    Ok(json!({ "logs": read_summaries(source).await? }))
+}
+
+async fn read_summaries(source: &Source) -> io::Result<Vec<LogSummary>> {
+    Ok(match source {
         Source::Directory(dir) => read_logs(dir)?.iter().map(Log::summarize).collect(),
         Source::Witness { host, port, tls_dir } => match ask_witness(host, *port, tls_dir, Control::List).await?.0 {
             Message::Control(Control::Logs(logs)) => logs,
             other => return Err(other.into_error()),
         },
-    };
-    Ok(json!({ "logs": logs }))
+    })
 }
 
-async fn open_log(options: &FetchOptions) -> io::Result<(String, Pieces)> {
-    let (log, from) = (options.log, options.from);
-    match &options.source {
+async fn open_log(source: &Source, log: Option<u64>, from: Lsn) -> io::Result<(String, Pieces)> {
+    match source {
         Source::Directory(dir) => {
             let log = choose_log(read_logs(dir)?, log)?;
             Ok((log.header_text.clone(), Pieces::Local(log.read_pieces(from))))
@@ -96,24 +98,18 @@ async fn open_log(options: &FetchOptions) -> io::Result<(String, Pieces)> {
 /// The last segment is filled with zeros: Postgres would ignore a `.partial` file without a word.
 /// If the log is damaged or the witness falls silent, `problem` says why the WAL ends early.
 pub async fn fetch_log(options: &FetchOptions) -> io::Result<Value> {
-    let (header_text, mut pieces) = open_log(options).await?;
-    let header = Header::parse(header_text.as_bytes())?;
-    let first = (pieces.read_piece().await?).ok_or_else(|| invalid_data("the witness's log has no WAL yet"))?;
-    // This proves the header too.
-    let secret = find_secret(&options.secret_files, &header_text, &first)?;
-    let begin = header.segment_start(first.start);
+    let mut log = ProvenLog::open(options, options.log, options.from).await?;
+    let header = log.header.clone();
+    let begin = log.at;
     let mut writer = SegmentWriter::create(&options.into, &header, begin)?;
-    let mut next = Ok(Some(first));
-    let problem = loop {
-        let opened = next.and_then(|piece| piece.map(|piece| open_piece(&secret, &piece, writer.end)).transpose());
-        match opened {
-            Ok(Some(wal)) => writer.append(&wal).map_err(with_subject(options.into.display()))?,
-            Ok(None) => break None,
-            Err(error) if writer.end == begin => return Err(error),
-            Err(error) => break Some(error.to_string()),
-        }
-        next = pieces.read_piece().await;
-    };
+    let mut problem = writer.copy_log(&mut log).await?;
+    if problem.is_none() && options.log.is_none() {
+        problem = match open_longer_log(options, &writer).await {
+            Ok(Some(mut longer)) => writer.copy_log(&mut longer).await?,
+            Ok(None) => None,
+            Err(error) => Some(format!("an earlier term's log can't be read: {error}")),
+        };
+    }
     writer.finish_segment()?;
     sync_directory(&options.into)?;
     Ok(json!({
@@ -125,6 +121,84 @@ pub async fn fetch_log(options: &FetchOptions) -> io::Result<Value> {
         "end": writer.end,
         "problem": problem,
     }))
+}
+
+/// Opens the log of an earlier term at the writer's end, if it has the same WAL and more.
+///
+/// Each term sends the needed WAL again. Until it has caught up, only that log has the last commits.
+async fn open_longer_log(options: &FetchOptions, writer: &SegmentWriter<'_>) -> io::Result<Option<ProvenLog>> {
+    let (header, from) = (writer.header, writer.header.segment_start(writer.end - 1));
+    let is_longer = |log: &LogSummary| {
+        let is_earlier = log.system_identifier == header.system_identifier && log.term < header.term;
+        is_earlier && log.timeline == header.timeline && log.begin <= from && log.end > writer.end
+    };
+    let logs = read_summaries(&options.source).await?;
+    let Some(longest) = logs.into_iter().filter(is_longer).max_by_key(|log| log.end) else {
+        return Ok(None);
+    };
+    let mut log = ProvenLog::open(options, Some(longest.log), from).await?;
+    if !log.header.has_same_timeline(header) || log.at != from {
+        return Ok(None);
+    }
+    let mut written = File::open(writer.dir.join(header.segment_name(from)))?;
+    while log.at < writer.end {
+        let mut ours = vec![0; (writer.end - log.at).min(MOST_WAL_BYTES as u64) as usize];
+        let Some(mut theirs) = log.read_wal().await? else {
+            return Ok(None);
+        };
+        ours.truncate(theirs.len());
+        written.read_exact(&mut ours)?;
+        if !theirs.starts_with(&ours) {
+            return Ok(None);
+        }
+        log.put_back(theirs.split_off(ours.len()));
+    }
+    Ok(Some(log))
+}
+
+/// Decrypts a log in order. It begins with a segment, and its first piece has proven its header.
+struct ProvenLog {
+    header: Header,
+    secret: LogSecret,
+    pieces: Pieces,
+    /// The position of the next WAL.
+    at: Lsn,
+    unread: Vec<u8>,
+}
+
+impl ProvenLog {
+    async fn open(options: &FetchOptions, log: Option<u64>, from: Lsn) -> io::Result<Self> {
+        let (header_text, mut pieces) = open_log(&options.source, log, from).await?;
+        let header = Header::parse(header_text.as_bytes())?;
+        let first = (pieces.read_piece().await?).ok_or_else(|| invalid_data("the witness's log has no WAL yet"))?;
+        let secret = find_secret(&options.secret_files, &header_text, &first)?;
+        let at = header.segment_start(first.start);
+        let unread = open_piece(&secret, &first, at)?;
+        Ok(Self {
+            header,
+            secret,
+            pieces,
+            at,
+            unread,
+        })
+    }
+
+    async fn read_wal(&mut self) -> io::Result<Option<Vec<u8>>> {
+        if self.unread.is_empty() {
+            let Some(piece) = self.pieces.read_piece().await? else {
+                return Ok(None);
+            };
+            self.unread = open_piece(&self.secret, &piece, self.at)?;
+        }
+        self.at += self.unread.len() as u64;
+        Ok(Some(std::mem::take(&mut self.unread)))
+    }
+
+    /// Takes back the end of what was just read.
+    fn put_back(&mut self, wal: Vec<u8>) {
+        self.at -= wal.len() as u64;
+        self.unread = wal;
+    }
 }
 
 fn find_secret(files: &[PathBuf], header_text: &str, piece: &Piece) -> io::Result<LogSecret> {
@@ -167,6 +241,17 @@ impl<'a> SegmentWriter<'a> {
         Ok(Self { dir, header, end, file })
     }
 
+    /// Returns why the log ends early, if it does.
+    async fn copy_log(&mut self, log: &mut ProvenLog) -> io::Result<Option<String>> {
+        loop {
+            match log.read_wal().await {
+                Ok(Some(wal)) => self.append(&wal).map_err(with_subject(self.dir.display()))?,
+                Ok(None) => return Ok(None),
+                Err(error) => return Ok(Some(error.to_string())),
+            }
+        }
+    }
+
     fn append(&mut self, wal: &[u8]) -> io::Result<()> {
         let file = match &mut self.file {
             Some(file) => file,
@@ -186,7 +271,7 @@ impl<'a> SegmentWriter<'a> {
         };
         // Real zeros, not a hole: PostgreSQL goes on writing here, and must not meet a full disk then.
         let missing = self.header.segment_bytes - file.metadata()?.len();
-        io::copy(&mut io::Read::take(io::repeat(0), missing), &mut file)?;
+        io::copy(&mut io::repeat(0).take(missing), &mut file)?;
         sync_file(&file)
     }
 }

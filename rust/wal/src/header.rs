@@ -63,6 +63,12 @@ impl Header {
         format!("{timeline:08X}{:08X}{low:08X}", at >> 32)
     }
 
+    /// Whether both logs claim the same WAL. A leader that starts again may get a new term.
+    pub fn has_same_timeline(&self, other: &Self) -> bool {
+        (&self.system_identifier, self.timeline, &self.history)
+            == (&other.system_identifier, other.timeline, &other.history)
+    }
+
     /// Whether a log with this header, which has reached `end`, makes an older log needless.
     ///
     /// WAL after an ordinary fork was never acknowledged. A forced failover and a restore in place
@@ -72,7 +78,7 @@ impl Header {
             return false;
         }
         if older.timeline == self.timeline {
-            return older.history == self.history && end >= older_end;
+            return self.has_same_timeline(older) && end >= older_end;
         }
         let ancestors = self.ancestors();
         let Some(index) = ancestors.iter().position(|(timeline, _)| *timeline == older.timeline) else {

@@ -157,13 +157,7 @@ impl Log {
 
     pub fn flush(&mut self) -> io::Result<()> {
         if let Some(file) = self.file.as_ref().filter(|_| !self.is_flushed) {
-            if let Err(error) = sync_file(file) {
-                // Linux now calls the unwritten pages clean, so a later flush would succeed. Drop
-                // them from its cache: the log is then read again from the disk.
-                let advice = nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED;
-                nix::fcntl::posix_fadvise(std::os::fd::AsRawFd::as_raw_fd(file), 0, 0, advice)?;
-                return Err(error);
-            }
+            sync_file(file)?;
         }
         self.is_flushed = true;
         Ok(())

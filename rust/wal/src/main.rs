@@ -5,6 +5,7 @@
 //! - `header`, `piece`, `cipher`, `message`: the formats, without I/O
 //! - `durable`, `log`, `store`: the witness's files
 //! - `tls`, `replication`: the connections to the witness and to Postgres
+//! - `start`: where a sender begins
 //! - `serve`, `send`, `fetch`: the commands
 //!
 //! docs/reference/witness-wal.md describes the formats.
@@ -23,6 +24,7 @@ mod piece;
 mod replication;
 mod send;
 mod serve;
+mod start;
 mod store;
 #[cfg(test)]
 mod tests;

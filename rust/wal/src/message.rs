@@ -2,7 +2,7 @@
 //!
 //! | the node sends | the witness answers |
 //! |---|---|
-//! | `Open` | the last `Piece` of that log, or `End` |
+//! | `Open` | the last `Piece` of that timeline, after its `Header` if that differs; or `End` |
 //! | then `Start` | `Flushed` |
 //! | then any number of `Piece` and `Keep` | `Flushed`, once for all that arrived together |
 //! | `List` | `Logs` |

@@ -15,7 +15,8 @@ use crate::serve::ServeOptions;
 pub const USAGE: &str = "\
 flightmode-wal: copies the primary's WAL to the witness, which can't read it, and fetches it back.
 
-usage: flightmode-wal serve --host HOST --port PORT --tls-dir DIR --store-dir DIR --node NAME… [--most-bytes N]
+usage: flightmode-wal serve --host HOST --port PORT --tls-dir DIR --store-dir DIR --node NAME…
+                            [--crl-file PATH] [--most-bytes N]
        flightmode-wal send  --socket PATH --user ROLE --tls-dir DIR --secret-file PATH
                             --order-file PATH --report-file PATH
        flightmode-wal list  SOURCE
@@ -67,6 +68,7 @@ fn build_command(verb: &str, given: &mut Given) -> Result<Command, Error> {
             tls_dir: given.take("tls-dir")?,
             store_dir: given.take("store-dir")?,
             nodes: given.take_all("node")?,
+            crl_file: given.take_optional("crl-file")?,
             most_bytes: given.take_optional("most-bytes")?,
         }),
         "send" => Command::Send(SendOptions {

@@ -35,7 +35,12 @@ impl Order {
                 .take(4096)
                 .read_to_end(&mut text)?,
         };
-        serde_json::from_slice(&text).map_err(|_| invalid_data(format!("{} is malformed", path.display())))
+        // The name goes to a socket that the superuser can replace with a link to another one.
+        let is_plain = |order: &Self| order.application_name.bytes().all(|one| one.is_ascii_graphic());
+        let order = serde_json::from_slice(&text).ok().filter(is_plain);
+        order
+            .map(Some)
+            .ok_or_else(|| invalid_data(format!("{} is malformed", path.display())))
     }
 
     /// Whether a connection that was made for `self` can carry out `next`.

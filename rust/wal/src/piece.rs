@@ -21,6 +21,13 @@ pub struct Piece {
     pub sealed: Vec<u8>,
 }
 
+/// The end of the witness's newest log, which a sender compares with its own WAL.
+#[derive(Debug, PartialEq, Eq)]
+pub struct LastPiece {
+    pub header_text: String,
+    pub piece: Piece,
+}
+
 impl Piece {
     pub fn end(&self) -> Lsn {
         self.start + u64::from(self.length)

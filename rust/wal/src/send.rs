@@ -9,14 +9,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::io::{ReadHalf, WriteHalf};
-use tokio::time::{interval, sleep, sleep_until, Instant, MissedTickBehavior};
+use tokio::time::{interval, sleep, sleep_until, timeout_at, Instant, MissedTickBehavior};
 
 use crate::cipher::{read_secret, LogSecret, Sealer};
 use crate::header::Header;
-use crate::message::{Control, Inbox, Message, Progress, Start};
+use crate::message::{Control, Inbox, Message, Progress};
 use crate::order::{Order, Report};
-use crate::piece::{Piece, MOST_WAL_BYTES};
+use crate::piece::{LastPiece, MOST_WAL_BYTES};
 use crate::replication::{Login, Replication, ServerReader, ServerWriter, StreamEvent};
+use crate::start::{choose_start, read_wal};
 use crate::tls::{connect_to_witness, WitnessStream};
 use crate::{invalid_data, limit_time, with_subject, Lsn};
 
@@ -55,6 +56,68 @@ struct Session {
     secret: Vec<u8>,
     /// The end of what was sent.
     sent: Cell<Lsn>,
+    /// How many answers the witness may still give. It could otherwise keep the primary busy.
+    unanswered: Cell<u64>,
+}
+
+impl Session {
+    async fn send(&self, message: Message, witness: &mut WriteHalf<WitnessStream>) -> io::Result<()> {
+        self.unanswered.set(self.unanswered.get() + 1);
+        let sent = limit_time(ANSWER_WITHIN, message.send(witness)).await;
+        sent.map_err(|error| about_witness(&self.order.borrow())(error))
+    }
+
+    /// Returns the witness's next confirmation, which must not be before `flushed`.
+    async fn receive(
+        &self,
+        inbox: &mut Inbox,
+        witness: &mut ReadHalf<WitnessStream>,
+        flushed: Lsn,
+    ) -> io::Result<Progress> {
+        let answer = limit_time(ANSWER_WITHIN, inbox.receive(witness)).await;
+        let progress = answer.and_then(|answer| match answer {
+            Message::Control(Control::Flushed(one)) if (flushed..=self.sent.get()).contains(&one.end) => {
+                let left = self.unanswered.get().checked_sub(1);
+                self.unanswered
+                    .set(left.ok_or_else(|| invalid_data("it answers more often than it is asked"))?);
+                Ok(one)
+            }
+            other => Err(other.into_error()),
+        });
+        progress.map_err(|error| about_witness(&self.order.borrow())(error))
+    }
+}
+
+/// The connection to the witness.
+struct WitnessLink {
+    inbox: Inbox,
+    from: ReadHalf<WitnessStream>,
+    to: WriteHalf<WitnessStream>,
+}
+
+impl WitnessLink {
+    async fn ask(&mut self, request: Control) -> io::Result<Message> {
+        let exchange = async {
+            Message::from(request).send(&mut self.to).await?;
+            self.inbox.receive(&mut self.from).await
+        };
+        limit_time(ANSWER_WITHIN, exchange).await
+    }
+
+    async fn open_store(&mut self, header: &Header, keep_from: Lsn) -> io::Result<Option<LastPiece>> {
+        let mut header_text = serde_json::to_string(header)?;
+        let header = header_text.clone();
+        let mut answer = self.ask(Control::Open { header, keep_from }).await?;
+        if let Message::Control(Control::Header(text)) = answer {
+            header_text = text;
+            answer = limit_time(ANSWER_WITHIN, self.inbox.receive(&mut self.from)).await?;
+        }
+        match answer {
+            Message::Piece(piece) => Ok(Some(LastPiece { header_text, piece })),
+            Message::Control(Control::End) => Ok(None),
+            other @ Message::Control(_) => Err(other.into_error()),
+        }
+    }
 }
 
 /// Why a stream has ended without an error.
@@ -121,64 +184,86 @@ impl Sender<'_> {
     async fn carry_out(&self, order: Order) -> io::Result<()> {
         let secret = read_secret(&self.options.secret_file)?;
         let witness = connect_to_witness(&self.options.tls_dir, &order.host, order.port).await;
-        let (mut from_witness, mut to_witness) = tokio::io::split(witness.map_err(about_witness(&order))?);
-        let mut server = self.connect_to_postgres(&order).await?;
-        let identity = limit_time(ANSWER_WITHIN, server.identify(order.term)).await;
-        let (header, end) = identity.map_err(with_subject(POSTGRES))?;
-        let log_secret = LogSecret::derive(&secret, &serde_json::to_vec(&header)?);
-        let (floor_term, floor) = self.floor.get();
-        let floor = if floor_term == order.term { floor } else { 0 };
-        let begin = header.segment_start(order.keep_from.max(floor).min(end));
-
-        let mut inbox = Inbox::default();
-        let open = Control::Open {
-            header: serde_json::to_string(&header)?,
-            keep_from: order.keep_from,
-        };
-        let last_piece = match ask_witness(&order, &mut inbox, &mut from_witness, &mut to_witness, open).await? {
-            Message::Piece(piece) => Some(piece),
-            Message::Control(Control::End) => None,
-            other @ Message::Control(_) => return Err(about_witness(&order)(other.into_error())),
-        };
-        let chosen = choose_start(&mut server, &header, &log_secret, last_piece, begin..end);
-        let (start, at) = limit_time(ANSWER_WITHIN, chosen)
-            .await
-            .map_err(with_subject(POSTGRES))?;
-        server.writer.leave().await;
-        match ask_witness(
-            &order,
-            &mut inbox,
-            &mut from_witness,
-            &mut to_witness,
-            Control::Start(start),
-        )
-        .await?
-        {
-            Message::Control(Control::Flushed(progress)) if progress.end == at => self.report_progress(progress),
-            other => return Err(about_witness(&order)(other.into_error())),
-        }
-
-        let (term, mut sealer) = (order.term, log_secret.create_sealer()?);
+        let (from, to) = tokio::io::split(witness.map_err(about_witness(&order))?);
+        let inbox = Inbox::default();
+        let mut link = WitnessLink { inbox, from, to };
+        let (server, header, end) = self.identify_postgres(&order).await?;
+        let at = self.start_log(&order, &secret, server, &mut link, &header, end).await?;
+        let mut sealer = LogSecret::derive(&secret, &serde_json::to_vec(&header)?).create_sealer()?;
         let session = Session {
             order: RefCell::new(order),
             header,
             secret,
             sent: Cell::new(at),
+            unanswered: Cell::new(0),
         };
         loop {
-            let streamed = self.stream(&session, &mut sealer, &mut inbox, &mut from_witness, &mut to_witness);
-            match streamed.await {
+            match self.stream(&session, &mut sealer, &mut link).await {
                 Ok(StreamEnd::NextTimeline) => (),
                 Ok(StreamEnd::Leave) => return Ok(()),
                 Err(error) => {
                     if error.kind() == io::ErrorKind::NotFound {
-                        let next = session.header.segment_start(session.sent.get()) + session.header.segment_bytes;
-                        self.floor.set((term, end.max(next)));
+                        self.raise_floor(&session, end).await?;
                     }
                     return Err(error);
                 }
             }
         }
+    }
+
+    /// Also returns the header of the server's WAL, and its end.
+    async fn identify_postgres(&self, order: &Order) -> io::Result<(Replication, Header, Lsn)> {
+        let mut server = self.connect_to_postgres(order).await?;
+        let identity = limit_time(ANSWER_WITHIN, server.identify(order.term)).await;
+        let (header, end) = identity.map_err(|error| io::Error::other(format!("{POSTGRES}: {error}")))?;
+        Ok((server, header, end))
+    }
+
+    /// Lets the witness resume or begin a log, and returns the position to send from.
+    async fn start_log(
+        &self,
+        order: &Order,
+        secret: &[u8],
+        mut server: Replication,
+        link: &mut WitnessLink,
+        header: &Header,
+        end: Lsn,
+    ) -> io::Result<Lsn> {
+        let (floor_term, floor) = self.floor.get();
+        let floor = if floor_term == order.term { floor } else { 0 };
+        let begin = header.segment_start(order.keep_from.max(floor).min(end));
+        let last_piece = link
+            .open_store(header, order.keep_from)
+            .await
+            .map_err(about_witness(order))?;
+        let chosen = choose_start(&mut server, header, secret, last_piece, begin..end);
+        let (start, at) = limit_time(ANSWER_WITHIN, chosen)
+            .await
+            .map_err(with_subject(POSTGRES))?;
+        server.writer.leave().await;
+        match link.ask(Control::Start(start)).await.map_err(about_witness(order))? {
+            Message::Control(Control::Flushed(progress)) if progress.end == at => self.report_progress(progress),
+            other => return Err(about_witness(order)(other.into_error())),
+        }
+        Ok(at)
+    }
+
+    /// Bisects for the oldest segment that the server still has. The backups may lack all after it.
+    async fn raise_floor(&self, session: &Session, end: Lsn) -> io::Result<()> {
+        let (order, size) = (session.order.borrow().clone(), session.header.segment_bytes);
+        let (mut low, mut high) = (session.sent.get() / size + 1, end / size);
+        while low < high {
+            let (middle, mut server) = (low.midpoint(high), self.connect_to_postgres(&order).await?);
+            let (timeline, _) = session.header.find_timeline(middle * size);
+            match limit_time(ANSWER_WITHIN, read_wal(&mut server, timeline, middle * size, 1)).await {
+                Ok(_) => high = middle,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => low = middle + 1,
+                Err(error) => return Err(with_subject(POSTGRES)(error)),
+            }
+            server.writer.leave().await;
+        }
+        self.floor.set((order.term, low * size));
+        Ok(())
     }
 
     fn report_progress(&self, progress: Progress) {
@@ -190,17 +275,19 @@ impl Sender<'_> {
     }
 
     /// Streams one timeline.
-    async fn stream(
-        &self,
-        session: &Session,
-        sealer: &mut Sealer,
-        inbox: &mut Inbox,
-        from_witness: &mut ReadHalf<WitnessStream>,
-        to_witness: &mut WriteHalf<WitnessStream>,
-    ) -> io::Result<StreamEnd> {
+    async fn stream(&self, session: &Session, sealer: &mut Sealer, link: &mut WitnessLink) -> io::Result<StreamEnd> {
+        let WitnessLink {
+            inbox,
+            from: from_witness,
+            to: to_witness,
+        } = link;
         let order = session.order.borrow().clone();
         let (timeline, until) = session.header.find_timeline(session.sent.get());
-        let mut server = self.connect_to_postgres(&order).await?;
+        // The witness can delay this connection until another server has the socket.
+        let (mut server, header, _) = self.identify_postgres(&order).await?;
+        if header != session.header {
+            return Ok(StreamEnd::Leave);
+        }
         let started = limit_time(ANSWER_WITHIN, server.start_stream(timeline, session.sent.get())).await;
         started.map_err(with_subject(POSTGRES))?;
         let Replication { mut reader, mut writer } = server;
@@ -212,9 +299,10 @@ impl Sender<'_> {
         };
         writer.leave().await;
         // Closing with unread answers would reset the connection, and drop the WAL that is under way.
+        let deadline = Instant::now() + RETRY_AFTER;
         while matches!(ended, Ok(StreamEnd::Leave)) && flushed < session.sent.get() {
-            match limit_time(RETRY_AFTER, inbox.receive(from_witness)).await {
-                Ok(Message::Control(Control::Flushed(progress))) if progress.end > flushed => flushed = progress.end,
+            match timeout_at(deadline, session.receive(inbox, from_witness, flushed)).await {
+                Ok(Ok(progress)) => flushed = progress.end,
                 _ => break,
             }
         }
@@ -230,14 +318,7 @@ impl Sender<'_> {
         flushed: &mut Lsn,
     ) -> io::Result<StreamEnd> {
         loop {
-            let answer = limit_time(ANSWER_WITHIN, inbox.receive(from_witness)).await;
-            let progress = answer.and_then(|answer| match answer {
-                Message::Control(Control::Flushed(one)) if (*flushed..=session.sent.get()).contains(&one.end) => {
-                    Ok(one)
-                }
-                other => Err(other.into_error()),
-            });
-            let progress = progress.map_err(|error| about_witness(&session.order.borrow())(error))?;
+            let progress = session.receive(inbox, from_witness, *flushed).await?;
             *flushed = progress.end;
             if server.confirm(progress.end).await.is_err() {
                 // The server's last message says why, and `forward_wal` is about to read it.
@@ -270,66 +351,6 @@ fn about_witness(order: &Order) -> impl FnOnce(io::Error) -> io::Error {
     with_subject(format!("the witness at {}, port {}", order.host, order.port))
 }
 
-async fn ask_witness(
-    order: &Order,
-    inbox: &mut Inbox,
-    from: &mut ReadHalf<WitnessStream>,
-    to: &mut WriteHalf<WitnessStream>,
-    request: Control,
-) -> io::Result<Message> {
-    let exchange = async {
-        Message::from(request).send(to).await?;
-        inbox.receive(from).await
-    };
-    limit_time(ANSWER_WITHIN, exchange).await.map_err(about_witness(order))
-}
-
-/// Chooses whether the witness's log goes on, and returns the position to send from.
-///
-/// It goes on only if its last piece equals the server's WAL. A machine that was reset to a snapshot
-/// writes other WAL at the same positions, in the same term and timeline.
-async fn choose_start(
-    server: &mut Replication,
-    header: &Header,
-    secret: &LogSecret,
-    last_piece: Option<Piece>,
-    wanted: std::ops::Range<Lsn>,
-) -> io::Result<(Start, Lsn)> {
-    let (begin, diverge) = (
-        (Start::Begin(wanted.start), wanted.start),
-        (Start::Diverge(wanted.start), wanted.start),
-    );
-    let Some((theirs, piece)) = last_piece.and_then(|piece| Some((secret.open(&piece).ok()?, piece))) else {
-        return Ok(begin);
-    };
-    if piece.end() > wanted.end {
-        return Ok(diverge);
-    }
-    if piece.end() < wanted.start {
-        return Ok(begin);
-    }
-    match read_wal(server, header.find_timeline(piece.start).0, piece.start, theirs.len()).await {
-        Ok(ours) if ours == theirs => Ok((Start::Resume, piece.end())),
-        Ok(_) => Ok(diverge),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(begin),
-        Err(error) => Err(error),
-    }
-}
-
-async fn read_wal(server: &mut Replication, timeline: u32, from: Lsn, length: usize) -> io::Result<Vec<u8>> {
-    server.start_stream(timeline, from).await?;
-    let mut wal = Vec::new();
-    while wal.len() < length {
-        match server.reader.take_event()? {
-            Some(StreamEvent::Wal(_, more)) => wal.extend_from_slice(more),
-            Some(_) => (),
-            None => server.reader.read_more().await?,
-        }
-    }
-    wal.truncate(length);
-    Ok(wal)
-}
-
 /// Seals and sends the server's WAL before `until`, and asks the witness for signs of life.
 async fn forward_wal(
     session: &Session,
@@ -340,7 +361,6 @@ async fn forward_wal(
 ) -> io::Result<StreamEnd> {
     let mut ticks = interval(ASK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let about = |error| about_witness(&session.order.borrow())(error);
     let (mut wal, mut next_read) = (Vec::new(), None);
     loop {
         let is_stopping = gather_wal(server, session.sent.get(), until, &mut wal).map_err(with_subject(POSTGRES))?;
@@ -354,10 +374,7 @@ async fn forward_wal(
             let room = session.header.segment_bytes - at % session.header.segment_bytes;
             let (part, later) = rest.split_at(rest.len().min(MOST_WAL_BYTES).min(room as usize));
             session.sent.set(at + part.len() as u64);
-            Message::Piece(sealer.seal(at, part))
-                .send(witness)
-                .await
-                .map_err(about)?;
+            session.send(Message::Piece(sealer.seal(at, part)), witness).await?;
             rest = later;
         }
         wal.clear();
@@ -374,7 +391,7 @@ async fn forward_wal(
             biased;
             _ = ticks.tick() => {
                 let keep = Message::from(Control::Keep(session.order.borrow().keep_from));
-                keep.send(witness).await.map_err(about)?;
+                session.send(keep, witness).await?;
             }
             read = server.read_more() => read.map_err(with_subject(POSTGRES))?,
         }

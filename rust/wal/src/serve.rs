@@ -29,6 +29,8 @@ pub struct ServeOptions {
     pub store_dir: PathBuf,
     /// The names of the database nodes. No other certificate is admitted.
     pub nodes: Vec<String>,
+    /// A revocation list in DER. It may be missing.
+    pub crl_file: Option<PathBuf>,
     pub most_bytes: Option<u64>,
 }
 
@@ -90,14 +92,20 @@ fn serve_connection(shared: &Shared, socket: TcpStream) -> io::Result<()> {
 }
 
 fn answer_request(shared: &Shared, peer: &mut Peer) -> io::Result<()> {
-    let name = (peer.stream.conn.peer_certificates()).and_then(|chain| tls::read_common_name(chain.first()?));
+    let certificate = peer.stream.conn.peer_certificates().and_then(<[_]>::first);
+    let revoked = shared
+        .options
+        .crl_file
+        .as_deref()
+        .map_or(Ok(Vec::new()), tls::read_revoked_serials)?;
+    let name = certificate.and_then(|certificate| tls::read_valid_name(certificate, &revoked));
     if !name.is_some_and(|name| shared.options.nodes.contains(&name)) {
         return Err(io::Error::other(
             "it does not know this certificate as a database node's",
         ));
     }
     match peer.receive()? {
-        Message::Control(Control::Open { header, keep_from }) => receive_wal(shared, peer, header, keep_from),
+        Message::Control(Control::Open { header, keep_from }) => receive_wal(shared, peer, &header, keep_from),
         Message::Control(Control::List) => {
             let logs = shared.read_logs()?.iter().map(Log::summarize).collect();
             peer.send(&Control::Logs(logs).into())
@@ -115,9 +123,12 @@ fn answer_request(shared: &Shared, peer: &mut Peer) -> io::Result<()> {
     }
 }
 
-fn receive_wal(shared: &Shared, peer: &mut Peer, header: String, keep_from: Lsn) -> io::Result<()> {
-    let (writer, last_piece) = shared.lock_store().open(header, keep_from)?;
-    peer.send(&last_piece.map_or(Control::End.into(), Message::Piece))?;
+fn receive_wal(shared: &Shared, peer: &mut Peer, header: &str, keep_from: Lsn) -> io::Result<()> {
+    let (writer, last_piece) = shared.lock_store().open(header.to_owned(), keep_from)?;
+    if let Some(last) = last_piece.as_ref().filter(|last| last.header_text != header) {
+        peer.send(&Control::Header(last.header_text.clone()).into())?;
+    }
+    peer.send(&last_piece.map_or(Control::End.into(), |last| Message::Piece(last.piece)))?;
     match peer.receive()? {
         Message::Control(Control::Start(start)) => shared.lock_store().start(&writer, start)?,
         other => return Err(other.into_error()),

@@ -9,7 +9,7 @@ use nix::sys::statvfs::statvfs;
 use crate::header::Header;
 use crate::log::{Log, UNFINISHED};
 use crate::message::{Progress, Start};
-use crate::piece::Piece;
+use crate::piece::{LastPiece, Piece};
 use crate::{with_subject, Lsn};
 
 /// This much of the disk stays free for etcd, or a tenth of a small disk.
@@ -43,11 +43,11 @@ impl Store {
         }
     }
 
-    /// Makes the caller the only writer. Also returns the last piece, if its log is the newest.
+    /// Makes the caller the only writer. Also returns the newest log's end, if that is on the caller's timeline.
     ///
     /// It reads the logs again. That repairs what a failed write has left, and notices a log that
     /// a person has removed.
-    pub fn open(&mut self, header_text: String, keep_from: Lsn) -> io::Result<(Writer, Option<Piece>)> {
+    pub fn open(&mut self, header_text: String, keep_from: Lsn) -> io::Result<(Writer, Option<LastPiece>)> {
         let header = Header::parse(header_text.as_bytes())?;
         self.logs = read_logs(&self.dir).inspect_err(|_| self.writer += 1)?;
         let is_of_cluster = |log: &&Log| log.header.system_identifier == header.system_identifier;
@@ -62,16 +62,34 @@ impl Store {
         self.writer += 1;
         remove_unfinished(&self.dir)?;
         self.reopen_newest()?;
-        // A full store must get room again. Another timeline's WAL stays: it may have lost commits.
-        let is_on_timeline = |log: &Log| header.supersedes(Lsn::MAX, &log.header, log.end()) && !log.is_kept();
-        for log in self.logs.iter_mut().filter(|log| is_on_timeline(log)) {
-            log.trim(keep_from)?;
+        if self.check_room(RESUME_AT).is_err() {
+            self.make_room(&header, keep_from)?;
+            self.check_room(RESUME_AT)?;
         }
-        self.check_room(RESUME_AT)?;
-        let same = self.logs.last().filter(|log| log.header_text == header_text);
-        let last_piece = same.and_then(|log| log.last_piece.clone());
+        let newest = self.logs.last().filter(|log| log.header.has_same_timeline(&header));
+        let last_piece = newest.and_then(|log| {
+            let (header_text, piece) = (log.header_text.clone(), log.last_piece.clone()?);
+            Some(LastPiece { header_text, piece })
+        });
         let number = self.writer;
         Ok((Writer { number, header_text }, last_piece))
+    }
+
+    /// Only a full store does this before the sender has compared the newest log with its own WAL.
+    ///
+    /// Another timeline's WAL stays: it may have lost commits.
+    fn make_room(&mut self, header: &Header, keep_from: Lsn) -> io::Result<()> {
+        self.remove_needless_logs()?;
+        // A term that sends the WAL again must not need twice the room. A fetch joins the two logs.
+        if let Some((newest, older)) = self.logs.split_last_mut() {
+            let is_repeated = |log: &&mut Log| log.header.has_same_timeline(&newest.header) && !log.is_kept();
+            for log in older.iter_mut().filter(is_repeated) {
+                log.trim(newest.end().saturating_sub(1))?;
+            }
+        }
+        let is_on_timeline = |log: &Log| header.supersedes(Lsn::MAX, &log.header, log.end()) && !log.is_kept();
+        let mut logs = self.logs.iter_mut().filter(|log| is_on_timeline(log));
+        logs.try_for_each(|log| log.trim(keep_from))
     }
 
     fn reopen_newest(&mut self) -> io::Result<()> {
@@ -112,6 +130,11 @@ impl Store {
         let newest = self.written_log(writer)?;
         newest.flush()?;
         newest.trim(keep_from)?;
+        self.remove_needless_logs()
+    }
+
+    /// The newest log must be flushed.
+    fn remove_needless_logs(&mut self) -> io::Result<()> {
         while let Some(index) = self.find_needless_log() {
             self.logs.remove(index).remove()?;
         }
@@ -178,9 +201,9 @@ pub fn read_logs(dir: &Path) -> io::Result<Vec<Log>> {
     list_numbers(dir)?.into_iter().map(read).collect()
 }
 
-/// The log with this number, or the newest.
+/// The log with this number, or the newest that has WAL.
 pub fn choose_log(logs: Vec<Log>, number: Option<u64>) -> io::Result<Log> {
-    let found = (logs.into_iter()).rfind(|log| number.is_none_or(|number| number == log.number));
+    let found = (logs.into_iter()).rfind(|log| number.map_or(log.last_piece.is_some(), |number| number == log.number));
     found.ok_or_else(|| io::Error::other("the witness has no such log of WAL"))
 }
 

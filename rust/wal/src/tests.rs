@@ -1,7 +1,8 @@
 //! The tests that need no Postgres, and what they share. `test_wal_program.py` has the others.
 
+mod fetching;
 mod formats;
-pub mod power_cut;
+mod power_cut;
 mod store_rules;
 
 use std::path::PathBuf;

@@ -12,7 +12,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::{invalid_data, limit_time};
+use crate::{invalid_data, limit_time, with_subject};
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 
@@ -61,8 +61,23 @@ pub async fn connect_to_witness(dir: &Path, host: &str, port: u16) -> io::Result
     limit_time(CONNECT_WITHIN, connect).await
 }
 
-pub fn read_common_name(certificate: &CertificateDer) -> Option<String> {
+/// The serial numbers in a revocation list. A missing file has none.
+pub fn read_revoked_serials(path: &Path) -> io::Result<Vec<Vec<u8>>> {
+    let bytes = match std::fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        read => read.map_err(with_subject(path.display()))?,
+    };
+    let malformed = |_| invalid_data(format!("{} is no revocation list", path.display()));
+    let (_, list) = x509_parser::parse_x509_crl(&bytes).map_err(malformed)?;
+    Ok(list
+        .iter_revoked_certificates()
+        .map(|one| one.raw_serial().to_vec())
+        .collect())
+}
+
+/// The common name of a certificate, unless it is revoked.
+pub fn read_valid_name(certificate: &CertificateDer, revoked: &[Vec<u8>]) -> Option<String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let name = parsed.subject().iter_common_name().next()?.as_str().ok()?;
-    Some(name.to_owned())
+    (!revoked.iter().any(|serial| serial == parsed.raw_serial())).then(|| name.to_owned())
 }

@@ -50,7 +50,7 @@ def test_only_the_database_nodes_reach_the_store() -> None:
     files = written(planned("wit", BARE))
     assert "ip saddr { 10.0.0.1, 10.0.0.2 } tcp dport { 8010 } accept\n    tcp dport { 8010 } drop\n" in files[_RULES]
     assert "--host 10.0.0.3 " in files[f"{UNITS}/{WAL_STORE}"]
-    assert "--node ams --node fra\n" in files[f"{UNITS}/{WAL_STORE}"]
+    assert "--node ams --node fra --crl-file /etc/flightmode/etcd-tls/retired.crl\n" in files[f"{UNITS}/{WAL_STORE}"]
     assert "--host 0.0.0.0 " in written(planned("wit", replace(BARE, behind_nat=True)))[f"{UNITS}/{WAL_STORE}"]
 
 

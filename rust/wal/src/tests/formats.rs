@@ -11,6 +11,7 @@ use super::{build_header, build_piece, check_pieces, write_log, Scratch, SEGMENT
 use crate::cipher::LogSecret;
 use crate::header::Header;
 use crate::message::{Control, Inbox, Message, Progress, Start};
+use crate::order::Order;
 use crate::piece::Piece;
 use crate::store::{read_logs, Store};
 
@@ -137,4 +138,17 @@ fn a_damaged_file_gives_only_true_pieces() {
 fn a_witness_can_t_put_control_characters_on_a_terminal() {
     let error = Message::from(Control::Refused("a\x1b[2Jb\n".into())).into_error();
     assert_eq!(error.to_string(), "a[2Jb");
+}
+
+#[test]
+fn an_order_can_t_put_lines_on_a_socket() {
+    let dir = Scratch::create();
+    let path = dir.0.join("order");
+    for (name, is_valid) in [("flightmode_wit-2", true), ("a\nstop\n", false), ("a\0user\0b", false)] {
+        let order = serde_json::json!({
+            "term": 1, "host": "wit", "port": 1, "application_name": name, "keep_from": 0, "is_awaited": false
+        });
+        fs::write(&path, order.to_string()).unwrap();
+        assert_eq!(Order::read(&path).is_ok(), is_valid, "{name:?}");
+    }
 }

@@ -12,6 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::{build_header, build_piece, check_pieces, write_log, Scratch, QUARTER, SEGMENT};
+use crate::durable::WATCHER;
 use crate::message::Start;
 use crate::store::{read_logs, Store};
 use crate::Lsn;
@@ -50,7 +51,7 @@ fn path_of(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
-pub fn record_sync(file: &File) {
+fn record_sync(file: &File) {
     with_disk(|disk| {
         disk.cut_power();
         let inode = disk.remember(&path_of(file));
@@ -137,6 +138,7 @@ fn write_two_terms(store: &mut Store) {
 #[test]
 fn all_that_was_confirmed_survives_a_power_cut_and_the_store_goes_on() {
     let dir = Scratch::create();
+    WATCHER.set(record_sync);
     DISK.set(Some(Disk {
         root: dir.0.clone(),
         ..Disk::default()

@@ -48,7 +48,7 @@ fn a_full_store_refuses_until_a_trim_has_made_room() {
     assert_eq!(refused.kind(), ErrorKind::StorageFull);
     assert!(store.open(header.clone(), SEGMENT - 1).is_err());
     let (_, last_piece) = store.open(header, SEGMENT).unwrap();
-    assert_eq!(last_piece, Some(build_piece(7 * QUARTER)));
+    assert_eq!(last_piece.map(|last| last.piece), Some(build_piece(7 * QUARTER)));
 }
 
 #[test]
@@ -124,6 +124,38 @@ fn a_new_leader_trims_nothing_after_a_forced_fork() {
     let dir = Scratch::create();
     let mut store = Store::new(&dir.0, None);
     write_log(&mut store, &build_header(1, 1, ""), Start::Begin(0), 4 * SEGMENT);
-    store.open(build_header(2, 3, "1\t0/100000\tx\n"), 3 * SEGMENT).unwrap();
+    let mut full = Store::new(&dir.0, Some(1));
+    assert!(full.open(build_header(2, 3, "1\t0/100000\tx\n"), 3 * SEGMENT).is_err());
     assert_eq!(read_logs(&dir.0).unwrap()[0].begin(), 0);
+}
+
+#[test]
+fn a_new_term_gets_the_last_piece_to_compare_before_anything_is_trimmed() {
+    let dir = Scratch::create();
+    let mut store = Store::new(&dir.0, None);
+    write_log(&mut store, &build_header(1, 1, ""), Start::Begin(0), 4 * SEGMENT);
+    let (_, last_piece) = store.open(build_header(2, 1, ""), 3 * SEGMENT).unwrap();
+    assert_eq!(last_piece.unwrap().header_text, build_header(1, 1, ""));
+    assert_eq!(read_logs(&dir.0).unwrap()[0].begin(), 0);
+}
+
+#[test]
+fn a_full_store_drops_a_needless_log() {
+    let dir = Scratch::create();
+    let mut store = Store::new(&dir.0, Some(8 * 104));
+    write_log(&mut store, &build_header(1, 1, ""), Start::Begin(0), SEGMENT);
+    write_log(&mut store, &build_header(2, 1, ""), Start::Begin(0), SEGMENT);
+    store.open(build_header(2, 1, ""), 0).unwrap();
+    assert_eq!(list_terms(&dir), [2]);
+}
+
+#[test]
+fn a_full_store_drops_what_the_newest_log_has_repeated() {
+    let dir = Scratch::create();
+    let mut store = Store::new(&dir.0, Some(20 * 104));
+    write_log(&mut store, &build_header(1, 1, ""), Start::Begin(0), 3 * SEGMENT);
+    write_log(&mut store, &build_header(2, 1, ""), Start::Begin(0), 2 * SEGMENT);
+    store.open(build_header(2, 1, ""), 0).unwrap();
+    let older = &read_logs(&dir.0).unwrap()[0];
+    assert_eq!((older.begin(), older.end()), (SEGMENT, 3 * SEGMENT));
 }
