@@ -72,7 +72,7 @@ class Backup(BackupStorage):
         ge=10,
         le=3600,
         description="The write-ahead log (WAL) is archived at least this often. If all database "
-        "nodes are lost at once, you lose at most this many seconds of changes.",
+        "nodes and the witness are lost at once, you lose at most this many seconds of changes.",
     )
     full_every_days: float = seconds_field(7, 0.01, 366, "Days between two full backups.")
     every_hours: float = seconds_field(24, 0.1, 8784, "Hours between two backups of any kind.")

@@ -62,8 +62,8 @@ class NodeSettings(Section):
 
     kind: NodeKind = Field(
         default=NodeKind.DATABASE,
-        description="`database` runs PostgreSQL. `witness` is a small machine that only votes, as "
-        "a tie-breaker for the other two. Ideally it runs at another provider.",
+        description="`database` runs PostgreSQL. `witness` is a small machine that votes as a tie-breaker, "
+        "and keeps an encrypted copy of the newest WAL. Ideally it runs at another provider.",
     )
     host: str = Field(
         min_length=1,
