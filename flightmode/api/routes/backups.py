@@ -9,6 +9,7 @@ from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.backup.deletion_protection_verdict import judge_protection_report
 from flightmode.backup.describe_page_damage import current_page_reports, describe_page_damage
 from flightmode.backup.restorable_periods import last_rehearsal, reported_branches, restorable_spans, usable_backups
+from flightmode.backup.second_storage_lag import describe_second_storage_lag
 from flightmode.backup.verification_schedule import describe_unreadable
 from flightmode.backup.wal_gaps import describe_reported_damage
 from flightmode.model.backup_archive import (
@@ -108,6 +109,7 @@ class SecondStorageStatus(ApiAnswer):
         description="When it last had all that the first storage had, with the older history; null: never yet."
     )
     problem: str | None = Field(description="Why the last attempt to copy failed.")
+    stale: str | None = Field(default=None, description="Says what it lacks (FM920); null: it is up to date.")
     place: str | None = Field(default=None, description="Names this storage.")
     rehearsed_wall_s: float | None = Field(default=None, description="When it was last rehearsed; null: never.")
     rehearsal_took_s: float | None = None
@@ -217,12 +219,12 @@ async def build_backups_answer(store: Store, cluster: str, wall_s: float) -> Bac
         backup_duty=_build_duty_status(BackupRequest, taken, cluster, BACKUP_DUTY),
         rehearsal_duty=_build_duty_status(RehearsalRequest, taken, cluster, REHEARSAL_DUTY),
         place=place,
-        second=_build_second_status(taken, cluster, tried),
+        second=_build_second_status(taken, cluster, tried, wall_s),
     )
 
 
 def _build_second_status(
-    taken: StoreSnapshot, cluster: str, tried: RehearsalReport | None
+    taken: StoreSnapshot, cluster: str, tried: RehearsalReport | None, wall_s: float
 ) -> SecondStorageStatus | None:
     report = codec.load_from_snapshot(SecondStorageReport, taken, keys.duty_report(cluster, SECOND_DUTY))
     if report is None:
@@ -235,6 +237,7 @@ def _build_second_status(
         newest_wall_s=report.newest_wall_s,
         complete_wall_s=report.complete_wall_s,
         problem=report.problem,
+        stale=describe_second_storage_lag(report, wall_s),
         place=report.place,
         rehearsed_wall_s=None if last is None else last.wall_s,
         rehearsal_took_s=None if last is None else last.took_s,

@@ -33,6 +33,7 @@ def are_customers_affected(status: Status) -> bool:
 def list_concerns(status: FullStatus) -> list[str]:
     """List what keeps the cluster from being green.  Empty if it is green."""
     stewards = _list_backup_concerns(status.backups) if status.backups is not None else []
+    stewards += _list_second_storage_concerns((status.backups or {}).get("second") or {})
     stewards += ["the state of the backups is unknown"] if status.backups_unknown is not None else []
     stewards += [f"the steward of {node} could not alert anyone" for node in status.mute]
     stewards += [text for state, text, _ in describe_outdated(status) if state != REPLACED]
@@ -58,13 +59,17 @@ _LATE_S: Final = 600.0
 """Ten times the default interval at which changes are archived."""
 
 
+def _list_second_storage_concerns(second: dict[str, Any]) -> list[str]:
+    if second.get("rehearsal_problem") is not None:
+        return ["the second storage could not be restored"]
+    return [] if second.get("stale") is None else [second["stale"]]
+
+
 def _list_backup_concerns(found: dict[str, Any]) -> list[str]:
     if found.get("damage") is not None:
         return ["the database has damaged pages"]
     if found.get("wal_damage") is not None:
         return ["stored WAL is missing or damaged"]
-    if (found.get("second") or {}).get("rehearsal_problem") is not None:
-        return ["the second storage could not be restored"]
     if found["newest_wall_s"] is None:
         return ["there is no backup yet"]
     if found["rehearsal_problem"] is not None:
