@@ -10,6 +10,7 @@ import subprocess
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -255,9 +256,47 @@ def test_a_revoked_certificate_is_refused_although_it_has_a_node_s_name(rig: Wal
         fetch(rig)
 
 
+@slow
+def test_the_sender_follows_a_new_term_and_rests_without_an_order(rig: WalRig) -> None:
+    rig.write_order(rig.ams)
+    rig.await_flush(rig.ams)
+    rig.write_order(rig.ams, term=2)
+    until_blocking(lambda: [log["term"] for log in rig.list_logs()], "the logs", equals=[2])
+    (rig.base / "order.json").unlink()
+    until_blocking(lambda: read_value(rig.ams, f"SELECT count(*) {ROW}"), "the walsenders", equals=0)
+
+
 def encode_control(control: object) -> bytes:
     body = json.dumps(control).encode()
     return b"c" + len(body).to_bytes(4) + body
+
+
+def encode_flushed(end: int) -> bytes:
+    return encode_control({"flushed": {"begin": 0, "end": end, "older_logs": 0}})
+
+
+@contextmanager
+def play_witness(rig: WalRig) -> Iterator[tuple[ssl.SSLSocket, int]]:
+    """Take the store's place until the sender has sent WAL.  Also yield where that begins."""
+    kill_process(rig.store)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(rig.base / "wit-tls" / "node.crt", rig.base / "wit-tls" / "node.key")
+    begin = int(read_position(rig.ams)) >> 24 << 24
+    with socket.create_server((HOST, rig.port)) as listener:
+        listener.settimeout(20)
+        rig.write_order(rig.ams, keep_from=begin)
+        with context.wrap_socket(listener.accept()[0], server_side=True) as witness:
+            witness.sendall(encode_control("end") + encode_flushed(begin))
+            while not (record := witness.recv(1 << 16)).startswith(b"p"):
+                assert record, "the sender has left"
+            yield witness, begin
+
+
+@slow
+def test_wal_that_is_sent_but_unflushed_is_not_confirmed(rig: WalRig) -> None:
+    with play_witness(rig) as (witness, begin):
+        witness.sendall(encode_flushed(begin))
+        until_blocking(lambda: read_value(rig.ams, f"SELECT max(flush_lsn) - '0/0' {ROW}"), "confirmed", equals=begin)
 
 
 @slow
@@ -265,16 +304,6 @@ def encode_control(control: object) -> bytes:
 def test_the_sender_leaves_a_witness_that_floods_it_or_confirms_unsent_wal(
     rig: WalRig, ahead: int, problem: str
 ) -> None:
-    kill_process(rig.store)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(rig.base / "wit-tls" / "node.crt", rig.base / "wit-tls" / "node.key")
-    begin = int(read_position(rig.ams)) >> 24 << 24
-    first, later = (
-        encode_control({"flushed": {"begin": begin, "end": begin + n, "older_logs": 0}}) for n in (0, ahead)
-    )
-    with socket.create_server((HOST, rig.port)) as listener:
-        listener.settimeout(20)
-        rig.write_order(rig.ams, keep_from=begin)
-        with context.wrap_socket(listener.accept()[0], server_side=True) as witness:
-            witness.sendall(encode_control("end") + first + later * 500)
-            until_blocking(lambda: problem in rig.read_problem(), "the sender has left")
+    with play_witness(rig) as (witness, begin):
+        witness.sendall(encode_flushed(begin + ahead) * 250)
+        until_blocking(lambda: problem in rig.read_problem(), "the sender has left")

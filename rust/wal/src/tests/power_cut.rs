@@ -135,6 +135,17 @@ fn write_two_terms(store: &mut Store) {
     }
 }
 
+/// A process is killed before its flush. The next one confirms that WAL without writing any.
+fn resume_after_kill(dir: &Path) {
+    let (mut killed, header) = (Store::new(dir, None), build_header(2, 1, ""));
+    let writer = write_log(&mut killed, &header, Start::Resume, 0);
+    let at = killed.flush(&writer).unwrap().end;
+    killed.append(&writer, build_piece(at)).unwrap();
+    write_log(&mut Store::new(dir, None), &header, Start::Resume, 0);
+    with_disk(|disk| disk.promise.end = at + QUARTER);
+    with_disk(Disk::cut_power);
+}
+
 #[test]
 fn all_that_was_confirmed_survives_a_power_cut_and_the_store_goes_on() {
     let dir = Scratch::create();
@@ -144,6 +155,7 @@ fn all_that_was_confirmed_survives_a_power_cut_and_the_store_goes_on() {
         ..Disk::default()
     }));
     write_two_terms(&mut Store::new(&dir.0, None));
+    resume_after_kill(&dir.0);
     let cuts = DISK.take().unwrap().cuts;
     assert!(cuts.len() > 200, "only {} cuts", cuts.len());
     for (copy, promise) in cuts {

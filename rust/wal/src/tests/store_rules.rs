@@ -159,3 +159,19 @@ fn a_full_store_drops_what_the_newest_log_has_repeated() {
     let older = &read_logs(&dir.0).unwrap()[0];
     assert_eq!((older.begin(), older.end()), (SEGMENT, 3 * SEGMENT));
 }
+
+#[test]
+fn another_cluster_s_log_stays_although_its_timeline_is_an_ancestor() {
+    let dir = Scratch::create();
+    let mut store = Store::new(&dir.0, None);
+    let other = build_header(5, 1, "").replace("\"7\"", "\"8\"");
+    write_log(&mut store, &other, Start::Begin(0), SEGMENT);
+    let writer = write_log(
+        &mut store,
+        &build_header(2, 2, "1\t0/100000\tx\n"),
+        Start::Begin(0),
+        2 * SEGMENT,
+    );
+    store.trim(&writer, 0).unwrap();
+    assert_eq!(list_terms(&dir), [5, 2]);
+}
