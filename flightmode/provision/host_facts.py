@@ -157,12 +157,10 @@ class HostFacts:
     """Whether the installed release refuses the key `proxy.replay`."""
     predates_access: bool = False
     """Whether the installed release refuses the table `[api]`."""
-    predates_second_storage: bool = False
-    """Whether the installed release refuses the table `[backup.second]`."""
     predates_node_group: bool = False
     """Whether the installed release needs PostgreSQL to read the node's own certificate."""
     predates_wal: bool = False
-    """Whether the installed release lacks `flightmode-wal`, and refuses its settings."""
+    """Whether the installed release lacks `flightmode-wal`, and refuses its settings and `[backup.second]`."""
     has_stored_wal: bool = False
     lacks_landlock: bool = False
     proxy_user: str = ""
@@ -296,9 +294,7 @@ _PROXY_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/proxy.py"
 _API_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/api.py"
 _NODE_USERS = f"{CURRENT}/lib/python3*/site-packages/flightmode/model/node_users.py"
 _EXTENSIONS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/extensions.py"
-_SECOND_STORAGE = f"{CURRENT}/lib/python3*/site-packages/flightmode/model/second_storage.py"
 _UNKNOWN_KEYS = f"""\
-[ ! -e {CURRENT} ] || ls {_SECOND_STORAGE} >/dev/null 2>&1 || echo onestorage
 [ ! -e {CURRENT} ] || grep -qs ReplayMode {_PROXY_KEYS} || echo unreplayed
 [ ! -e {CURRENT} ] || ls {_EXTENSIONS} >/dev/null 2>&1 || echo unextended
 [ ! -e {CURRENT} ] || ls {_API_KEYS} >/dev/null 2>&1 || echo unguarded
@@ -455,7 +451,6 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
         password_change="".join(found.get("password", [])),
         predates_replay="unreplayed" in found,
         predates_access="unguarded" in found,
-        predates_second_storage="onestorage" in found,
         predates_node_group="ungrouped" in found,
         predates_wal="unwitnessed" in found,
         has_stored_wal="wal" in found,

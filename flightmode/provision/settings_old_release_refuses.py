@@ -35,7 +35,7 @@ def list_unknown_settings(config: Config, facts: HostFacts, release: str) -> tup
     names_extensions = "extensions" in config.postgres.model_fields_set
     if names_extensions and facts.predates_extensions and facts.release == release:
         unfit += ("runs a release that knows no postgres.extensions: run `flightmode upgrade`",)
-    if config.backup.second is not None and facts.predates_second_storage and facts.release == release:
+    if config.backup.second is not None and facts.predates_wal and facts.release == release:
         unfit += ("runs a release that knows no [backup.second]: run `flightmode upgrade` first",)
     guards = list_access_settings(config)
     if guards and facts.predates_access and facts.release == release:

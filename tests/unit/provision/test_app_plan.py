@@ -119,10 +119,10 @@ def test_an_older_flightmode_gets_no_api_table() -> None:
 
 
 def test_an_older_flightmode_gets_no_second_storage() -> None:
-    old = replace(has(PLAIN), predates_second_storage=True)
+    old = replace(has(PLAIN), predates_wal=True)
     named = f'{PLAIN}\n[backup]\nkind = "directory"\n[backup.second]\nkind = "directory"\npath = "/other"\n'
     assert any("knows no [backup.second]" in each for each in planned(named, old).unfit)
-    assert planned(PLAIN, old).unfit == ()
+    assert not any("[backup.second]" in each for each in planned(PLAIN, old).unfit)
 
 
 def test_a_node_s_proxy_belongs_to_the_application_too() -> None:
