@@ -25,7 +25,7 @@ UNHEARD = (
     ),
     Mutant(
         "the late end of a request takes away the next one",
-        (("agent/action_executor.py", "store.commit((same,), ", "store.commit((), "),),
+        (("agent/action_executor.py", "store.commit((same,), ops)", "store.commit((), ops)"),),
     ),
     Mutant(
         "who is alone does not tell its fence so while etcd is silent",
