@@ -180,6 +180,7 @@ class SimPostgres:
             starved=standby and not streams,
             sync_names=NOT_OURS if foreign else server.sync_names,
             sync_since=proof[1] if proof is not None and proven else None,
+            is_witness_wait_proven=server.sessions.waits,
             replicas=tuple(self._replicas()),
             slots=tuple(
                 PhysicalSlot(name, name in server.senders, "lost" if slot.lost else "reserved")

@@ -41,6 +41,7 @@ from flightmode.decide.promotion import (
 from flightmode.decide.successor import crash_loop_guard_message, find_successor, is_crash_looping
 from flightmode.decide.sync_set import catch_up_check_delay_s, loss_check_delay_s, next_sync_set_step
 from flightmode.decide.unusable_data import unusable_data_reason
+from flightmode.decide.wal_order import are_commits_on_witness
 from flightmode.decide.yield_to_forced_failover import yield_to_forced_failover
 from flightmode.model.action import (
     Action,
@@ -245,9 +246,7 @@ def _describe_commit_mode(view: View) -> str:
     state = cluster_state_of(view)
     if state.mode is CommitMode.SYNC:
         return f"primary of term {state.term}; every commit waits for {', '.join(state.sync)}"
-    awaited = "".join(
-        f"; commits wait for {name}" for name in view.server.sync_names if name == view.policy.wal_witness
-    )
+    awaited = f"; commits wait for {view.policy.wal_witness}" if are_commits_on_witness(view) else ""
     return f"primary of term {state.term}, alone: no standby holds every commit{awaited}"
 
 

@@ -2,7 +2,7 @@
 
 from flightmode.decide.duplicate_node_name import must_stay_idle
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.postgres_state import PostgresRunState, ReplicationRow, WalRetention
+from flightmode.model.postgres_state import PostgresRunState, ReplicationRow
 from flightmode.model.view import View
 from flightmode.model.witness_wal import WalSendOrder, WalSendReport, WitnessWalProgress
 
@@ -29,7 +29,7 @@ def build_wal_order(view: View) -> WalSendOrder | None:
     witness = _find_target_witness(view)
     if witness is None or view.store.state is None or _lacks_walsender(view):
         return None
-    keep_from = _oldest_needed_wal(view, view.server.retention)
+    keep_from = _oldest_needed_wal(view)
     return WalSendOrder(view.store.state.term, witness, keep_from, view.server.sync_names == (witness,))
 
 
@@ -42,9 +42,19 @@ def summarize_witness_wal(view: View) -> WitnessWalProgress | None:
     return WitnessWalProgress(
         witness=witness,
         lag_bytes=None if row is None else max(0, view.server.position - row.flushed),
-        is_awaited=view.server.sync_names == (witness,),
+        is_awaited=are_commits_on_witness(view),
         report=WalSendReport(_NO_WALSENDER) if _lacks_walsender(view) else view.wal_report,
     )
+
+
+def are_commits_on_witness(view: View) -> bool:
+    """Whether commits are proven to wait for the witness, and it keeps them.
+
+    It keeps only WAL that continues the backups or a standby: other WAL restores nothing.
+    """
+    server = view.server
+    is_kept = _find_archived_position(view) is not None or bool(_list_standby_positions(view))
+    return server.sync_names == (view.policy.wal_witness,) and server.is_witness_wait_proven and is_kept
 
 
 def find_witness_row(view: View) -> ReplicationRow | None:
@@ -72,13 +82,22 @@ def _lacks_walsender(view: View) -> bool:
     return usable is not None and usable <= 2 * (len(view.policy.database_nodes) - 1)
 
 
-def _oldest_needed_wal(view: View, retention: WalRetention) -> Lsn:
+def _find_archived_position(view: View) -> Lsn | None:
+    return view.server.retention.for_backups if view.policy.backups else None
+
+
+def _list_standby_positions(view: View) -> list[Lsn]:
+    slots = view.server.retention.for_members
+    return [at for name, at in slots if name in view.policy.database_nodes and name != view.me.name]
+
+
+def _oldest_needed_wal(view: View) -> Lsn:
     """The start of the oldest segment that the backups or a standby lack.
 
     PostgreSQL may have removed the segment before it, so the rounding goes no further.
     """
-    size, archived = retention.segment_bytes, retention.for_backups if view.policy.backups else None
-    needed = [at for name, at in retention.for_members if name in view.policy.database_nodes and name != view.me.name]
+    size = view.server.retention.segment_bytes
+    archived, needed = _find_archived_position(view), _list_standby_positions(view)
     oldest = min(view.server.position, *needed, view.server.position if archived is None else archived)
     limit = 0 if archived is None else archived - _BEFORE_ARCHIVED_BYTES
     return Lsn(max(oldest - oldest % size, limit + -limit % size))

@@ -11,7 +11,7 @@ from dataclasses import replace
 from flightmode.decide.builders import IDLE_S, SOON_S
 from flightmode.decide.hung_primary import is_starting_or_stopping
 from flightmode.decide.primary_permission import is_solo_confirmed
-from flightmode.decide.wal_order import build_wal_order, find_witness_row
+from flightmode.decide.wal_order import are_commits_on_witness, build_wal_order, find_witness_row
 from flightmode.model.action import (
     Action,
     Admit,
@@ -45,10 +45,15 @@ def track_witness(view: View, memory: DecisionMemory) -> DecisionMemory:
     if not view.policy.wait_for_witness:
         return memory
     if view.server.run in _UNSEEN:
-        return memory if memory.unseen_since_s is not None else replace(memory, unseen_since_s=view.looked_s)
-    row = find_witness_row(view) if view.server.run is PostgresRunState.PRIMARY else None
+        since_s = view.looked_s if memory.unseen_since_s is None else memory.unseen_since_s
+        is_long = view.looked_s - since_s >= view.policy.standby_silent_s
+        gives_up = is_long and view.server.run is PostgresRunState.SILENT
+        return replace(memory, unseen_since_s=since_s, is_without_witness=memory.is_without_witness or gives_up)
+    if view.server.run is not PostgresRunState.PRIMARY:
+        return replace(memory, witness=None, unseen_since_s=None)
+    row = find_witness_row(view)
     witness = None if row is None or not row.streaming else _track_row(view, row, memory.witness)
-    return replace(memory, witness=witness, unseen_since_s=None)
+    return replace(memory, witness=witness, unseen_since_s=None, is_without_witness=not are_commits_on_witness(view))
 
 
 def _track_row(view: View, row: ReplicationRow, before: WatchedWitness | None) -> WatchedWitness:

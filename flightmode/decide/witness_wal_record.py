@@ -21,7 +21,9 @@ def add_witness_wal(view: View, record: MemberRecord) -> MemberRecord:
             return record
         # A server that does not answer may have stopped waiting, and still acknowledge commits.
         may_commit = record.run in (PostgresRunState.PRIMARY, PostgresRunState.SILENT)
-        return record if may_commit else replace(record, witness_wal=last.witness_wal)
+        # A failed witness takes etcd's majority with it, so the end of the wait was not reported.
+        is_awaited = last.witness_wal.is_awaited and not view.memory.is_without_witness
+        return record if may_commit else replace(record, witness_wal=replace(last.witness_wal, is_awaited=is_awaited))
     last, since_s = view.memory.published, None
     if not progress.is_keeping_up and _should_have_wal(view, progress.witness):
         since_s = (last.witness_lacks_since_wall_s if last and last.term == record.term else None) or record.wall_s

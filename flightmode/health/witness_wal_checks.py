@@ -33,7 +33,8 @@ def _find_leader_record(facts: HealthFacts) -> MemberRecord | None:
 
 
 def _find_serving_leader(facts: HealthFacts) -> MemberRecord | None:
-    record = _find_leader_record(facts)
+    # When the witness fails in mode solo, etcd fails too, and the record still says that commits wait.
+    record = _find_leader_record(facts) if facts.store.reachable else None
     return record if record and record.run is PostgresRunState.PRIMARY and facts.is_reporting(record.name) else None
 
 
@@ -75,6 +76,6 @@ def describe_witness_rescue(facts: HealthFacts, lost: str) -> str:
     if not last.is_awaited:
         return f"{text}Commits did not wait for {witness} when {lost} last reported, so the newest may be lost"
     return (
-        f"{text}Commits waited for {witness} when {lost} last reported, so probably none is lost. "
-        f"But {witness} can't prove that {lost} never went on without it"
+        f"{text}Commits waited for {witness} when {lost} last reported. None is lost if {witness} has answered "
+        f"{lost} ever since. But {witness} can't prove that {lost} never went on without it"
     )

@@ -109,6 +109,8 @@ class DecisionMemory:
     astray_since_s: float | None = None
     """Since when this standby has not been streaming although it should."""
     witness: WatchedWitness | None = None
+    is_without_witness: bool = False
+    """Whether the last commits of this primary may have done without the witness."""
     witness_asked_s: float = -1e9
     """When empty names were last set to the witness."""
     unseen_since_s: float | None = None

@@ -126,6 +126,15 @@ NOT_OURS = ("?",)
 
 
 @dataclass(frozen=True, slots=True)
+class SyncProof:
+    """Proof that every commit after `since` waits for `names`, until the postmaster restarts."""
+
+    names: tuple[str, ...]
+    since: Lsn
+    started: str
+
+
+@dataclass(frozen=True, slots=True)
 class PostgresView:
     """The local Postgres."""
 
@@ -145,6 +154,8 @@ class PostgresView:
     """The members in the *effective* synchronous_standby_names (pg_settings), sorted."""
     sync_since: Lsn | None = None
     """The LSN from which every commit is proven to wait for `sync_names`; None: not proven."""
+    is_witness_wait_proven: bool = False
+    """Whether commits are proven to wait, if `sync_names` is the witness. No decision depends on it."""
     replicas: tuple[ReplicationRow, ...] = ()
     """The standbys' connections, and the witness's."""
     slots: tuple[PhysicalSlot, ...] = ()

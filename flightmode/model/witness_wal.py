@@ -45,7 +45,7 @@ class WitnessWalProgress:
     lag_bytes: int | None
     """The WAL that it has not flushed.  None: it is not connected, or has confirmed nothing yet."""
     is_awaited: bool
-    """Whether commits wait for the witness."""
+    """Whether commits are proven to wait for the witness, and it keeps them."""
     report: WalSendReport | None
     """The sender's last report.  None: it has left none that can be read."""
 

@@ -105,7 +105,7 @@ class Postgres(Protocol):
     async def wait_for_witness(self, witness: str) -> None:
         """Set synchronous_standby_names to the witness, within `AT_ONCE_S` (S13).
 
-        It proves nothing, because no promotion rests on it.  It voids the proof of `set_sync_names`.
+        It voids the proof of `set_sync_names`.  `PostgresView.is_witness_wait_proven` shows its effect.
         """
 
     async def stop_waiting_for_witness(self, witness: str) -> None:

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import Any, LiteralString
 
@@ -18,7 +18,7 @@ from flightmode.errors import (
     SyncNamesUnproven,
 )
 from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView
+from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView, SyncProof
 from flightmode.polling import Poll
 from flightmode.postgres import post_promotion_steps, roles, settings
 from flightmode.postgres.conf import standby_minimums
@@ -37,6 +37,7 @@ from flightmode.postgres.health.detect_overridden_settings import (
     query_conf_file_errors,
 )
 from flightmode.postgres.health.state_when_fence_silent import observe_unfenced_server
+from flightmode.postgres.health.witness_wait_proof import WitnessWaitProof
 from flightmode.postgres.health.write_probe import DeepProbe
 from flightmode.postgres.port import AT_ONCE_S, StartCommand
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
@@ -68,15 +69,6 @@ _POLL_S = 0.01
 _LET_IN_S = 2.0
 
 
-@dataclass(frozen=True, slots=True)
-class _SyncProof:
-    """Proof that every commit after `since` waits for `names`, until the postmaster restarts."""
-
-    names: tuple[str, ...]
-    since: Lsn
-    started: str
-
-
 class PostgresServer:
     """Implements `port.Postgres`."""
 
@@ -98,8 +90,9 @@ class PostgresServer:
         self._mending = LoginRepair(self._repair_settings)
         self._answered = ""
         """The start time of the postmaster that last answered."""
-        self._proof: _SyncProof | None = None
+        self._proof: SyncProof | None = None
         self._wanted_names: tuple[str, ...] = ()
+        self._witness_proof = WitnessWaitProof(config)
         self._prepared = ""
         self._histories = timeline_history.TimelineHistoryCache(config.data_dir)
         self._audited_s = -1e9
@@ -171,6 +164,7 @@ class PostgresServer:
         return replace(
             seen,
             sync_since=self._sync_proven_since(seen.sync_names),
+            is_witness_wait_proven=self._witness_proof.follow_server(seen, self._answered),
             admits_clients=await self._is_admitting_clients(parse_status.conf_loaded_wall_s(answer)),
             lowered_commit=self._audit.lowered_commit,
             unfit_locales=self._audit.unfit_locales,
@@ -396,10 +390,13 @@ class PostgresServer:
         self._admitted = True
 
     async def wait_for_witness(self, witness: str) -> None:
+        if self._proof is not None:
+            self._witness_proof.accept(self._proof.started)
         self._proof, self._wanted_names = None, (witness,)
         await self._rewrite_conf_and_reload(lambda before: replace(before, sync_names=(witness,)))
 
     async def stop_waiting_for_witness(self, witness: str) -> None:
+        self._witness_proof.void()
         rewrite = partial(self._conf.rewrite, lambda before: before.without_sync_name(witness))
         await self._writing.write_with_timeout("the settings", rewrite)
         signal = partial(run_in_thread, postmaster.reload, self._config)
@@ -409,6 +406,7 @@ class PostgresServer:
         # An earlier proof doesn't cover the commits since then (S2).
         self._proof, self._wanted_names = None, names
         if not names:
+            self._witness_proof.void()
             # Sessions that wait for a lost standby may hold every connection there is.
             await self._rewrite_conf_and_reload(lambda before: replace(before, sync_names=()))
             return Lsn(0)
@@ -426,7 +424,7 @@ class PostgresServer:
             started = str((await fetch_rows(connection, queries.STARTED, within_s=_ACT_S))[0][0])
             await fetch_rows(connection, queries.CHECKPOINT, within_s=None)
             since = Lsn.parse((await fetch_rows(connection, queries.FLUSHED, within_s=_ACT_S))[0][0])
-        self._proof = _SyncProof(tuple(sorted(names)), since, started) if self._wanted_names == names else None
+        self._proof = SyncProof(tuple(sorted(names)), since, started) if self._wanted_names == names else None
         return since
 
     # ---------------------------------------------------------------- acts
@@ -490,6 +488,7 @@ class PostgresServer:
     async def close(self) -> None:
         await self._writing.wait_for_pending_write()
         await self._mending.close()
+        await self._witness_proof.close()
         await self._deep.close()
         await self._readers.close()
         await self._opening.cancel()

@@ -147,7 +147,8 @@ class WitnessWalStatus(ApiAnswer):
         "witness is not connected, or the primary is silent or down."
     )
     is_awaited: bool | None = Field(
-        description="Whether commits wait for the witness; null: the primary is silent or down."
+        description="Whether commits are proven to wait for the witness, and it keeps them; "
+        "null: the primary or etcd is silent or down."
     )
     wait_in_solo: bool = Field(description="The setting of `[witness]`, as this node has it.")
     older_logs: int | None = Field(description="How many logs the witness keeps beside the newest; null: unknown.")

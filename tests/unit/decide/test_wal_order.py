@@ -14,6 +14,7 @@ from tests.unit.decide.views import HERE, POLICY, PRIMARY, STREAMING, leader, st
 
 MB = 1 << 20
 NO_ETCD = store(None, reachable=False)
+PROVEN = replace(PRIMARY, sync_names=("wit",), is_witness_wait_proven=True, retention=WalRetention((("fra", HERE),)))
 
 
 @pytest.mark.parametrize(
@@ -56,6 +57,28 @@ def test_the_sender_rests(view: View) -> None:
     assert build_wal_order(view) is None
 
 
+@pytest.mark.parametrize(
+    ("server", "backups", "is_told", "is_ordered"),
+    [
+        (PROVEN, False, True, True),
+        (replace(PROVEN, is_witness_wait_proven=False), False, False, True),
+        (replace(PROVEN, sync_names=("fra",)), False, False, False),
+        (replace(PROVEN, retention=WalRetention((), HERE)), True, True, True),
+        (replace(PROVEN, retention=WalRetention((), HERE)), False, False, True),
+        (replace(PROVEN, retention=WalRetention()), True, False, True),
+    ],
+    ids=range(6),
+)
+def test_the_wait_is_reported_only_if_it_is_proven_and_the_wal_is_kept(
+    server: PostgresView, backups: bool, is_told: bool, is_ordered: bool
+) -> None:
+    view = leader(server=server, policy=replace(POLICY, backups=backups))
+    progress, order = summarize_witness_wal(view), build_wal_order(view)
+    assert progress is not None
+    assert order is not None
+    assert (progress.is_awaited, order.is_awaited) == (is_told, is_ordered)
+
+
 def test_the_order_stays_while_a_look_fails() -> None:
     assert not is_wal_order_known(leader(store=NO_ETCD))
     assert not is_wal_order_known(leader(server=PostgresView(PostgresRunState.SILENT)))
@@ -65,7 +88,7 @@ def test_the_order_stays_while_a_look_fails() -> None:
 def test_the_lag_is_that_of_the_connection_that_confirms() -> None:
     rows = (replace(STREAMING, name="wit", flushed=NOWHERE), replace(STREAMING, name="wit", flushed=Lsn(HERE - 7)))
     report = WalSendReport(older_logs=1)
-    view = leader(server=replace(PRIMARY, replicas=rows, sync_names=("wit",)), wal_report=report)
+    view = leader(server=replace(PROVEN, replicas=rows), wal_report=report)
     assert summarize_witness_wal(view) == WitnessWalProgress("wit", 7, True, report)
     assert summarize_witness_wal(leader(server=replace(PRIMARY, replicas=rows[:1]))) == WitnessWalProgress(
         "wit", None, False, None

@@ -8,12 +8,15 @@ from flightmode.agent.action_executor import ActionOutcome
 from flightmode.agent.loop import next_memory
 from flightmode.decide import decide
 from flightmode.decide.invariants import check_invariants
-from flightmode.model.action import Action, StopWaitingForWitness, WaitForWitness
+from flightmode.decide.update_memory import refresh_memory
+from flightmode.decide.witness_wait import add_witness_step
+from flightmode.decide.witness_wal_record import add_witness_wal
+from flightmode.model.action import Action, FencePostgres, KillRemnants, StopWaitingForWitness, WaitForWitness
 from flightmode.model.cluster_state import CommitMode
 from flightmode.model.decision_memory import WatchedWitness
 from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
 from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRunState, PostgresView
+from flightmode.model.postgres_state import PostgresRunState, PostgresView, WalRetention
 from flightmode.model.view import JobKind, RunningAgentJob, View
 from tests.unit.decide import views
 from tests.unit.decide.views import HERE, NOW_S, POLICY, PRIMARY, SOLO, STREAMING, store, verbs
@@ -23,6 +26,7 @@ ROW = replace(STREAMING, name="wit", pid=71)
 STEADY = WatchedWitness(71, ROW.reply_marker, HERE, NOW_S - 0.1, HERE, NOW_S - 0.1, NOW_S - 30)
 SILENT = replace(STEADY, spoke_s=NOW_S - 0.9)
 AWAITED = replace(PRIMARY, sync_names=("wit",), sync_since=None, replicas=(ROW,))
+PROVEN = replace(AWAITED, is_witness_wait_proven=True, retention=WalRetention((("fra", HERE),)))
 STOP = "StopWaitingForWitness"
 
 
@@ -96,6 +100,44 @@ def test_nothing_is_released_for_a_promotable_node_or_on_a_deposed_primary() -> 
     without_fra = replace(WAITS, nodes=(views.AMS, views.WIT))
     assert STOP not in verbs(decide(views.leader(policy=without_fra, store=store(None, reachable=False))))
     assert STOP not in verbs(decide(alone(SILENT, store=store(replace(SOLO, leader="fra", term=4)))))
+
+
+@pytest.mark.parametrize(
+    ("server", "is_awaited"),
+    [(PROVEN, True), (replace(PROVEN, sync_names=()), False), (PostgresView(PostgresRunState.SILENT), False)],
+    ids=range(3),
+)
+def test_a_dead_primary_does_not_repeat_a_wait_that_ended_without_etcd(server: PostgresView, is_awaited: bool) -> None:
+    record = decide(alone(server=PROVEN, memory=replace(alone().memory, published=None))).memory.published
+    assert record is not None
+    memory = replace(alone().memory, published=record, unseen_since_s=NOW_S - 2)
+    memory = decide(alone(server=server, memory=memory, store=store(SOLO, reachable=False))).memory
+    down = refresh_memory(alone(server=views.STOPPED, memory=memory))
+    told = add_witness_wal(down, replace(record, run=PostgresRunState.STOPPED)).witness_wal
+    assert told is not None
+    assert told.is_awaited is is_awaited
+
+
+@pytest.mark.parametrize("kind", [JobKind.SYNC_NAMES, JobKind.STOP])
+def test_the_wait_does_not_begin_beside_a_job_that_sets_the_names_or_stops(kind: JobKind) -> None:
+    view = alone(server=replace(AWAITED, sync_names=()), job=RunningAgentJob(kind, 3, NOW_S))
+    assert "WaitForWitness" not in verbs(decide(view))
+
+
+def test_the_wait_does_not_overwrite_the_name_of_a_returning_standby() -> None:
+    server = replace(AWAITED, sync_names=(), replicas=(ROW, STREAMING))
+    decision = decide(alone(server=server, memory=replace(alone().memory, watched=(views.watched(),))))
+    assert verbs(decision) == ["SetSyncNames"]
+
+
+def test_a_new_agent_releases_nothing_before_it_has_confirmed_mode_solo() -> None:
+    assert STOP not in verbs(decide(alone(SILENT, fence=replace(views.LIFTED, lifted=False), renewed=None)))
+
+
+@pytest.mark.parametrize("action", [KillRemnants(3), FencePostgres(3, "it must not serve")])
+def test_a_primary_that_is_being_killed_releases_nothing(action: Action) -> None:
+    decision = replace(decide(alone()), actions=(action,))
+    assert add_witness_step(alone(SILENT), decision).actions == (action,)
 
 
 def test_a_failure_to_stop_waiting_undoes_nothing_else() -> None:

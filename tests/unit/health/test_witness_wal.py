@@ -120,6 +120,14 @@ def test_an_old_report_gives_no_lag() -> None:
     assert status_of(cluster(leader(AWAITED, term=3))).witness_wal is None
 
 
+def test_without_etcd_nobody_repeats_that_commits_wait() -> None:
+    about = cluster(leader(AWAITED), state=SOLO)
+    status = status_of(replace(about, store=replace(about.store, reachable=False)))
+    assert status.witness_wal is not None
+    assert status.witness_wal.is_awaited is None
+    assert all("two disks" not in each.what for each in status.findings)
+
+
 def test_older_logs_are_a_note() -> None:
     status = status_of(cluster(leader(replace(NEAR, report=WalSendReport(older_logs=2)))))
     assert status.green
@@ -179,7 +187,7 @@ def test_mode_solo_says_on_how_many_disks_commits_are(progress: WitnessWalProgre
 @pytest.mark.parametrize(
     ("progress", "words"),
     [
-        (AWAITED, "probably none is lost. But wit can't prove that ams never went on without it"),
+        (AWAITED, "None is lost if wit has answered ams ever since. But wit can't prove that ams never went on"),
         (NEAR, "Commits did not wait for wit when ams last reported"),
         (None, "ams has not reported whether commits waited for wit"),
     ],
