@@ -109,11 +109,12 @@ def open_shop(me: Founder) -> None:
 
 
 def check_parts(site: Shop) -> None:
-    """The site, the cache, the job, the record and the backups work."""
+    """The site, the cache, the job, the record, the backups and the witness's copy of the WAL work."""
     me, since = site.me, datetime.now(UTC).timestamp()
     me.until_whole(GENEROUS_S)
     for name in ENTRIES:
         until_blocking(lambda n=name: site.get(n, "/health")[::2], "the site", equals=(200, "well"))
+    me.until(lambda status: (status.get("witness_wal") or {}).get("lag_bytes") == 0, "the witness's WAL", GENEROUS_S)
     me.does("backup", "now")
     me.does("backup", "rehearse")
     runs = f"SELECT count(*) FROM flightmode.runs WHERE exit_status = 0 AND began > {since}"
