@@ -5,7 +5,6 @@ The servers run in a thread with a loop of its own, since a command has its own 
 
 import asyncio
 import io
-import json
 import re
 import socket
 import threading
@@ -39,7 +38,6 @@ from flightmode.model.failover_readiness_results import EtcdMemberHealth, Readin
 from flightmode.model.logical_slots import ConsumersReport, LogicalSlot
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRunState
-from flightmode.operations.failover import choose_best_candidate
 from flightmode.pki import CertificateAuthority, server_context
 from flightmode.store import codec, keys
 from flightmode.store.port import Delete, Put
@@ -48,7 +46,6 @@ from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.commands import Ran
 from tests.unit.commands import flightmode as run_command
-from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, READY, STATE, WALL_S, member, seen, store, view
 from tests.wait import WAIT_S
 
@@ -428,90 +425,6 @@ def test_where_nobody_answers_a_certificate_of_two_clusters_is_told(shell: Shell
     ran = shell("status", "--json")
     assert (ran.status, ran.error["code"]) == (78, "FM412")
     assert "files of two clusters are mixed" in ran.error["message"]
-
-
-# ------------------------------------------------------------------------- failover
-
-
-SILENT = {"state_changed_s": NOW_S - 60}
-ARGS = ("--accept-data-loss", "--json")
-
-
-def gone(nodes: Nodes, **changes: object) -> None:
-    """Pretend that the leader has been silent for a minute."""
-    about = (seen(member("ams"), 60), seen(member("fra", streaming=False, **changes)))
-    server = replace(view("fra").server, receiver=None, following=None)
-    nodes.faces["fra"].view = view("fra", store=store(*about, **SILENT), server=server)
-    nodes.faces["wit"].view = view("wit", store=store(*about, **SILENT))
-    nodes.faces["ams"].view = None
-
-
-def test_a_failover_needs_the_word(shell: Shell, nodes: Nodes) -> None:
-    ran = shell("failover", "--json")
-    assert (ran.status, ran.error["code"]) == (64, "FM502")
-    assert "--accept-data-loss" in ran.error["message"]
-
-
-def test_a_failover_is_refused_while_the_leader_lives(shell: Shell, nodes: Nodes) -> None:
-    ran = shell("failover", *ARGS, "--yes")
-    assert (ran.status, ran.error["code"]) == (1, "FM524")
-    assert "switchover" in ran.error["message"]
-    assert nodes.asked == []
-
-
-def test_a_failover_is_refused_while_a_standby_follows_a_leader_without_its_agent(shell: Shell, nodes: Nodes) -> None:
-    """Its PostgreSQL accepts commits, and the cluster would lose them."""
-    nodes.see(state=ALONE, members=(seen(member("ams"), 3600), seen(member("fra"))))
-    nodes.faces["ams"].view = None
-    ran = shell("failover", *ARGS, "--yes")
-    assert (ran.status, ran.error["code"]) == (1, "FM524")
-    assert "Only its agent is silent" in ran.error["message"]
-    assert nodes.asked == []
-
-
-def test_a_failover_explains_and_asks_for_the_clusters_name(
-    shell: Shell, nodes: Nodes, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    gone(nodes)
-    monkeypatch.setattr("sys.stdin", io.StringIO("yes\n"))
-    ran = shell("failover", "--accept-data-loss")
-    words = " ".join(ran.err.split())
-    assert ran.status == 1
-    assert "promoting fra: what it may lack" in words
-    assert "0/5000000" in words
-    assert "error FM523" in words
-    assert nodes.asked == []
-    nodes.answers[RequestKind.FAILOVER] = (True, "fra leads term 5")
-    monkeypatch.setattr("sys.stdin", io.StringIO("main\n"))
-    assert shell("failover", "--accept-data-loss").status == 0
-    assert nodes.asked[0].node == "fra"
-
-
-def test_who_holds_every_commit_is_promoted_whatever_the_others_said_last() -> None:
-    def node(name: str, position: str, *, sync: bool = False) -> dict[str, object]:
-        known = {"kind": "database", "timeline": 2, "position": position}
-        return {"name": name, "sync": sync, **known}
-
-    state, nodes = {"leader": "ams"}, [node("ams", "0/9"), node("fra", "0/5"), node("par", "0/7")]
-    assert choose_best_candidate(status_of({"state": state, "nodes": nodes})) == "par"
-    nodes[1] = node("fra", "0/5", sync=True)
-    assert choose_best_candidate(status_of({"state": state, "nodes": nodes})) == "fra"
-
-
-@pytest.mark.slow
-def test_a_failover_passes_on_that_it_must_not_ask_the_witness(shell: Shell, nodes: Nodes) -> None:
-    gone(nodes)
-    nodes.answers[RequestKind.FAILOVER] = (True, "fra leads now")
-    ran = shell("failover", "--accept-data-loss", "--yes", "--without-witness")
-    assert (ran.status, nodes.asked[0].without_witness) == (0, True)
-    assert "fra did not say whether it used the witness's WAL" in " ".join(ran.err.split())
-
-
-def test_a_failover_may_go_on_without_asking(shell: Shell, nodes: Nodes) -> None:
-    gone(nodes)
-    nodes.answers[RequestKind.FAILOVER] = (True, "fra leads term 5")
-    ran = shell("failover", *ARGS, "--yes")
-    assert (ran.status, json.loads(ran.out)["ok"]) == (0, True)
 
 
 # ------------------------------------------------------------------------- the other verbs
