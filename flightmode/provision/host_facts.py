@@ -38,6 +38,7 @@ from flightmode.provision.detect_stale_local_passwords import LAST_CHANGE
 from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.install_postgres_packages import AptSimulation
 from flightmode.provision.probe_process_releases import HostProcesses
+from flightmode.provision.probe_units import render_unit_probe
 from flightmode.provision.symlink_safe_commands import render_probe_functions
 from flightmode.provision.ufw_and_firewalld import HostFirewalls
 
@@ -262,7 +263,7 @@ dpkg-query -W -f 'backrest ${{Version}}\\n' pgbackrest 2>/dev/null
 cut -d: -f1 /etc/passwd | sed 's/^/user /'
 {_render_file_probe(wanted)}
 [ ! -L {CURRENT} ] || echo "written $(stat -c %.Y {CURRENT}) {CURRENT}"
-{_render_unit_probe([*wanted.units, *wanted.masked, nat.UNIT])}
+{render_unit_probe([*wanted.units, *wanted.masked, nat.UNIT])}
 for port in {_shell_join(str(port) for port in wanted.ports)}; do
     ss -Hltnp "sport = :$port" 2>/dev/null |
         sed -n "s/.*users:((\\"\\([^\\"]*\\)\\".*/listener $port \\1/p" | head -n 1
@@ -355,32 +356,6 @@ def _render_config_probe(wanted: DesiredHost) -> str:
     default = Postgres.model_fields["data_dir"].default
     look = shlex.join(["python3", "-c", _OF_TOML, TOML, str(default), wanted.name])
     return f"[ ! -e {TOML} ] || {look} 2>/dev/null"
-
-
-def _render_unit_probe(units: Iterable[str]) -> str:
-    """Print each unit's state, whether systemd has read its file, and when it started.
-
-    A process's start time comes from the kernel, because a proxy that has taken over is a new
-    process in the same unit.
-    """
-    return f"""now=$(date +%s.%N)
-up=$(cut -d' ' -f1 /proc/uptime)
-ticks=$(getconf CLK_TCK)
-for name in {_shell_join(units)}; do
-    enabled=$(systemctl is-enabled "$name" 2>/dev/null || true)
-    echo "unit $name $enabled $(systemctl is-active "$name" 2>/dev/null || true)"
-    shown=$(systemctl show --timestamp=us+utc \
-        --property=NeedDaemonReload,MainPID,StateChangeTimestamp "$name" 2>/dev/null)
-    ! echo "$shown" | grep -qx NeedDaemonReload=yes || echo "unread $name"
-    pid=$(echo "$shown" | sed -n 's/^MainPID=//p')
-    since=$(echo "$shown" | sed -n 's/^StateChangeTimestamp=//p')
-    if [ -e "/proc/${{pid:-0}}/stat" ]; then
-        sed 's/.*) //' "/proc/$pid/stat" | awk -v now="$now" -v up="$up" -v unit="$name" \
-            -v ticks="$ticks" '{{ printf "began %.3f %s\\n", now - up + $20 / ticks, unit }}'
-    elif [ -n "$since" ]; then
-        ! at=$(date -d "$since" +%s.%N) || echo "began $at $name"
-    fi
-done"""
 
 
 def _shell_join(words: Iterable[str]) -> str:
