@@ -66,13 +66,16 @@ def test_a_database_node_that_init_made_as_the_witness_gets_the_passwords(toml: 
 def test_an_older_witness_loses_them_after_it_has_the_new_release() -> None:
     paths = [f"{ETC}/secrets/{name}" for name in ("replication", "rewind")]
     assert all(path in render_facts_script(want("wit")) for path in paths)
-    held = {**done(want("wit")).held, **dict.fromkeys(paths, FileState(0o600, "x:x", "1"))}
-    facts = replace(done(want("wit")), held=held, release="older")
-    steps = planned("wit", facts).steps
+    secrets = dict.fromkeys(paths, FileState(0o600, "x:x", "1"))
+    wit, ams = (
+        replace(facts, held={**facts.held, **secrets}, release="older")
+        for facts in (done(want("wit")), done(want("ams")))
+    )
+    steps = planned("wit", wit).steps
     (removal,) = (step for step in steps if step.title.startswith("remove "))
     assert removal.command.endswith(" ".join(paths))
     assert steps[steps.index(removal) - 1].title == f"install {RELEASE}"
-    assert not any(each.startswith("remove ") for each in titles("ams", facts))
+    assert not any(each.startswith("remove ") for each in titles("ams", ams))
 
 
 def set_token(toml: Path, line: str) -> None:
