@@ -387,6 +387,7 @@ async def test_a_cluster_comes_back_after_a_power_cut_everywhere(here: Live, etc
             await asyncio.gather(*(here.cluster.power_on(name) for name in NODES))
         else:
             await asyncio.gather(*(here.lab.power_on(name) for name in NODES))
+            await asyncio.gather(*(here.cluster.start_wal(name) for name in NODES))
             await asyncio.gather(*(here.cluster.start_fence(name) for name in DATABASES))
             await asyncio.gather(*(here.cluster.start_agent(name) for name in NODES))
             for name in NODES:
