@@ -55,7 +55,7 @@ def add_wal_units(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHo
 
 
 def _add_unit(host: DesiredHost, unit: str, text: str) -> DesiredHost:
-    """It reads its files anew by itself.  But a connection must end with the trust in its certificate."""
+    """Add a unit that restarts with a new CA.  It rereads its files, but old connections would stay."""
 
     def add_restart(file: DesiredFile) -> DesiredFile:
         return replace(file, restarts=(*file.restarts, unit)) if file.path == AUTHORITY else file
@@ -152,7 +152,7 @@ def plan_wal_cleanup(wanted: DesiredHost, facts: HostFacts, *, is_new_cluster: b
     ]
     if facts.has_stored_wal and (is_new_cluster or TOML not in facts.held):
         store = quote(wanted.wal_dir)
-        move = f"[ ! -e {store} ] || mv -vT {store} {store}.of-$(date +%Y%m%dT%H%M%S)"
+        move = f'[ ! -e {store} ] || mv -vT {store} {store}.of-"$(date +%Y%m%dT%H%M%S)"'
         restart = f"! systemctl is-active --quiet {WAL_STORE} || systemctl restart {WAL_STORE}"
         command = f"{render_as_user(OWN_USER, move)} && {{ {restart}; }}"
         steps.append(ProvisionStep("move an earlier cluster's WAL aside", command, tells=True))

@@ -14,9 +14,10 @@ from flightmode.repository.pgbackrest_settings import ArchiveConfig
 from flightmode.repository.run_pgbackrest import run_pgbackrest
 
 _PUSH_S: Final = 60.0
-_COPY: Final = 'cp "$2" "$1" && test -e "$2"'
-"""PostgreSQL renames a segment before it reuses it.  So the copy is whole if the name is still there."""
-_WRITE: Final = 'cat > "$1"'
+_PREPARE: Final = 'umask 077 && mkdir -p "${1%/*}"'
+_COPY: Final = f'{_PREPARE} && cp "$2" "$1" && test -e "$2"'
+"""PostgreSQL renames a segment before it reuses it.  So the copy is complete if the name is still there."""
+_WRITE: Final = f'{_PREPARE} && cat > "$1"'
 
 
 class SecondRepository(PgBackRest):
@@ -55,7 +56,7 @@ class SecondRepository(PgBackRest):
 async def _write_as_postgres(config: ArchiveConfig, path: Path, source: Path | bytes) -> None:
     script, given = (_WRITE, source) if isinstance(source, bytes) else (_COPY, None)
     names = (path,) if isinstance(source, bytes) else (path, source)
-    argv = ("sh", "-c", f'umask 077 && mkdir -p "${{1%/*}}" && {script}', "sh", *map(str, names))
+    argv = ("sh", "-c", script, "sh", *map(str, names))
     user = process.ProgramUser(config.uid, config.gid)
     ended = await process.run_program(argv, {"LC_ALL": "C", "PATH": "/usr/bin:/bin"}, user=user, given=given)
     if ended.status != 0:

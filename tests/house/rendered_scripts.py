@@ -28,6 +28,7 @@ from flightmode.parts.history.bundle.collect_logs import CollectedLogs, read_sec
 from flightmode.postgres.restore import serve_restore_command
 from flightmode.provision import (
     apt_upgrade,
+    carry_witness_store,
     install_postgres_packages,
     plan_cluster_from_backup,
     port_probe,
@@ -48,7 +49,7 @@ from flightmode.provision.supported_distros import SYSTEMS
 from flightmode.provision.uninstall import plan_uninstall
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.remote.ssh import SshHost
-from flightmode.repository import upload_small_file
+from flightmode.repository import second_repository, upload_small_file
 from tests.unit.provision import golden
 from tests.unit.provision.disaster import production
 from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done
@@ -112,7 +113,7 @@ def _render_provision(name: str) -> Iterator[str]:
     plans = (
         plan_host_steps(CONFIG, host, BARE, RELEASE, NOW_S),
         plan_host_steps(CONFIG, host, done(without_parts), "0.2.0-def", NOW_S),
-        plan_host_steps(CONFIG, host, replace(done(host), held={}), RELEASE, NOW_S),
+        plan_host_steps(CONFIG, host, replace(done(host), held={}, has_stored_wal=name == "wit"), RELEASE, NOW_S),
         plan_host_steps(plain, without_parts, done(host), RELEASE, NOW_S),
         plan_app_removal(host),
         plan_entry_removal(host),
@@ -248,7 +249,10 @@ def _render_small_commands() -> Iterator[str]:
         uninstall_cluster._PARTS_THERE,
         remove_entries._LOOK,
         upload_small_file._WRITE,
+        second_repository._COPY,
+        second_repository._WRITE,
     )
+    yield carry_witness_store._render_pack(Path("/var/lib/flightmode/wal"))
     yield rolling_update._render_wait_for_units(("one.service", "two.service"))
     yield install_postgres_packages.simulate_install_command(install_postgres_packages.required_packages(CONFIG))
     yield psql_commands.interactive_psql_command(CONFIG, "ams", "app", "app", [])
