@@ -272,7 +272,7 @@ class Streaming(Processes, ABC):
         self.heard_wal: Callable[[str], None] = lambda _: None
         """WAL has arrived from there."""
         self.acknowledged: Callable[[int, int], None] = lambda *_: None
-        """A client is told of a commit: its row, and the end of its record."""
+        """Called when a client gets a commit's answer, with its row and the end of its record."""
         self.ended_sending: Callable[[SentNoMore], None] = lambda _: None
 
     @property

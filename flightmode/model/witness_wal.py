@@ -113,4 +113,4 @@ class StandbyWal:
     newest_history: TimelineHistory
     """That of its newest history file.  Its recovery follows only that timeline, or a descendant."""
     last_commit_wall_s: float | None = None
-    """None: it has replayed no commit since its start."""
+    """The time of the last replayed commit, or None if there was none since PostgreSQL started."""

@@ -200,6 +200,6 @@ async def _write_index(config: ArchiveConfig, paths: Sequence[str], index: Secti
 
 
 async def _read_manifest_key(config: ArchiveConfig) -> str:
-    """The two storages have different keys once the first has begun anew."""
+    """The two storages have different keys once the first has started over."""
     index = await _read_index(config, f"backup/{config.stanza}/backup.info", config.secrets[PASSPHRASE])
     return pgbackrest_formats.read_manifest_key(index)

@@ -1,7 +1,7 @@
 """Reads and writes pgBackRest's index files and manifests, for a copy into another repository.
 
 pgBackRest has no command for that.  The passphrase opens `backup.info`, its key opens each manifest,
-and a manifest's key opens the backup's files.  So only a manifest must be encrypted anew.
+and a manifest's key opens the backup's files.  So only a manifest must be encrypted again.
 
 The functions raise ArchiveError for a file that is damaged, or has a format that they don't know.
 """

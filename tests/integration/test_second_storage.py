@@ -212,7 +212,7 @@ async def test_a_wiped_first_storage_takes_nothing_and_its_new_backups_arrive(st
     assert (await steward.store_wal_in_second()).newest_backup == old
     assert name in await _list_wal(steward.second)
 
-    # The first storage begins anew, with other keys in its indexes.
+    # The first storage starts over, with other keys in its indexes.
     steward.published.pop(ARCHIVE_DUTY)
     steward.restart()
     new = await steward.back_up()

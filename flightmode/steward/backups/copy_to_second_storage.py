@@ -88,7 +88,7 @@ class _CopyPass:
     system_identifier: str | None
     ancestry: Ancestry
     live: LineageBranch | None
-    """None: the second storage was not listed in this term, so nothing expires."""
+    """The current branch, or None if the second storage was not listed in this term.  Then nothing expires."""
     rehearsed: str | None
     unreadable: Collection[str]
     """The backups that the first storage can't read back."""

@@ -1,4 +1,4 @@
-//! Who may write, and what the store keeps.
+//! Which sender may write, and what the store keeps.
 
 use std::io::ErrorKind;
 
