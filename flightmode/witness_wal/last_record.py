@@ -9,13 +9,18 @@ from typing import Final
 
 from flightmode.errors import WitnessWalUnavailable
 from flightmode.model.backup_archive import WalCommit
-from flightmode.model.lsn import Lsn
+from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn
 from flightmode.model.witness_wal import FetchedWal, FetchedWalEnd
 from flightmode.process import ProgramUser, run_program
 
 _ENVIRONMENT: Final = {"LC_ALL": "C", "TZ": "UTC"}
 _SEGMENT: Final = re.compile(r"[0-9A-F]{24}")
 _RANGE: Final = re.compile(r"WAL statistics between \S+ and (\S+):")
+_RECORD: Final = re.compile(
+    r"^rmgr: (\w+) +len \(rec/tot\): +\d+/ *(\d+), tx: +\d+, lsn: ([0-9A-F]+/[0-9A-F]+), prev \S+ desc: (\w*)",
+    re.MULTILINE,
+)
+_PAGE_HEADER_BYTES, _SEGMENT_HEADER_BYTES = 24, 40
 _COMMIT: Final = re.compile(r"lsn: (\S+), prev \S+ desc: COMMIT(?:_PREPARED \d+:)? ([\d-]+ [\d:.]+) UTC")
 _CUT_OFF: Final = re.compile(r"could not find a valid record after [0-9A-F/]+$|missing contrecord at [0-9A-F/]+$")
 """What pg_waldump says if the WAL only ends inside a record.  Any other failure is damage."""
@@ -36,9 +41,10 @@ async def read_wal_end(
             links = Path(name)
             await asyncio.to_thread(_link_as_one_timeline, directory, links)
             found = _RANGE.search(await _run_waldump(bin_dir, links, fetched.begin, fetched.end, "--stats", user))
-            if found is None:
+            end = Lsn.parse(found[1]) if found else await _find_end_in_listing(bin_dir, links, fetched, user)
+            if end is None:
                 return None
-            return FetchedWalEnd(Lsn.parse(found[1]), await _find_last_commit(bin_dir, links, fetched, user))
+            return FetchedWalEnd(end, await _find_last_commit(bin_dir, links, fetched, user))
     except OSError as failure:
         raise WitnessWalUnavailable(f"can't read the witness's WAL: {failure}") from None
 
@@ -49,6 +55,31 @@ def _link_as_one_timeline(directory: Path, links: Path) -> None:
     newest = {path.name[8:]: path for path in sorted(directory.iterdir()) if _SEGMENT.fullmatch(path.name)}
     for place, path in newest.items():
         (links / f"00000001{place}").symlink_to(path.absolute())
+
+
+async def _find_end_in_listing(bin_dir: Path, links: Path, fetched: FetchedWal, user: ProgramUser | None) -> Lsn | None:
+    """Find the end from the last records' lengths.  PostgreSQL 14's statistics don't name it."""
+    begin, step, size = fetched.end, 1 << 16, fetched.segment_bytes
+    while begin > fetched.begin:
+        begin = Lsn(max(fetched.begin, (begin - step) // WAL_PAGE_BYTES * WAL_PAGE_BYTES))
+        listed, ends = await _run_waldump(bin_dir, links, begin, fetched.end, "--bkp-details", user), []
+        for manager, length, lsn, kind in _RECORD.findall(listed):
+            # A record's description may hold a client's text, which can look like another record.
+            if int(length) <= fetched.end - Lsn.parse(lsn):
+                unit = size if (manager, kind) == ("XLOG", "SWITCH") else 8
+                ends.append(-(-_skip_record(Lsn.parse(lsn), int(length), size) // unit) * unit)
+        if ends:
+            return Lsn(max(ends))
+        step *= 2
+    return None
+
+
+def _skip_record(at: int, length: int, segment_bytes: int) -> int:
+    """Return the position after a record.  Each further page begins with a header."""
+    while length > (room := WAL_PAGE_BYTES - at % WAL_PAGE_BYTES):
+        at, length = at + room, length - room
+        at += _PAGE_HEADER_BYTES if at % segment_bytes else _SEGMENT_HEADER_BYTES
+    return at + length
 
 
 async def _find_last_commit(
