@@ -49,6 +49,7 @@ class WitnessCompleter:
     backups: Callable[[], WalArchiveReader]
     disk_floor: float
     """A node with a smaller share of free space does not claim."""
+    second_backups: Callable[[], WalArchiveReader | None] = lambda: None
 
     async def complete_standby(self, term: int) -> StandbyCompletion:
         beside = saved_wal_dir(self.config.data_dir)
@@ -114,15 +115,29 @@ class WitnessCompleter:
         try:
             await self._check_room(place, log.begin - first * size)
             await run_in_thread(durable_file_operations.chown_to_postgres, self.config, place)
-            backups = await run_in_thread(self.backups)
-            for segment in expected_segments(history, first, log.begin // size, size):
-                await backups.fetch_segment(segment.file_name(size), place / segment.file_name(size))
+            missing = expected_segments(history, first, log.begin // size, size)
+            await self._fetch_stored_segments([each.file_name(size) for each in missing], place)
         except FlightmodeError as failure:
             raise StandbyIncomplete(
                 f"the witness has the WAL from {log.begin} to {log.end}, but this node's ends at {standby.end}, "
                 f"and the backups did not fill the gap: {failure.message}"
             ) from None
         return replace(log, begin=Lsn(first * size))
+
+    async def _fetch_stored_segments(self, names: Sequence[str], place: Path) -> None:
+        """Fetch from the first storage.  The second goes on where the first fails."""
+        done = 0
+        try:
+            first = await run_in_thread(self.backups)
+            for name in names:
+                await first.fetch_segment(name, place / name)
+                done += 1
+        except FlightmodeError as failure:
+            if (second := await run_in_thread(self.second_backups)) is None:
+                raise
+            _log.warning("the first storage can't serve the WAL: trying the second", why=failure.message)
+            for name in names[done:]:
+                await second.fetch_segment(name, place / name)
 
     async def _check_room(self, place: Path, more_bytes: int) -> None:
         disk = await run_in_thread(shutil.disk_usage, place)

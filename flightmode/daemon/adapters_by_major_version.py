@@ -91,7 +91,8 @@ class CurrentMajor:
         source, secret = witness_source(self._file, self._node), locate_secret(self._file, self._node)
         assert source is not None, "only a cluster with a witness begins this job"
         backups, floor = self._reread.build_backup_client, policy_of(self._file).disk_floor
-        return await WitnessCompleter(self.config, source, secret, backups, floor).complete_standby(term)
+        second = self._reread.build_second_backup_client
+        return await WitnessCompleter(self.config, source, secret, backups, floor, second).complete_standby(term)
 
     async def readiness(self, proxies: tuple[str, ...]) -> NodeReadiness:
         return await self._self_test.readiness(proxies)

@@ -1,6 +1,7 @@
 """A forced failover adds the witness's WAL to a standby, with real PostgreSQL and the real `flightmode-wal`."""
 
 import asyncio
+import re
 import shutil
 import signal
 import time
@@ -22,6 +23,7 @@ from flightmode.model.witness_wal import FetchedWal
 from flightmode.postgres.datadir.preserve_wal_across_rewind import saved_wal_dir
 from flightmode.postgres.wal import add_to_standby
 from flightmode.postgres.wal.fetch_from_backup import WalArchiveReader
+from flightmode.witness_wal import last_record
 from flightmode.witness_wal.last_record import read_wal_end
 from tests.integration.postgres_server import Machine, Node, need
 from tests.integration.test_refilling import archive_of, caught_up
@@ -244,7 +246,8 @@ async def interrupt_after(bed: Bed, step: str, patch: pytest.MonkeyPatch) -> Non
 
 
 @pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
-async def test_a_gap_fails_the_job_until_the_backups_fill_it(bed: Bed) -> None:
+@pytest.mark.parametrize("storage", ["first", "second"])
+async def test_a_gap_fails_the_job_until_the_backups_fill_it(bed: Bed, storage: str) -> None:
     archive = archive_of(bed.machine, bed.ams)
     await archive.prepare()
     await bed.fra.stop(signal.SIGQUIT)
@@ -262,6 +265,8 @@ async def test_a_gap_fails_the_job_until_the_backups_fill_it(bed: Bed) -> None:
     with pytest.raises(StandbyIncomplete, match="disk lacks"):
         await replace(completer, disk_floor=1.0).complete_standby(1)
     assert bed.read_wal() == files
+    if storage == "second":
+        completer = replace(bed.completer(), second_backups=completer.backups)
     await completer.complete_standby(1)
     assert await promote(bed.fra, 2) == 310
 
@@ -276,7 +281,12 @@ async def test_a_witness_that_has_nothing_or_hangs_is_not_used(bed: Bed, monkeyp
     assert await promote(bed.fra, 2) == 10
 
 
-async def test_the_last_complete_record_is_found_wherever_the_wal_ends(bed: Bed) -> None:
+@pytest.mark.parametrize("is_range_printed", [True, False])
+async def test_the_last_complete_record_is_found_wherever_the_wal_ends(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch, is_range_printed: bool
+) -> None:
+    if not is_range_printed:
+        monkeypatch.setattr(last_record, "_RANGE", re.compile("PostgreSQL 14 prints no range"))
     ams, size = bed.ams, bed.size
     await bed.fra.stop()
 
@@ -291,6 +301,7 @@ async def test_the_last_complete_record_is_found_wherever_the_wal_ends(bed: Bed)
     third, long_end = first + 2 * size, Lsn.parse(long)
     assert first + size <= (await read_end(first, third) or 0) < first + size + 8192
     assert await read_end(third, long_end - 8) is None
+    assert await read_end(first, long_end) == long_end
     assert await read_end(third, (await ams.observe()).position) > long_end
 
     # A crash loses the end of the long record, and PostgreSQL writes over its place.
