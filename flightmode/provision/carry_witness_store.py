@@ -1,4 +1,4 @@
-"""Carries the newest logs of an old witness to the new primary, as a stream through this machine.
+"""Carries the logs of an old witness to the new primary, as a stream through this machine.
 
 The logs are encrypted, and the restore proves them.  The witness is not trusted, so its archive is
 never unpacked: only regular files with a store's names pass, under headers that are written here.
@@ -54,12 +54,18 @@ async def carry_witness_store(witness: SshHost, store_dir: Path, primary: SshHos
 
 
 def _render_pack(store_dir: Path) -> str:
-    """Return a command that prints the newest log of each store as a tar archive, the newest store first."""
+    """Return a command that prints the logs as a tar archive, with the newest of each store first.
+
+    The earlier ones count too: a new term's log is empty at first, and then has to catch up.
+    """
     return f"""export LC_ALL=C
 cd {quote(str(store_dir.parent))} 2>/dev/null || exec tar -cf - -T /dev/null
-for store in wal $(ls -dr wal.of-* 2>/dev/null); do
-    log=$(ls -d "$store"/{"[0-9]" * 10} 2>/dev/null | tail -n 1)
-    [ -z "$log" ] || printf '%s\\n' "$log/header.json" "$log"/*.pieces
+for lines in 1p '2,$p'; do
+    for store in wal $(ls -dr wal.of-* 2>/dev/null); do
+        for log in $(ls -dr "$store"/{"[0-9]" * 10} 2>/dev/null | sed -n "$lines"); do
+            printf '%s\\n' "$log/header.json" "$log"/*.pieces
+        done
+    done
 done | tar --format=ustar --no-recursion --verbatim-files-from -cf - -T - 2>/dev/null
 """
 
