@@ -1,9 +1,11 @@
 """Builds the ways in which a restore on this node gets the witness's WAL."""
 
+from contextlib import suppress
 from typing import Final
 
 from flightmode.config import Config, locations_of
 from flightmode.daemon.factories import postgres_config
+from flightmode.errors import ArchiveError
 from flightmode.operations.backups.fetch_witness_log import WitnessLogFetcher
 from flightmode.pki.passwords import read_secret
 from flightmode.provision.carry_witness_store import list_carried_stores
@@ -45,8 +47,11 @@ def build_witness_for_empty_node(
     async def list_passphrases() -> list[str]:
         # A new cluster directory knows no earlier passphrase, but the storage has them sealed.
         newest = read_secret(paths.secrets_dir, PASSPHRASE)
-        births = [birth for each in await stanzas.list_stanzas() for birth in await stanzas.read_ancestry(each)]
-        births += read_passphrase_stanzas(paths.secrets_dir, newest)
+        births = [*read_passphrase_stanzas(paths.secrets_dir, newest)]
+        for each in await stanzas.list_stanzas():
+            # Another cluster's stanza may be unreadable.  A passphrase that is missing shows in the fetch.
+            with suppress(ArchiveError):
+                births += await stanzas.read_ancestry(each)
         return [newest, *find_older_passphrases(births, newest)]
 
     sources = [source] if is_same_cluster else []
