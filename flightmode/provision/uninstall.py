@@ -39,6 +39,7 @@ from flightmode.provision.proxy_socket_dir import AT_BOOT
 from flightmode.provision.symlink_safe_commands import render_in_data_parent, render_probe_functions
 from flightmode.provision.systemd_units import FIREWALL_OFF, PROXY_RUN_DIR
 
+DELETION = "remove Flightmode's programs and settings"
 KEPT = "what is kept"
 """The title of the step that prints the path of everything that stays."""
 _CACHE_KEPT = f"[ ! -d {cache.STATE_DIR} ] || echo {cache.STATE_DIR}\n"
@@ -82,7 +83,7 @@ def plan_uninstall(wanted: DesiredHost, found: Collection[str] = ()) -> HostPlan
         *_plan_parts(UninstallStage.AFTER_STOP, wanted, found),
         *([ProvisionStep("move the data aside", move_data_aside_command(data_dir, user))] if data_dir else []),
         ProvisionStep(
-            "remove Flightmode's programs and settings",
+            DELETION,
             f"rm -rf {' '.join(map(quote, ours))} {OF_OLD} && systemctl daemon-reload",
         ),
         ProvisionStep(KEPT, kept + (_CACHE_KEPT if cache.SERVER in units else ""), tells=True),

@@ -97,7 +97,7 @@ def provision(
         refuse_scheduled_jobs(cluster_dir.config)
     _warn_about_project(cluster_dir, report)
     if plan:
-        show_plan(asyncio.run(preview_plans(cluster_dir, names, report)), json=json)
+        show_plan(asyncio.run(preview_plans(cluster_dir, names, report, from_backup=from_backup)), json=json)
         return
     asks = updates is None and not json and sys.stdin.isatty() and sys.stderr.isatty()
     with nullcontext(report) if verbose or json else compact_progress(out, report) as show:

@@ -42,7 +42,11 @@ from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, finish_ro
 from flightmode.operations.rollout.initial_os_updates import Agrees, update_fresh_nodes
 from flightmode.operations.rollout.rolling_restarts import install_on_standbys_first, restart_hosts_in_turn
 from flightmode.operations.rollout.signing_key_rotation import require_signed_orders
-from flightmode.operations.rollout.take_over_old_witness import remove_carried_wal, take_over_old_witness
+from flightmode.operations.rollout.take_over_old_witness import (
+    preview_witness_takeover,
+    remove_carried_wal,
+    take_over_old_witness,
+)
 from flightmode.provision.apply import Say, plan_all_hosts, run_plans
 from flightmode.provision.desired_state import FENCE as FENCE_UNIT
 from flightmode.provision.desired_state import DesiredFile, DesiredHost, Ownership
@@ -70,11 +74,18 @@ class _PlannedRun:
     plans: Sequence[HostPlan]
 
 
-async def preview_plans(cluster_dir: ClusterDir, names: Sequence[str], report: Report) -> Sequence[HostPlan]:
+async def preview_plans(
+    cluster_dir: ClusterDir, names: Sequence[str], report: Report, *, from_backup: bool = False
+) -> Sequence[HostPlan]:
     """Return the steps that `provision` would run.
 
     Changes nothing, and raises like `provision`.
     """
+    if from_backup:
+        _require_backup_passphrase(cluster_dir)
+        if (removal := await preview_witness_takeover(cluster_dir, names, report)) is not None:
+            report("after these steps, all machines are set up as a new cluster. Only then can those steps be planned")
+            return [removal]
     async with _connect_and_plan(cluster_dir, names, {}, report) as planned:
         has_server = any(_has_postgres(cluster_dir, name) for name in names)
         return [*planned.plans, *(await plan_databases(cluster_dir, report) if has_server else ())]

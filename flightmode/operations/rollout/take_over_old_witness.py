@@ -4,32 +4,48 @@ This comes before any plan, because the old member of etcd would pass for a clus
 """
 
 import shlex
-from collections.abc import Mapping, Sequence
-from contextlib import AsyncExitStack
-from dataclasses import replace
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, replace
 from typing import Final
 
 from flightmode.config import locations_of
 from flightmode.config.derived_values import bootstrap_node_name, find_wal_witness, list_database_nodes
 from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, RequestWrong, WitnessWalUnavailable
+from flightmode.model.printable import escape_unprintable
 from flightmode.operations.clients.ssh import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.provision import etcd_quorum_probe
+from flightmode.provision import etcd_quorum_probe, old_nodes_probe
 from flightmode.provision.apply import run_plans
 from flightmode.provision.carry_witness_store import carry_witness_store
-from flightmode.provision.desired_state import ETC, ETCD
+from flightmode.provision.desired_state import ETC, ETCD, TOML
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.rollout.reconcile_etcd_members import ETCD_DATA
-from flightmode.provision.uninstall import KEPT, plan_uninstall
+from flightmode.provision.step import HostPlan, ProvisionStep
+from flightmode.provision.uninstall import DELETION, KEPT, plan_uninstall
 from flightmode.remote.port import RemoteHost
 from flightmode.remote.ssh import SshHost
 from flightmode.remote.system_python import module_source_argv
 
 _NO_LOGIN: Final = (HostUnreachable, HostRefused, HostKeyChanged)
 _LOOK_S: Final = 30.0
+_KEEP_ETCD_DATA: Final = ProvisionStep(
+    "move etcd's old data aside", f"[ ! -e {ETCD_DATA} ] || mv -T {ETCD_DATA} {ETCD_DATA}.old-$(date +%Y%m%dT%H%M%S)"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _InspectedMachines:
+    witness: SshHost
+    first: SshHost
+    """The node that restores."""
+    has_data: bool
+    """Whether that node has a database, so that nothing is restored."""
+    is_left_over: bool
+    """Whether only the witness has a part of a cluster."""
 
 
 async def take_over_old_witness(cluster_dir: ClusterDir, names: Sequence[str], report: Report) -> None:
@@ -37,9 +53,28 @@ async def take_over_old_witness(cluster_dir: ClusterDir, names: Sequence[str], r
 
     Raises RequestWrong if the witness still serves a cluster.  Also raises StepFailed, HostUnreachable.
     """
+    async with _inspect_machines(cluster_dir, names, report) as found:
+        if found is not None and not found.has_data:
+            await _copy_wal(cluster_dir, found.witness, found.first, report)
+        if found is not None and found.is_left_over:
+            await _remove_old_cluster(cluster_dir, found.witness, report)
+
+
+async def preview_witness_takeover(cluster_dir: ClusterDir, names: Sequence[str], report: Report) -> HostPlan | None:
+    """Return the steps that would free the witness.  Changes nothing, and raises like `take_over_old_witness`."""
+    async with _inspect_machines(cluster_dir, names, report) as found:
+        return _plan_removal(cluster_dir, found.witness.name) if found is not None and found.is_left_over else None
+
+
+@asynccontextmanager
+async def _inspect_machines(
+    cluster_dir: ClusterDir, names: Sequence[str], report: Report
+) -> AsyncIterator[_InspectedMachines | None]:
+    """Look at the machines, and announce a removal.  None: no witness can give WAL."""
     config = cluster_dir.config
     witness, first, databases = find_wal_witness(config), bootstrap_node_name(config), list_database_nodes(config)
     if witness is None or first not in names:
+        yield None
         return
     is_all = {witness, *databases} <= set(names)
     async with AsyncExitStack() as stack:
@@ -49,17 +84,24 @@ async def take_over_old_witness(cluster_dir: ClusterDir, names: Sequence[str], r
                 hosts[name] = await SshHost.connect(name, config.nodes[name].host, ssh_login_of(cluster_dir))
                 stack.push_async_callback(hosts[name].close)
             members = [name for name, host in hosts.items() if await _has_path(host, f"{ETCD_DATA}/member")]
-            is_left_over = is_all and members == [witness]
+            with_data = [name for name in hosts if name != witness and await _has_data(cluster_dir, hosts[name])]
+            is_left_over = is_all and members == [witness] and not with_data
+            found = _InspectedMachines(hosts[witness], hosts[first], first in with_data, is_left_over)
         except _NO_LOGIN as failure:
-            # The plan fails with the same error, if it needs that machine.
+            if witness in names and not isinstance(failure, HostKeyChanged):
+                # If that machine answered only the plan, the last commits would be left out.  The plan explains a key.
+                raise
             report(Caution(f"the witness's WAL was not copied: {failure.message}"))
-            return
-        if is_left_over:
-            await _refuse_serving_witness(cluster_dir, hosts[witness])
-        if not await _has_path(hosts[first], str(locations_of(config, first).data_dir / "PG_VERSION")):
-            await _copy_wal(cluster_dir, hosts[witness], hosts[first], report)
-        if is_left_over:
-            await _remove_old_cluster(cluster_dir, hosts[witness], report)
+            found = None
+        if found is not None and found.is_left_over:
+            await _refuse_serving_witness(cluster_dir, found.witness)
+            await _refuse_living_cluster(cluster_dir, found.witness)
+            text = (
+                f"{witness} is the witness of a lost cluster. `provision --from-backup` copies its WAL to {first}, "
+                f"and then removes that cluster from {witness}. Its WAL and its etcd data stay there under other names"
+            )
+            report(Caution(text))
+        yield found
 
 
 async def remove_carried_wal(cluster_dir: ClusterDir, remotes: Mapping[str, RemoteHost]) -> None:
@@ -73,6 +115,27 @@ async def remove_carried_wal(cluster_dir: ClusterDir, remotes: Mapping[str, Remo
 async def _has_path(host: SshHost, path: str) -> bool:
     """Only a clear "no" counts as one."""
     return (await host.run(f"[ -e {shlex.quote(path)} ] || echo no", within_s=_LOOK_S)).out.strip() != "no"
+
+
+async def _has_data(cluster_dir: ClusterDir, host: SshHost) -> bool:
+    return await _has_path(host, str(locations_of(cluster_dir.config, host.name).data_dir / "PG_VERSION"))
+
+
+async def _refuse_living_cluster(cluster_dir: ClusterDir, witness: SshHost) -> None:
+    """The witness's etcd shows nothing of a cluster that runs without it, or that has one node left."""
+    config = cluster_dir.config
+    bare = (config.nodes[name].host for name in list_database_nodes(config))
+    probe = shlex.join([*module_source_argv(old_nodes_probe), TOML, f"{ETC}/tls", config.cluster.name, *bare])
+    found = await witness.run(probe, within_s=2 * _LOOK_S)
+    if (sign := found.out.strip()) == old_nodes_probe.NONE_FOUND:
+        return
+    why = escape_unprintable(sign or found.err.strip().rpartition("\n")[2])
+    text = (
+        f"{witness.name} may be the witness of a cluster that still runs ({why}): nothing was changed. "
+        "A database node that has survived has newer data than the backups. To give that cluster up, turn its "
+        f"database nodes off, delete {TOML} on {witness.name}, and run this command again"
+    )
+    raise RequestWrong(text, hint="flightmode explain two-machines-gone")
 
 
 async def _refuse_serving_witness(cluster_dir: ClusterDir, witness: SshHost) -> None:
@@ -106,10 +169,14 @@ async def _copy_wal(cluster_dir: ClusterDir, witness: SshHost, primary: SshHost,
 
 
 async def _remove_old_cluster(cluster_dir: ClusterDir, witness: SshHost, report: Report) -> None:
-    """Remove Flightmode as `destroy` does.  The WAL, the journal and the record stay."""
-    report(f"{witness.name} still has a part of the lost cluster: removing that, except for its WAL")
+    await run_plans([_plan_removal(cluster_dir, witness.name)], {witness.name: witness}, FlightmodeRelease(""), report)
+
+
+def _plan_removal(cluster_dir: ClusterDir, witness: str) -> HostPlan:
+    """Remove Flightmode as `destroy` does.  The WAL, etcd's data, the journal and the record stay."""
     config = cluster_dir.config
-    bundle = load_host_bundle(config, cluster_dir.path.absolute(), witness.name)
-    plan = plan_uninstall(build_desired_host(config, witness.name, bundle))
-    plan = replace(plan, steps=tuple(each for each in plan.steps if each.title != KEPT))
-    await run_plans([plan], {witness.name: witness}, FlightmodeRelease(""), report)
+    bundle = load_host_bundle(config, cluster_dir.path.absolute(), witness)
+    plan = plan_uninstall(build_desired_host(config, witness, bundle))
+    steps = [each for each in plan.steps if each.title != KEPT]
+    steps.insert([each.title for each in steps].index(DELETION), _KEEP_ETCD_DATA)
+    return replace(plan, steps=tuple(steps))

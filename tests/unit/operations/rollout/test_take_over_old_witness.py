@@ -8,21 +8,32 @@ import pytest
 
 from flightmode.errors import HostUnreachable, RequestWrong, WitnessWalUnavailable
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.rollout import provision
 from flightmode.operations.rollout import take_over_old_witness as module
+from flightmode.provision.old_nodes_probe import NONE_FOUND
+from flightmode.provision.uninstall import DELETION, KEPT
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.remote.ssh import SshHost
-from tests.unit.provision.test_plan import CONFIG
+from tests.unit.provision.test_plan import BUNDLE, CONFIG
 
 DIRECTORY = ClusterDir(CONFIG, Path("flightmode.toml"))
 NODES = ("ams", "fra", "wit")
 
 
-def fake_hosts(monkeypatch: pytest.MonkeyPatch, members: Collection[str], etcd_says: str = "alone") -> AsyncMock:
+def fake_hosts(
+    monkeypatch: pytest.MonkeyPatch,
+    members: Collection[str],
+    etcd_says: str = "alone",
+    sign: str = NONE_FOUND,
+    with_data: Collection[str] = (),
+) -> AsyncMock:
     """Return a record of the changes."""
 
     async def connect(name: str, *_: object) -> Mock:
         async def run(command: str, **_: object) -> RemoteCommandResult:
-            exists = "/member" in command and name in members
+            if "find_sign_of_life" in command:
+                return RemoteCommandResult(0, sign, "")
+            exists = name in (members if "/member" in command else with_data)
             return RemoteCommandResult(0, etcd_says if "ActiveState" in command else "" if exists else "no", "")
 
         host = Mock(run=run, close=AsyncMock())
@@ -61,3 +72,41 @@ async def test_wal_that_does_not_come_is_only_reported(monkeypatch: pytest.Monke
     report = Mock()
     await module.take_over_old_witness(DIRECTORY, NODES, report)
     assert "was not copied" in str(report.call_args)
+
+
+@pytest.mark.parametrize("sign", ["its node fra answers at 192.0.2.2", ""])
+async def test_a_witness_whose_cluster_has_a_node_left_is_refused(monkeypatch: pytest.MonkeyPatch, sign: str) -> None:
+    changes = fake_hosts(monkeypatch, ["wit"], sign=sign)
+    with pytest.raises(RequestWrong, match="still runs"):
+        await module.take_over_old_witness(DIRECTORY, NODES, Mock())
+    assert changes.mock_calls == []
+
+
+@pytest.mark.parametrize("node", ["ams", "fra"])
+async def test_a_node_with_a_database_keeps_its_witness(monkeypatch: pytest.MonkeyPatch, node: str) -> None:
+    changes = fake_hosts(monkeypatch, ["wit"], with_data=[node])
+    await module.take_over_old_witness(DIRECTORY, NODES, Mock())
+    changes.remove.assert_not_called()
+
+
+async def test_a_failed_login_ends_only_a_run_that_needs_the_witness(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SshHost, "connect", AsyncMock(side_effect=HostUnreachable("wit is silent")))
+    await module.take_over_old_witness(DIRECTORY, ("ams", "fra"), Mock())
+    with pytest.raises(HostUnreachable):
+        await module.take_over_old_witness(DIRECTORY, NODES, Mock())
+
+
+async def test_the_plan_shows_the_removal_which_keeps_etcd_s_data(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    changes, report = fake_hosts(monkeypatch, ["wit"]), Mock()
+    (tmp_path / "secrets").mkdir()
+    (tmp_path / "secrets" / "backup-passphrase").touch()
+    monkeypatch.setattr(module, "load_host_bundle", lambda *_: BUNDLE)
+    here = ClusterDir(CONFIG, tmp_path / "flightmode.toml")
+    (plan,) = await provision.preview_plans(here, NODES, report, from_backup=True)
+    titles = plan.step_titles
+    assert (plan.name, changes.mock_calls) == ("wit", [])
+    assert titles.index("stop everything") < titles.index("move etcd's old data aside") < titles.index(DELETION)
+    assert KEPT not in titles
+    assert "removes that cluster from wit" in str(report.call_args_list)
