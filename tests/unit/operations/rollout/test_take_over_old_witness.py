@@ -110,3 +110,9 @@ async def test_the_plan_shows_the_removal_which_keeps_etcd_s_data(
     assert titles.index("stop everything") < titles.index("move etcd's old data aside") < titles.index(DELETION)
     assert KEPT not in titles
     assert "removes that cluster from wit" in str(report.call_args_list)
+
+
+async def test_a_run_for_some_machines_frees_no_witness(monkeypatch: pytest.MonkeyPatch) -> None:
+    changes = fake_hosts(monkeypatch, ["fra", "wit"])
+    await module.take_over_old_witness(DIRECTORY, ("ams", "wit"), Mock())
+    changes.remove.assert_not_called()

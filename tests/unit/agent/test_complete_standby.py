@@ -1,0 +1,56 @@
+"""The job that completes a standby keeps the standby's bytes, and believes only the replay position."""
+
+import os
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from flightmode.agent import complete_standby
+from flightmode.agent.complete_standby import WitnessCompleter
+from flightmode.errors import StandbyIncomplete
+from flightmode.model.backup_archive import WalSegment
+from flightmode.model.cluster_state import StandbyCompletion
+from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import TimelineHistory
+from flightmode.model.witness_wal import FetchedWal, FetchedWalEnd, StandbyWal
+from flightmode.postgres.wal import add_to_standby
+
+SIZE = 1 << 20
+NAME = WalSegment(1, 1).file_name(SIZE)
+STANDBY = StandbyWal("7", TimelineHistory(1), Lsn(SIZE + 8), TimelineHistory(1))
+END = Lsn(SIZE + 16)
+OWN = b"a" * 8 + b"r" * (SIZE - 8)
+
+
+async def complete(room: Path, monkeypatch: pytest.MonkeyPatch, offered: bytes, reached: Lsn) -> StandbyCompletion:
+    async def fetch(_source: object, _secrets: object, into: Path, _begin: Lsn) -> FetchedWal:
+        into.mkdir()
+        (into / NAME).write_bytes(offered.ljust(SIZE, b"\0"))
+        return FetchedWal("7", 1, 1, SIZE, Lsn(SIZE), END)
+
+    (room / "data/pg_wal").mkdir(parents=True)
+    (room / "data/pg_wal" / NAME).write_bytes(OWN)
+    monkeypatch.setattr(complete_standby, "fetch_wal", fetch)
+    monkeypatch.setattr(complete_standby, "read_wal_end", AsyncMock(return_value=FetchedWalEnd(END, None)))
+    replays = [STANDBY, STANDBY, replace(STANDBY, end=reached)]
+    monkeypatch.setattr(add_to_standby, "await_replay", AsyncMock(side_effect=replays))
+    config = Mock(data_dir=room / "data", uid=os.getuid(), gid=os.getgid())
+    return await WitnessCompleter(config, [], room, Mock(), 0.0).complete_standby(1)
+
+
+async def test_only_the_bytes_of_the_log_are_added(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert await complete(tmp_path, monkeypatch, b"a" * 8 + b"b" * 8, END) == StandbyCompletion(END, None, 8)
+    assert (tmp_path / "data/pg_wal" / NAME).read_bytes() == b"a" * 8 + b"b" * 8 + OWN[16:]
+
+
+async def test_a_log_with_other_bytes_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    done = await complete(tmp_path, monkeypatch, b"a" * 7 + b"b" * 9, END)
+    assert "differs" in str(done.witness_unused)
+    assert (tmp_path / "data/pg_wal" / NAME).read_bytes() == OWN
+
+
+async def test_a_replay_that_stops_early_fails_the_job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(StandbyIncomplete, match="replay stands"):
+        await complete(tmp_path, monkeypatch, b"a" * 16, STANDBY.end)
