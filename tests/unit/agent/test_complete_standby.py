@@ -1,5 +1,6 @@
 """The job that completes a standby keeps the standby's bytes, and believes only the replay position."""
 
+import asyncio
 import os
 from dataclasses import replace
 from pathlib import Path
@@ -26,7 +27,7 @@ OWN = b"a" * 8 + b"r" * (SIZE - 8)
 
 async def complete(room: Path, monkeypatch: pytest.MonkeyPatch, offered: bytes, reached: Lsn) -> StandbyCompletion:
     async def fetch(_source: object, _secrets: object, into: Path, _begin: Lsn) -> FetchedWal:
-        into.mkdir()
+        await asyncio.to_thread(into.mkdir)
         (into / NAME).write_bytes(offered.ljust(SIZE, b"\0"))
         return FetchedWal("7", 1, 1, SIZE, Lsn(SIZE), END)
 
