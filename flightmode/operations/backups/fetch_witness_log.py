@@ -11,6 +11,7 @@ import shutil
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -23,12 +24,14 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 from flightmode.process import ProgramUser
 from flightmode.process.drop_root_file_rights import limit_thread_to_user
+from flightmode.process.file_lock import try_lock_file
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.witness_wal.fetch import fetch_wal
 from flightmode.witness_wal.last_record import read_wal_end
 
 _ON_DISK: Final = "/var/tmp"
 """/tmp may be in memory."""
+_PREFIX: Final = "flightmode-witness-"
 _LEAST_BYTES_PER_S: Final = 200_000
 _LEAST_FREE: Final = 0.03
 _LOOK_S: Final = 0.2
@@ -45,8 +48,11 @@ class WitnessLogFetcher:
     patience_s: float
     """How long a source may take.  Each byte that it delivers earns it more time."""
     _home: Path | None = None
+    _lock: int | None = None
+    """The locked descriptor of `_home`, which tells other runs that it is in use."""
 
     async def fetch_log(self, system_identifier: str, begin: Lsn) -> WitnessLog:
+        await asyncio.to_thread(_remove_abandoned_homes, self.config.uid)
         failures = []
         for source in self.sources:
             try:
@@ -70,12 +76,16 @@ class WitnessLogFetcher:
         if self._home is not None:
             shutil.rmtree(self._home, ignore_errors=True)
             self._home = None
+        if self._lock is not None:
+            os.close(self._lock)
+            self._lock = None
 
     async def _fetch_from_source(self, source: Sequence[str], system_identifier: str, begin: Lsn) -> WitnessLog:
         self.remove_fetched()
         passphrases = await self.list_passphrases()
         with limit_thread_to_user(0, 0):
-            home = self._home = Path(tempfile.mkdtemp(prefix="flightmode-witness-", dir=_ON_DISK))
+            home = self._home = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=_ON_DISK))
+            self._lock = _lock_directory(home)
         try:
             secrets = _write_secrets(home, passphrases)
             fetched = await self._fetch_in_time(source, secrets, home / "wal", begin)
@@ -114,6 +124,27 @@ class WitnessLogFetcher:
                 each.unlink()
             for each in (*home.glob("wal/*"), *home.glob("wal"), home):
                 durable_file_operations.chown_to_postgres(self.config, each)
+
+
+def _lock_directory(path: Path) -> int:
+    """Return a descriptor that holds the lock.  Raises OSError, also if another run has it."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    if not try_lock_file(descriptor):
+        os.close(descriptor)
+        raise BlockingIOError(f"{path} is in use")
+    return descriptor
+
+
+def _remove_abandoned_homes(postgres_uid: int) -> None:
+    """Remove the plain WAL and the passphrases that a killed run has left."""
+    with limit_thread_to_user(0, 0):
+        for home in Path(_ON_DISK).glob(f"{_PREFIX}*"):
+            with suppress(OSError):
+                # An empty one may be new, and not locked yet.
+                if home.lstat().st_uid in (os.geteuid(), postgres_uid) and any(home.iterdir()):
+                    lock = _lock_directory(home)
+                    shutil.rmtree(home, ignore_errors=True)
+                    os.close(lock)
 
 
 def _count_bytes(directory: Path) -> int:
