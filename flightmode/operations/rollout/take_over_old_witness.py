@@ -3,6 +3,7 @@
 This comes before any plan, because the old member of etcd would pass for a cluster.
 """
 
+import asyncio
 import shlex
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -11,18 +12,27 @@ from typing import Final
 
 from flightmode.config import locations_of
 from flightmode.config.derived_values import bootstrap_node_name, find_wal_witness, list_database_nodes
-from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, RequestWrong, WitnessWalUnavailable
+from flightmode.config.detect_shared_proxy_user import describe_shared_user
+from flightmode.errors import (
+    HostKeyChanged,
+    HostRefused,
+    HostUnfit,
+    HostUnreachable,
+    RequestWrong,
+    WitnessWalUnavailable,
+)
 from flightmode.model.printable import escape_unprintable
-from flightmode.operations.clients.ssh import ssh_login_of
+from flightmode.operations.checks.port_connectivity import check_ports
+from flightmode.operations.clients.ssh import connect_to_hosts, ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.provision import etcd_quorum_probe, old_nodes_probe
-from flightmode.provision.apply import run_plans
+from flightmode.provision.apply import plan_all_hosts, run_plans
 from flightmode.provision.carry_witness_store import carry_witness_store
 from flightmode.provision.desired_state import ETC, ETCD, TOML
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
-from flightmode.provision.release.wheels import FlightmodeRelease
+from flightmode.provision.release.wheels import FlightmodeRelease, build_release
 from flightmode.provision.rollout.reconcile_etcd_members import ETCD_DATA
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.provision.uninstall import DELETION, KEPT, plan_uninstall
@@ -51,7 +61,7 @@ class _InspectedMachines:
 async def take_over_old_witness(cluster_dir: ClusterDir, names: Sequence[str], report: Report) -> None:
     """Copy the witness's WAL to the node that restores, and then free the witness for the new cluster.
 
-    Raises RequestWrong if the witness still serves a cluster.  Also raises StepFailed, HostUnreachable.
+    Raises RequestWrong if the witness still serves a cluster.  Also raises HostUnfit, StepFailed, HostUnreachable.
     """
     async with _inspect_machines(cluster_dir, names, report) as found:
         if found is not None and not found.has_data:
@@ -96,6 +106,7 @@ async def _inspect_machines(
         if found is not None and found.is_left_over:
             await _refuse_serving_witness(cluster_dir, found.witness)
             await _refuse_living_cluster(cluster_dir, found.witness)
+            await _refuse_unfit_machines(cluster_dir, [each for each in names if each != witness], report)
             text = (
                 f"{witness} is the witness of a lost cluster. `provision --from-backup` copies its WAL to {first}, "
                 f"and then removes that cluster from {witness}. Its WAL and its etcd data stay there under other names"
@@ -119,6 +130,18 @@ async def _has_path(host: SshHost, path: str) -> bool:
 
 async def _has_data(cluster_dir: ClusterDir, host: SshHost) -> bool:
     return await _has_path(host, str(locations_of(cluster_dir.config, host.name).data_dir / "PG_VERSION"))
+
+
+async def _refuse_unfit_machines(cluster_dir: ClusterDir, names: Sequence[str], report: Report) -> None:
+    """Plan the other machines, so that their refusals come before any change.  Only a freed witness can be planned."""
+    config, toml = cluster_dir.config, cluster_dir.path.absolute()
+    if problem := describe_shared_user(config):
+        raise HostUnfit(f"nothing was changed:\n  {problem}")
+    hosts = [build_desired_host(config, name, load_host_bundle(config, toml, name)) for name in names]
+    async with connect_to_hosts(cluster_dir, hosts) as remotes:
+        report(f"checking {', '.join(names)} before the witness is changed")
+        await plan_all_hosts(config, hosts, remotes, await asyncio.to_thread(build_release))
+        await check_ports(config, hosts, remotes, report)
 
 
 async def _refuse_living_cluster(cluster_dir: ClusterDir, witness: SshHost) -> None:

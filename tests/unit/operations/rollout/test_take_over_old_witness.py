@@ -1,12 +1,13 @@
 """A surviving witness gives its WAL before anything changes there, and a serving one is left alone."""
 
 from collections.abc import Collection
+from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from flightmode.errors import HostUnreachable, RequestWrong, WitnessWalUnavailable
+from flightmode.errors import HostUnfit, HostUnreachable, RequestWrong, WitnessWalUnavailable
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.rollout import provision
 from flightmode.operations.rollout import take_over_old_witness as module
@@ -44,6 +45,11 @@ def fake_hosts(
     monkeypatch.setattr(SshHost, "connect", connect)
     monkeypatch.setattr(module, "carry_witness_store", changes.carry)
     monkeypatch.setattr(module, "_remove_old_cluster", changes.remove)
+    monkeypatch.setattr(module, "load_host_bundle", lambda *_: BUNDLE)
+    monkeypatch.setattr(module, "connect_to_hosts", lambda *_: nullcontext({}))
+    monkeypatch.setattr(module, "build_release", Mock())
+    for check in ("plan_all_hosts", "check_ports"):
+        monkeypatch.setattr(module, check, AsyncMock())
     return changes
 
 
@@ -102,7 +108,6 @@ async def test_the_plan_shows_the_removal_which_keeps_etcd_s_data(
     changes, report = fake_hosts(monkeypatch, ["wit"]), Mock()
     (tmp_path / "secrets").mkdir()
     (tmp_path / "secrets" / "backup-passphrase").touch()
-    monkeypatch.setattr(module, "load_host_bundle", lambda *_: BUNDLE)
     here = ClusterDir(CONFIG, tmp_path / "flightmode.toml")
     (plan,) = await provision.preview_plans(here, NODES, report, from_backup=True)
     titles = plan.step_titles
@@ -110,6 +115,16 @@ async def test_the_plan_shows_the_removal_which_keeps_etcd_s_data(
     assert titles.index("stop everything") < titles.index("move etcd's old data aside") < titles.index(DELETION)
     assert KEPT not in titles
     assert "removes that cluster from wit" in str(report.call_args_list)
+
+
+@pytest.mark.parametrize("check", ["plan_all_hosts", "check_ports"])
+async def test_an_unfit_node_is_refused_before_any_change(monkeypatch: pytest.MonkeyPatch, check: str) -> None:
+    changes, refuse = fake_hosts(monkeypatch, ["wit"]), AsyncMock(side_effect=HostUnfit("nothing was changed"))
+    monkeypatch.setattr(module, check, refuse)
+    with pytest.raises(HostUnfit):
+        await module.take_over_old_witness(DIRECTORY, NODES, Mock())
+    assert changes.mock_calls == []
+    assert [each.name for each in refuse.call_args.args[1]] == ["ams", "fra"]
 
 
 async def test_a_run_for_some_machines_frees_no_witness(monkeypatch: pytest.MonkeyPatch) -> None:
