@@ -1,7 +1,7 @@
 """Refuses a scrub during which a trigger may have given a role more rights.
 
 The scrub file may change ordinary roles, so the functions that it runs may too.  Roles reach into
-all databases.  So if a stored function has run, a statement of the file must name each new right.
+all databases.  So if a stored function has run, a statement of the file must give each new right.
 A trigger can also overwrite what the file has set.  So a password or a setting must have the file's
 value in the end.
 """
@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from flightmode.errors import RequestWrong
 from flightmode.parts.staging.postgres.password_verifier import matches_password
+from flightmode.parts.staging.postgres.role_statement import RoleStatement
 from flightmode.parts.staging.postgres.scrub_role import PRISTINE
 from flightmode.parts.staging.postgres.scrub_untrusted_code_check import wait_for_call_stats
 from flightmode.postgres.limits.lock_timeout_session import open_short_session
@@ -47,7 +48,7 @@ SELECT d.oid, p.oid FROM pg_proc AS p, pg_database AS d
 WHERE datname = current_database() AND p.oid >= 16384 AND prolang NOT IN (12, 13)
   AND coalesce(pg_stat_get_function_calls(p.oid), 0) = 0
 """
-_ABOUT_ROLES: Final = re.compile(r"\b(?:(?:ALTER|CREATE)\s+(?:ROLE|USER|GROUP|DATABASE)|GRANT|REASSIGN)\b[^;]*", re.I)
+_ABOUT_ROLES: Final = re.compile(r"\b(?:(?:ALTER|CREATE)\s+(?:ROLE|USER|GROUP|DATABASE)|GRANT)\b[^;]*", re.I)
 _TEXT: Final = r"'(?:[^'\n]|'')*'"
 _QUOTED_OR_COMMENT: Final = re.compile(rf"""{_TEXT}|"[^"\n]*"|(--.*|/\*(?s:.*?)\*/)""")
 _PASSWORD: Final = re.compile(
@@ -102,14 +103,16 @@ def _gives_right(statement: str, right: RoleRight) -> bool:
         name, password = found.groups()
         role = name[1:-1].replace('""', '"') if name.startswith('"') else name.lower()
         return role == right.role and matches_password(right.value, role, password[1:-1].replace("''", "'"))
-    plain = statement.replace('"', "")
-    role, word = (
-        rf"(?<!\w){re.escape(each)}(?!\w)" for each in (right.role.replace('"', ""), right.word.replace('"', ""))
-    )
-    if not (re.search(role, plain, re.I) and re.search(word, plain, re.I)):
+    parsed = RoleStatement(statement)
+    if right.what == "a membership":
+        return parsed.gives_membership(right.role, right.word, is_admin=right.state.endswith("t"))
+    if right.what == "an attribute":
+        return parsed.gives_attribute(right.role, right.word)
+    if right.what == "a database":
+        return parsed.gives_database(right.role, right.word)
+    if not parsed.is_setting_of(right.role):
         return False
-    if right.what != "a setting":
-        return True
+    plain, word = statement.replace('"', ""), re.escape(right.word)
     found = re.search(rf"\bSET\s+{word}\s*(?:=|TO\b)(.*)", plain, re.I | re.S)
     return found is not None and _normalize_value(found[1]) == _normalize_value(right.value)
 
