@@ -14,8 +14,8 @@ from flightmode.pki.private_files import read_private_text, write_private
 
 CHANGES: Final = "password-changes"
 """The name of the list, in the secrets directory."""
-RENEWAL_BEGINS: Final = "renewal"
-"""The name in the first line of a `secrets renew`."""
+RENEWAL_BEGINS: Final = "secrets-renew"
+"""The name in the first line of a `secrets renew`.  `passwords renew` writes "renewal", and nothing ends that."""
 
 
 def read_password_changes(directory: Path) -> list[str]:

@@ -79,6 +79,7 @@ def test_an_older_steward_gets_no_finding_that_it_would_alert_at_once() -> None:
         ((RENEWAL_BEGINS, "heartbeat"), "flightmode secrets renew", 4 * HOUR_S),
         ((RENEWAL_BEGINS, "heartbeat", "order-key", "app"), "flightmode provision", 120.0),
         ((RENEWAL_BEGINS, "order-key", RENEWAL_BEGINS), "flightmode secrets renew", 4 * HOUR_S),
+        (("renewal",), "flightmode provision", 120.0),
     ],
 )
 def test_missed_heartbeats_are_put_down_to_an_open_renewal(
