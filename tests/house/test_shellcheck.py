@@ -18,7 +18,7 @@ FALSE_FINDINGS = (
     ("SC2012", "ls /etc/systemd/system | sed", "a unit's name has no white space"),
     ("SC2012", 'key=$(ls "$keys"/*.asc', "a Debian package names these files"),
     ("SC2012", "ls -tr /var/lib/flightmode/", "it sorts our own logs by time"),
-    ("SC2012", 'log=$(ls -d "$store"/[0-9]', "a log's name has only digits, and the receiver checks each name"),
+    ("SC2012", '$(ls -dr "$store"/[0-9]', "a log's name has only digits, and the receiver checks each name"),
     ("SC2013", "/proc/[0-9]*/c", "each line is a process's number or its path in /proc"),
     ("SC2015", "flightmode-worker-*.service 2>/dev/null || true", "any failure means an empty list"),
     ("SC2015", "{ grep -qxF 'import os, pathlib", "the last command is for a failure of any other"),
