@@ -14,6 +14,7 @@ from flightmode.daemon.fault_runner import parse_scope_args
 from flightmode.errors import FaultRefused
 from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
 from flightmode.parts.drills.fault.systemd_target import SystemdTarget, kill_postmaster
+from flightmode.provision.desired_state import WAL_UNITS
 
 GOLDEN = Path(__file__).parents[3] / "provision" / "golden"
 UNITS = {
@@ -67,9 +68,9 @@ NODE = ("steward", "agent-stand-in", "agent")
     ("role", "fault", "expected"),
     [
         ("database", DrillFaultKind.LINK, [CUT]),
-        ("database", DrillFaultKind.HOST, [CUT, *dying(*NODE, "fence", "etcd")]),
-        ("database", DrillFaultKind.STANDBY, [CUT, *dying(*NODE, "fence", "etcd")]),
-        ("witness", DrillFaultKind.WITNESS, [CUT, *dying(*NODE, "etcd")]),
+        ("database", DrillFaultKind.HOST, [CUT, *dying(*NODE, "fence", "etcd", "wal-*")]),
+        ("database", DrillFaultKind.STANDBY, [CUT, *dying(*NODE, "fence", "etcd", "wal-*")]),
+        ("witness", DrillFaultKind.WITNESS, [CUT, *dying(*NODE, "etcd", "wal-*")]),
         ("entry", DrillFaultKind.ENTRY, dying("haproxy")),
     ],
 )
@@ -117,7 +118,8 @@ def test_the_way_back_starts_all_that_died_but_only_after_a_fault(tmp_path: Path
     assert subprocess.check_output(argv, text=True) == ""
     marker.touch()
     said = subprocess.check_output(argv, text=True)
-    assert {*said.split()} >= {each for each in scope.units if "stand-in" not in each}
+    died = {unit for each in scope.units for unit in (WAL_UNITS if each == "flightmode-wal-*.service" else [each])}
+    assert {*said.split()} >= {each for each in died if "stand-in" not in each}
     assert "stand-in" not in said
     assert ("delete table inet flightmode_fault" in said) is (scope.rules is not None)
     assert not marker.exists()
