@@ -7,7 +7,7 @@ from typing import Final
 
 from flightmode.errors import RequestWrong
 from flightmode.model.format_duration import humanize_duration
-from flightmode.model.second_storage import BackupsAnswer
+from flightmode.model.second_storage import COPY_STOPPED, BackupsAnswer
 
 _LATE_S: Final = 600.0
 """Ten times the default interval at which changes are archived."""
@@ -28,6 +28,14 @@ def describe_second_shortfall(found: BackupsAnswer) -> str | None:
         return "the newest backup is still being copied"
     behind_s = (found["newest_wall_s"] or 0.0) - second["newest_wall_s"]
     return f"its WAL is {humanize_duration(behind_s)} behind" if behind_s > _LATE_S else None
+
+
+def is_working_second_storage(found: BackupsAnswer, place: str) -> bool:
+    """Whether `place` is the cluster's second storage, and takes the key that the nodes have for it."""
+    second = found.get("second") or {}
+    if second.get("place") != place or found["wall_s"] - second["heard_wall_s"] > _LATE_S:
+        return False
+    return second["problem"] is None or str(second["problem"]).startswith(COPY_STOPPED)
 
 
 def check_storage_change(found: BackupsAnswer, place: str) -> str | None:

@@ -6,6 +6,8 @@ from typing import Any, Final
 
 SECOND_DUTY: Final = "second-storage"
 """The duty that publishes a `SecondStorageReport`."""
+COPY_STOPPED: Final = "the copy from the first storage has stopped"
+"""A `problem` begins with this only while the second storage still takes new WAL."""
 
 BackupsAnswer = Mapping[str, Any]
 """The JSON of GET /backups.  An older release lacks `second` and `place`."""

@@ -1,16 +1,23 @@
 """Checks an edit that gives the cluster another first storage."""
 
-from flightmode.backup.second_storage_state import check_storage_change
+from collections.abc import Sequence
+from pathlib import Path
+
+from flightmode.backup.second_storage_state import check_storage_change, is_working_second_storage
 from flightmode.config.backup_places import name_storage
-from flightmode.errors import FlightmodeError
+from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.errors import FlightmodeError, RequestWrong, shell_quote
 from flightmode.operations.backups.list_and_request import fetch_backups
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.provision.desired_state import TOML
+from flightmode.provision.step import HostPlan
+from flightmode.repository.pgbackrest_settings import SECOND_FILES, all_secret_names
 
 
-async def check_new_storage(cluster_dir: ClusterDir, report: Report) -> None:
-    """Warn if [backup] names a storage that lacks the history.  Raises like `check_storage_change`.
+async def check_new_storage(cluster_dir: ClusterDir, plans: Sequence[HostPlan], report: Report) -> None:
+    """Warn if [backup] names a storage that lacks the history.  Raises RequestWrong.
 
     A cluster that does not answer must still be repairable.
     """
@@ -24,5 +31,24 @@ async def check_new_storage(cluster_dir: ClusterDir, report: Report) -> None:
         if backup.second is not None:
             report(Caution(f"Skipping the check whether [backup] has the cluster's history. Cause: {failure.message}"))
         return
+    if is_working_second_storage(found, name_storage(backup)):
+        check_keys_exchanged(cluster_dir.home / "secrets", backup.kind, plans)
     if (warning := check_storage_change(found, name_storage(backup))) is not None:
         report(Caution(f"warning: {warning}"))
+
+
+def check_keys_exchanged(secrets: Path, kind: BackupStorageKind, plans: Sequence[HostPlan]) -> None:
+    """Raise RequestWrong if the second storage becomes the first, and the nodes keep the old one's key."""
+    written = [[x.path for step in each.steps for x in step.files] for each in plans if each.has_database]
+    if not written or not all(TOML in paths for paths in written):
+        # An interrupted run may have brought the keys.
+        return
+    names = {Path(path).name for paths in written for path in paths}
+    for name in (each for each in all_secret_names(kind) if each in SECOND_FILES and each not in names):
+        first, second = secrets / name, secrets / SECOND_FILES[name]
+        if second.exists() and first.read_bytes().strip() != second.read_bytes().strip():
+            text = (
+                f"[backup] now names the second storage, but {first} is still the old storage's. Nothing was "
+                f"changed. Exchange that file with {second.name}, and run the command again"
+            )
+            raise RequestWrong(text, hint=f"ls -l {shell_quote(secrets)}")

@@ -302,7 +302,7 @@ async def _connect_and_plan(
             report(Caution(words))
         await check_etcd_data_present(cluster_dir, known, remotes)
         if any(each.has_database and each.steps for each in plans):
-            await check_new_storage(cluster_dir, report)
+            await check_new_storage(cluster_dir, plans, report)
         await check_ports(config, hosts, remotes, report)
         plans = await plan_locales(config, plans, remotes, report)
         yield _PlannedRun(hosts, remotes, release, plans)

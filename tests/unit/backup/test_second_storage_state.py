@@ -1,12 +1,22 @@
 """What people see of the second storage, and when it may become the first."""
 
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from flightmode.backup.second_storage_state import check_storage_change, describe_second_shortfall
+from flightmode.backup.second_storage_state import (
+    check_storage_change,
+    describe_second_shortfall,
+    is_working_second_storage,
+)
+from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import RequestWrong
 from flightmode.health.second_storage_checks import check_second_storage
+from flightmode.model.second_storage import COPY_STOPPED
+from flightmode.operations.checks.storage_change import check_keys_exchanged
+from flightmode.provision.desired_state import ETC, DesiredFile, Ownership
+from flightmode.provision.step import HostPlan, ProvisionStep
 
 NOW = 100_000.0
 
@@ -61,3 +71,29 @@ def test_preflight_needs_a_fresh_and_rehearsed_second_storage(changed: dict[str,
 def test_a_second_storage_without_a_report_is_a_no_go() -> None:
     assert [each.go for each in check_second_storage({}, NOW, is_configured=True)] == [False]
     assert not list(check_second_storage({}, NOW, is_configured=False))
+
+
+def test_a_swap_of_the_tables_without_the_key_files_is_refused(tmp_path: Path) -> None:
+    def check(*written: str) -> None:
+        files = tuple(DesiredFile(f"{ETC}/{each}", b"", Ownership(0o600, "root:root")) for each in written)
+        plan = HostPlan("ams", (), (ProvisionStep("write", files=files),), has_database=True)
+        check_keys_exchanged(tmp_path, BackupStorageKind.S3, [plan])
+
+    for name in ("key-id", "key", "second-key-id", "second-key"):
+        (tmp_path / f"backup-{name}").write_text(name)
+    with pytest.raises(RequestWrong, match="backup-key-id is still the old"):
+        check("flightmode.toml")
+    with pytest.raises(RequestWrong, match="backup-key is still the old"):
+        check("flightmode.toml", "secrets/backup-key-id")
+    check("flightmode.toml", "secrets/backup-key-id", "secrets/backup-key")
+    check()
+    for name in ("key-id", "key"):
+        (tmp_path / f"backup-second-{name}").write_text(f"{name}\n")
+    check("flightmode.toml")
+
+
+def test_the_key_files_are_only_judged_while_the_second_key_works() -> None:
+    assert is_working_second_storage(answer(), "new")
+    assert is_working_second_storage(answer(problem=f"{COPY_STOPPED}: gone"), "new")
+    assert not is_working_second_storage(answer(), "old")
+    assert not is_working_second_storage(answer(problem=f"access denied; {COPY_STOPPED}: gone"), "new")
