@@ -100,7 +100,8 @@ class StanzaCopier:
         if lacking := ranges.keys() - sizes.keys():
             raise _build_damage_error(label, f"{min(lacking)} is missing")
         arrived = await _list_files(target, folder, recurse=True)
-        for name, size in sizes.items():
+        # The missing ones first: an attempt that fails again must not pay for downloading all the others.
+        for name, size in sorted(sizes.items(), key=lambda each: each in arrived.items()):
             await self._copy_file(f"{folder}/{name}", size, ranges.get(name, ()), is_there=arrived.get(name) == size)
         if not sizes.items() <= (await _list_files(target, folder, recurse=True)).items():
             raise ArchiveError(f"files of {label} have disappeared from the second storage")

@@ -279,6 +279,51 @@ async def test_an_interrupted_or_damaged_backup_is_not_listed(
     await steward.restore_from_second(label)
 
 
+async def test_an_emptied_second_storage_is_not_complete_again_before_its_oldest_backup(
+    steward: _Steward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old, new = await steward.back_up(), await steward.back_up()
+    await steward.copy_history()
+    assert (await steward.store_wal_in_second()).problem is None
+    for each in ("archive", "backup", "lineage"):
+        shutil.rmtree(_locate(steward.second, each))
+    steward.restart()
+    reports = []
+
+    async def look_meanwhile(config: ArchiveConfig, name: str, content: bytes | IO[bytes], within_s: float) -> None:
+        if name.endswith(f"{old}/backup.manifest"):
+            reports.append(await steward.store_wal_in_second())
+        await upload(config, name, content, within_s)
+
+    monkeypatch.setattr(copy_stanza, "upload", look_meanwhile)
+    await steward.copy_history()
+    assert [(x.newest_backup, x.problem) for x in reports] == [
+        (new, "older backups are being copied from the first storage")
+    ]
+    assert (await steward.store_wal_in_second()).problem is None
+
+
+async def test_a_copy_that_fails_again_downloads_nothing_that_has_arrived(
+    steward: _Steward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await steward.back_up()
+    stored, download = list[str](), copy_stanza._download_and_check
+
+    async def fill_up(config: ArchiveConfig, name: str, content: bytes | IO[bytes], within_s: float) -> None:
+        if not isinstance(content, bytes):
+            if stored:
+                raise ArchiveError("it is full")
+            stored.append(name)
+        await upload(config, name, content, within_s)
+
+    monkeypatch.setattr(copy_stanza, "upload", fill_up)
+    for downloads in (3, 1):
+        monkeypatch.setattr(copy_stanza, "_download_and_check", spy := Mock(wraps=download))
+        with pytest.raises(ArchiveError, match="it is full"):
+            await steward.copy_history()
+        assert spy.call_count == downloads
+
+
 async def test_the_stanza_of_an_older_passphrase_is_copied_too(steward: _Steward) -> None:
     old = await steward.back_up()
     birth = ClusterOrigin(

@@ -96,9 +96,11 @@ class SecondWalDuty:
             backup_wall_s=None if newest is None else newest.ended_wall_s,
         )
         report = replace(report, newest_wall_s=stored.newest_wall_s, complete_wall_s=complete_wall_s)
-        await context.reports.publish(
-            replace(report, problem=progress.problem and escape_unprintable(progress.problem))
+        has_lost_history = progress.lacks_history and complete_wall_s is not None
+        lack = progress.problem or (
+            "older backups are being copied from the first storage" if has_lost_history else None
         )
+        await context.reports.publish(replace(report, problem=lack and escape_unprintable(lack)))
 
 
 async def _continue_report(context: DutyContext, place: str) -> SecondStorageReport:

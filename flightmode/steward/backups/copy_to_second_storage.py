@@ -26,6 +26,7 @@ from flightmode.model.backup_archive import (
     RepositoryContents,
     StoredFile,
 )
+from flightmode.model.second_storage import COPY_STOPPED
 from flightmode.model.stanza import Ancestry
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups.archive_pre_upgrade_wal import RetiredStanza
@@ -64,6 +65,8 @@ class SecondStorageProgress:
     """The term in which `live` was seen.  A later one may have left that history."""
     lacks_wal: bool = False
     """It lacks WAL that pg_wal does not have."""
+    lacks_history: bool = False
+    """It lacks more backups than the newest, as after it was emptied."""
     has_changed: bool = False
     """Files were copied or have expired since it was last listed for `live`."""
     complete_wall_s: float | None = None
@@ -135,7 +138,7 @@ class SecondHistoryDuty:
         try:
             await self._copy_and_expire(now)
         except (FlightmodeError, OSError) as failure:
-            progress.problem = f"the copy from the first storage has stopped: {failure}"
+            progress.problem = f"{COPY_STOPPED}: {failure}"
             self._pause = (context.wall_s, _RETRY_S * 2 ** min(self._failures, 4))
             self._failures += 1
             raise
@@ -155,6 +158,7 @@ class SecondHistoryDuty:
         for stanza, until_wall_s in second_storage_plan.list_stanzas_to_copy(now.ancestry).items():
             if stanza not in earlier or not await self._is_stanza_outdated(now, stanza):
                 await self._copy_stanza(now, stanza, until_wall_s)
+        self._progress.lacks_history = False
         if not now.damage:
             self._progress.complete_wall_s = now.wall_s
         if refusal is not None:
@@ -175,8 +179,10 @@ class SecondHistoryDuty:
         if is_live and live is not None:
             offered, held = first.contents.complete, mark_unreadable(second.contents, now.doubted).complete
             expired = second_storage_plan.list_unwanted_backups(offered, held, live, self._schedule, now.rehearsed)
-        stored = {*second.files}
-        for chain in second_storage_plan.plan_copies(first, second, expired, until_wall_s):
+        stored, chains = {*second.files}, second_storage_plan.plan_copies(first, second, expired, until_wall_s)
+        newest = first.contents.complete[-1:] if is_live else ()
+        self._progress.lacks_history |= any(x not in newest for each in chains for x in each.backups)
+        for chain in chains:
             for name in chain.files:
                 if await _try_copy(now, transfer.copy_wal(name, first.files[name], size)):
                     stored.add(name)
