@@ -1,14 +1,15 @@
 """Chooses which of the two storages a restore reads, and what it must say about that (B1)."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from flightmode.backup.restore_plan import find_stored_end, plan_restore
-from flightmode.backup.timeline_lineage import branch_at_time, keeps_commits, replace_live_branch
+from flightmode.backup.timeline_lineage import branch_at_time, keeps_commits, list_inherited_gaps, replace_live_branch
 from flightmode.errors import ArchiveError, MomentUnreachable
-from flightmode.model.backup_archive import BackupCatalog, Lineage
+from flightmode.model.backup_archive import ArchiveGapCause, BackupCatalog, Lineage
 from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.stanza import StoredCluster
 
 
 class StorageRole(StrEnum):
@@ -37,31 +38,63 @@ class StorageChoice:
     """Those whose newest moment may be older than the other's is, or was."""
     highest: int
     """The highest timeline that either knows."""
+    end: Lsn
+    """How far a restore of the newest moment must get, whichever storage serves it."""
 
 
-def choose_storage(looks: StorageLooks, wall_s: float | None, before: Lsn | None = None) -> StorageChoice:
-    """Prefer the first storage, unless it can't serve that moment, or is behind the second."""
+def choose_storage(
+    looks: StorageLooks, wall_s: float | None, before: Lsn | None = None, system_identifier: str | None = None
+) -> StorageChoice:
+    """Prefer the first storage, unless it can't serve that moment, or is behind the second.
+
+    `system_identifier` is that of the wanted cluster, if it is known.
+    """
     first, second = StorageRole
-    read = {role: each for role, each in looks.items() if isinstance(each, BackupCatalog)}
-    found = {role: _find_obstacle(looks[role], wall_s, before) for role in StorageRole}
+    foreign = _find_foreign_storages(looks, system_identifier)
+    read = {role: each for role, each in looks.items() if isinstance(each, BackupCatalog) and role not in foreign}
+    found = {role: foreign.get(role) or _find_obstacle(looks[role], wall_s, before) for role in StorageRole}
     obstacles = {role: each for role, each in found.items() if each is not None}
     order = [role for role in StorageRole if role not in obstacles]
     reach = {role: _measure_reach(each) for role, each in read.items()}
-    if len(order) > 1 and read[first].contents.system_identifier != read[second].contents.system_identifier:
-        obstacles[second] = ArchiveError("it has the backups of another cluster with this name")
-        order = [first]
-    elif len(order) > 1 and reach[second] > reach[first] and not _has_moment(read[first], wall_s):
+    if len(order) > 1 and reach[second] > reach[first] and not _has_moment(read[first], wall_s):
         order = [second, first]
     for role in tuple(order):
         is_behind = role.other in reach and reach[role] < reach[role.other] and _is_one_cluster(read)
         if is_behind and not _follows_same_branch(read[role], read[role.other], wall_s):
             obstacles[role] = MomentUnreachable("it has missed a restore in place or a forced failover")
             order.remove(role)
-    stale = {role for role in order if role.other not in reach or reach[role] < reach[role.other]}
+    compared = [role for role in order if role.other not in foreign]
+    stale = {role for role in compared if role.other not in reach or reach[role] < reach[role.other]}
     # A first storage that was wiped may have had more.  A second one begins empty.
     stale |= {second} if first in obstacles else set()
     highest = max((each.lineage.highest for each in read.values()), default=1)
-    return StorageChoice(tuple(order), obstacles, frozenset(stale), highest)
+    _, end = max((reach[role] for role in order), default=(0, NOWHERE))
+    return StorageChoice(tuple(order), obstacles, frozenset(stale), highest, end)
+
+
+def _find_foreign_storages(looks: StorageLooks, system_identifier: str | None) -> dict[StorageRole, ArchiveError]:
+    """If the two have the backups of different clusters, return each that is not known to have ours."""
+    filled = {role: x.contents for role, x in looks.items() if isinstance(x, BackupCatalog) and x.contents.complete}
+    owners = {role: each.system_identifier for role, each in filled.items()}
+    if len({*owners.values()}) < 2:
+        return {}
+    text = "it has the backups of another cluster with this name"
+    if system_identifier not in owners.values():
+        text = (
+            "the two storages have different clusters with this name. Describe only the right "
+            "storage in [backup], remove [backup.second], and run the command again"
+        )
+    return {role: ArchiveError(text) for role, owner in owners.items() if owner != system_identifier}
+
+
+def is_first_storage_enough(
+    first: BackupCatalog, wall_s: float | None, system_identifier: str | None, *, is_primary: bool
+) -> bool:
+    """Whether nothing in the second storage could change the restored data.
+
+    A primary knows its history, and waits until the storage has all of its WAL.
+    """
+    return first.contents.system_identifier == system_identifier and (is_primary or _has_moment(first, wall_s))
 
 
 def _find_obstacle(look: BackupCatalog | ArchiveError, wall_s: float | None, before: Lsn | None) -> ArchiveError | None:
@@ -105,3 +138,34 @@ def forget_stored_end(lineage: Lineage | None) -> Lineage | None:
     if lineage is None or lineage.live_branch.closed:
         return lineage
     return replace_live_branch(lineage, replace(lineage.live_branch, until=NOWHERE, newest_wall_s=None))
+
+
+def require_stored_end(lineage: Lineage, end: Lsn) -> Lineage:
+    """Make a restore of the newest moment fail unless it gets to `end`."""
+    return replace_live_branch(lineage, replace(lineage.live_branch, until=max(lineage.live_branch.until, end)))
+
+
+def keep_own_foreign_gaps(catalog: BackupCatalog) -> Lineage:
+    """Return the second storage's lineage with the files that another history has stored there.
+
+    The leader's report wins over its own record, and only knows the files of the first storage.
+    """
+    if catalog.recorded is None:
+        return catalog.lineage
+    branches = []
+    for each in catalog.lineage.branches:
+        own = list_inherited_gaps(catalog.recorded, each.history, catalog.contents.segment_bytes)
+        branches.append(replace(each, gaps=(*each.gaps, *(x for x in own if x.cause is ArchiveGapCause.FOREIGN))))
+    return replace(catalog.lineage, branches=tuple(branches))
+
+
+def merge_stored_clusters(found: Sequence[StoredCluster]) -> list[StoredCluster]:
+    """Return each cluster of the two storages once, as the one with its newest WAL has it.
+
+    If both have that, the earlier upload counts.  The later is a copy, and no sign that the cluster still ran.
+    """
+    filled = (each for each in found if each.last_write_wall_s is not None)
+    ranked = sorted(filled, key=lambda each: (each.newest_file, -(each.last_write_wall_s or 0.0)))
+    best = {(each.birth.stanza, each.system_identifier): each for each in ranked}
+    empty = {each.birth.stanza: each for each in found if all(each.birth.stanza != name for name, _ in best)}
+    return [*best.values(), *empty.values()]

@@ -129,7 +129,7 @@ def advance_lineage(
     live, highest = lineage.live_branch, max(lineage.highest, history.timeline)
     if live.history == history:
         return lineage
-    gaps = _inherited_gaps(lineage, history, size)
+    gaps = list_inherited_gaps(lineage, history, size)
     if restored or not keeps_commits(live.history, history):
         return Lineage((*lineage.branches, LineageBranch(history, wall_s, gaps=gaps)), highest)
     # The old primary may have stored WAL that never reached the new one.  No commit in it was
@@ -152,7 +152,7 @@ def new_branch_start_time(lineage: Lineage, seen_s: float, since_s: float | None
     return min(seen_s, max(since_s, live.began_wall_s, (live.newest_wall_s or 0.0) + _TICK_S))
 
 
-def _inherited_gaps(lineage: Lineage, history: TimelineHistory, size: int) -> tuple[ArchiveGap, ...]:
+def list_inherited_gaps(lineage: Lineage, history: TimelineHistory, size: int) -> tuple[ArchiveGap, ...]:
     """Return the known gaps, as far as `history` uses the same files."""
     found: dict[Lsn, ArchiveGap] = {}
     for branch in lineage.branches:

@@ -91,7 +91,7 @@ def build_restore_into(scratch: ScratchServer, cluster_dir: ClusterDir, name: st
     restoring = PairedRestore(
         archive, server, scratch, report, mark=mark, reported=reported, elsewhere=elsewhere, is_taken=is_taken
     )
-    return restoring if second is None else replace(restoring, second=PgBackRest(second))
+    return replace(restoring, second=None if second is None else PgBackRest(second), is_second=first.is_second)
 
 
 def _load_storages(cluster_dir: ClusterDir, name: str, report: Report) -> tuple[ArchiveConfig, ArchiveConfig | None]:

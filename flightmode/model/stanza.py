@@ -52,6 +52,8 @@ class StoredCluster:
     last_write_wall_s: float | None
     """When it last stored WAL or a backup.  None: it has no backup."""
     system_identifier: str | None = None
+    newest_file: str = ""
+    """The highest name in its WAL, if that was listed."""
 
     @property
     def birth(self) -> ClusterOrigin:

@@ -61,7 +61,6 @@ class StanzaFinder:
         archive = self._open_read_only(ancestry[-1].stanza)
         contents = await archive.read_contents()
         writes = [each.ended_wall_s for each in contents.complete]
-        if writes and exact:
-            writes += [each.wall_s for each in (await archive.list_segments()).values()]
-        last_s = max(writes, default=None)
-        return StoredCluster(ancestry, last_s, contents.system_identifier)
+        files = await archive.list_segments() if writes and exact else {}
+        last_s = max([*writes, *(each.wall_s for each in files.values())], default=None)
+        return StoredCluster(ancestry, last_s, contents.system_identifier, max(files, default=""))

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
-from flightmode.backup.choose_storage import StorageRole
+from flightmode.backup.choose_storage import StorageRole, merge_stored_clusters
 from flightmode.backup.wal_gaps import gap_cause_by_segment
 from flightmode.errors import ArchiveError
 from flightmode.model.backup_archive import ArchiveGapCause, StoredFile, WalSegment
@@ -89,13 +89,12 @@ class PairedStanzaFinder(StanzaFinder):
         return next(filter(None, await self._ask(lambda each: each.read_major_version(stanza))), None)
 
     async def list_stored_clusters(self, *, exact: bool = False) -> list[StoredCluster]:
-        """Look at both storages.  If both have a cluster, the later write counts."""
+        """Look at both storages."""
         exact = exact or len(await self.list_stanzas()) > 1
         found = [each for some in await self._ask(lambda x: x.list_stored_clusters(exact=exact)) for each in some]
-        found.sort(key=lambda each: each.last_write_wall_s or 0.0)
         if self._failures and all(each.last_write_wall_s is None for each in found):
             raise join_storage_errors(self._failures)
-        return list({each.birth.stanza: each for each in found}.values())
+        return merge_stored_clusters(found)
 
 
 class CopiedWal(PgBackRest):

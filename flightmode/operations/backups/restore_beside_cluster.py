@@ -66,6 +66,8 @@ class NodeRestore:
     """Whether the leader has found another cluster's history in the backups."""
     witness: WitnessWalSource | None = None
     """Has the WAL after the end of the backups.  None: this restore does without."""
+    system_identifier: str | None = None
+    """That of the cluster in etcd, for a node without data."""
 
     def with_archive(self, archive: BackupArchive) -> "NodeRestore":
         """Return a restore from backups about which the running cluster knows nothing."""

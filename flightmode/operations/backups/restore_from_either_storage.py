@@ -1,28 +1,42 @@
 """Restores from the first storage or the second, whichever can serve the moment."""
 
+import asyncio
+import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
-from flightmode.backup.choose_storage import StorageChoice, StorageLooks, StorageRole, choose_storage, forget_stored_end
+from flightmode.backup.choose_storage import (
+    StorageChoice,
+    StorageLooks,
+    StorageRole,
+    choose_storage,
+    forget_stored_end,
+    is_first_storage_enough,
+    keep_own_foreign_gaps,
+    require_stored_end,
+)
 from flightmode.errors import ArchiveError, MomentUnreachable
 from flightmode.model.backup_archive import BackupCatalog, Lineage
 from flightmode.model.format_duration import humanize_duration
-from flightmode.model.lsn import Lsn
+from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Caution
 from flightmode.polling import Poll
 from flightmode.repository.port import BackupArchive
-from flightmode.repository.storage_pair import PairedStanza, ask_both_storages, join_storage_errors
+from flightmode.repository.storage_pair import PairedStanza, join_storage_errors
 from flightmode.steward.backups.restore_and_replay import CompletedRestore
 
 READS_SECOND: Final = "reading the second storage"
 """Begins the line that says so."""
 _POLL_S: Final = 2.0
 _LAST_LOOK_S: Final = 10.0
+_GRACE_S: Final = 2.0
+"""How much longer the second storage may take to answer, if the first is enough."""
+_NOT_AWAITED: Final = MomentUnreachable("it was not awaited")
 
 
 @dataclass(frozen=True)
@@ -34,6 +48,10 @@ class PairedRestore(NodeRestore):
     """The storages that this command has already given up."""
     highest: int = 1
     """The highest timeline in either storage.  A restored server must not reuse a number (B3)."""
+    end: Lsn = NOWHERE
+    """How far the other storage is known to have the WAL.  Older data must not pass as the newest."""
+    is_second: bool = False
+    """`archive` is the second storage."""
 
     def with_archive(self, archive: BackupArchive) -> NodeRestore:
         apart = super().with_archive(archive)
@@ -44,7 +62,8 @@ class PairedRestore(NodeRestore):
 
     async def read_backup_catalog(self) -> BackupCatalog:
         found = await super().read_backup_catalog()
-        return replace(found, lineage=replace(found.lineage, highest=max(found.lineage.highest, self.highest)))
+        lineage = require_stored_end(keep_own_foreign_gaps(found) if self.is_second else found.lineage, self.end)
+        return replace(found, lineage=replace(lineage, highest=max(lineage.highest, self.highest)))
 
     async def read_wal_sources(self) -> list[tuple[BackupArchive, BackupCatalog]]:
         if self.second is None:
@@ -62,25 +81,49 @@ class PairedRestore(NodeRestore):
             return await super().start_scratch_server(wall_s, before)
         if self.elsewhere is not None and (other := await self.elsewhere(wall_s)) is not None:
             return await self.with_archive(other).start_scratch_server(wall_s, before)
-        choice = choose_storage(await self._look_at_both(), wall_s, before)
-        failed: dict[StorageRole, ArchiveError] = {}
-        for role in choice.order:
-            notes = _explain_choice(role, {**choice.obstacles, **failed})
-            for each in notes:
-                self.report(Caution(each))
-            one = replace(self._narrow_to(role), highest=choice.highest)
-            if role is StorageRole.SECOND and wall_s is None and before is None and self.reported is not None:
-                one = replace(one, reported=self._read_reported_branches)
-            try:
-                restored = await one.start_scratch_server(wall_s, before)
-            except ArchiveError as failure:
-                failed[role] = failure
-                continue
-            if wall_s is None and before is None:
-                notes += await self._warn_if_stale(role, choice, restored)
-            is_first_unusable = StorageRole.FIRST in {**choice.obstacles, **failed}
-            return replace(restored, storage_notes=tuple(notes), is_first_unusable=is_first_unusable)
-        raise join_storage_errors({**failed, **choice.obstacles})
+        identifier, failed = self._read_system_identifier(), dict[StorageRole, ArchiveError]()
+        is_primary = await self._read_wal_position() is not None
+        is_enough = partial(is_first_storage_enough, wall_s=wall_s, system_identifier=identifier, is_primary=is_primary)
+        looks = await self._look_at_both(is_enough)
+        while True:
+            choice = choose_storage(looks, wall_s, before, identifier)
+            for role in (each for each in choice.order if each not in failed):
+                try:
+                    return await self._restore_from(role, choice, {**choice.obstacles, **failed}, wall_s, before)
+                except ArchiveError as failure:
+                    failed[role] = failure
+            if looks[StorageRole.SECOND] is not _NOT_AWAITED:
+                raise join_storage_errors({**failed, **choice.obstacles})
+            looks = {**looks, StorageRole.SECOND: await self._look_at(StorageRole.SECOND)}
+
+    async def _restore_from(
+        self,
+        role: StorageRole,
+        choice: StorageChoice,
+        obstacles: Mapping[StorageRole, ArchiveError],
+        wall_s: float | None,
+        before: Lsn | None,
+    ) -> CompletedRestore:
+        notes, is_newest = _explain_choice(role, obstacles), wall_s is None and before is None
+        for each in notes:
+            self.report(Caution(each))
+        one = replace(self._narrow_to(role), highest=choice.highest, end=choice.end if is_newest else NOWHERE)
+        if role is StorageRole.SECOND and is_newest and self.reported is not None:
+            one = replace(one, reported=self._read_reported_branches)
+        restored = await one.start_scratch_server(wall_s, before)
+        if is_newest:
+            notes += await self._warn_if_stale(role, choice, restored)
+        return replace(restored, storage_notes=tuple(notes), is_first_unusable=StorageRole.FIRST in obstacles)
+
+    def _read_system_identifier(self) -> str | None:
+        """Return that of etcd's cluster, or else that of this node's data.  pg_control begins with it."""
+        if self.system_identifier is not None:
+            return self.system_identifier
+        try:
+            with (self.server.wal.parent / "global" / "pg_control").open("rb") as file:
+                return str(int.from_bytes(file.read(8), sys.byteorder))
+        except OSError:
+            return None
 
     async def archive_latest_wal(self, within_s: float) -> None:
         """Either storage will do: the one that has it can restore it."""
@@ -102,10 +145,25 @@ class PairedRestore(NodeRestore):
             return alone
         assert self.second is not None
         mark = None if self.mark is None else partial(self._await_marker_in, self.second)
-        return replace(alone, archive=self.second, mark=mark)
+        return replace(alone, archive=self.second, mark=mark, is_second=True)
 
-    async def _look_at_both(self) -> StorageLooks:
-        return await ask_both_storages(lambda role: self._narrow_to(role).read_backup_catalog(), self.failures)
+    async def _look_at(self, role: StorageRole) -> BackupCatalog | ArchiveError:
+        try:
+            return self.failures.get(role) or await self._narrow_to(role).read_backup_catalog()
+        except ArchiveError as failure:
+            return failure
+
+    async def _look_at_both(self, is_enough: Callable[[BackupCatalog], bool] = lambda _: False) -> StorageLooks:
+        """Ask both at once.  If the first `is_enough`, a second that hangs is not awaited."""
+        second = asyncio.create_task(self._look_at(StorageRole.SECOND))
+        try:
+            first = await self._look_at(StorageRole.FIRST)
+            within_s = _GRACE_S if isinstance(first, BackupCatalog) and is_enough(first) else None
+            done, _ = await asyncio.wait({second}, timeout=within_s)
+            return {StorageRole.FIRST: first, StorageRole.SECOND: second.result() if done else _NOT_AWAITED}
+        finally:
+            second.cancel()
+            await asyncio.wait({second})
 
     async def _read_reported_branches(self) -> Lineage | None:
         assert self.reported is not None

@@ -96,10 +96,10 @@ async def restore_into_empty_node(
         source, lost = await choosing.choose_for_known_cluster(known.system_identifier, wall_s), ()
     _check_major_version(source, await stanzas.read_major_version(source), scratch.own_major)
     doing.report(f"reading the backups of the cluster {source}")
-    reported = None if known is None else doing.reported
-    restored = await replace(
-        doing.with_archive(stanzas.open_for_restore(source)), reported=reported
-    ).start_scratch_server(wall_s)
+    reading = doing.with_archive(stanzas.open_for_restore(source))
+    if known is not None:
+        reading = replace(reading, reported=doing.reported, system_identifier=known.system_identifier)
+    restored = await reading.start_scratch_server(wall_s)
     notes = (*restored.storage_notes, *((_REPAIR_FIRST,) if restored.is_first_unusable else ()))
     made = RestoredDatabase(source, source, restored.wall_s, lost, storage_notes=notes)
     made = replace(made, used_witness=restored.used_witness, witness_note=restored.witness_note)

@@ -4,10 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.backup.choose_storage import StorageRole, choose_storage
+from flightmode.backup.choose_storage import StorageRole, choose_storage, merge_stored_clusters
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
 from flightmode.model.backup_archive import BackupCatalog, LineageBranch
 from flightmode.model.lsn import Lsn
+from flightmode.model.stanza import ClusterOrigin, StoredCluster
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.steward.backups.fake_restore import SIZE, Storage, backup, name_of
 
@@ -59,7 +60,21 @@ def test_the_first_storage_serves_unless_the_second_is_better(case: str) -> None
 
 
 def test_another_cluster_in_the_second_storage_is_never_fresher() -> None:
-    assert choose_storage({FIRST: holding(3), SECOND: STRANGER}, None).order == (FIRST,)
+    choice = choose_storage({FIRST: holding(3), SECOND: STRANGER}, None, system_identifier="1")
+    assert (choice.order, choice.maybe_stale) == ((FIRST,), set())
+
+
+def test_a_copy_is_no_sign_that_a_replaced_cluster_still_ran() -> None:
+    stored = StoredCluster((ClusterOrigin("main"),), 100.0, "1", name_of(5))
+    copied, longer = (
+        replace(stored, last_write_wall_s=900.0),
+        replace(stored, last_write_wall_s=200.0, newest_file=name_of(6)),
+    )
+    empty, stranger = StoredCluster(stored.ancestry, None), replace(copied, system_identifier="2")
+    assert merge_stored_clusters([stored, copied]) == merge_stored_clusters([copied, stored]) == [stored]
+    assert merge_stored_clusters([stored, longer]) == [longer]
+    assert (merge_stored_clusters([empty, copied]), merge_stored_clusters([empty, empty])) == ([copied], [empty])
+    assert {*merge_stored_clusters([stranger, stored])} == {stranger, stored}
 
 
 def test_a_timeline_that_only_the_second_knows_is_taken() -> None:
