@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -17,7 +18,8 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.backups import restore_from_either_storage
 from flightmode.operations.backups.restore_from_either_storage import PairedRestore
-from tests.unit.steward.backups.fake_restore import SIZE, Record, Server, Storage, name_of
+from flightmode.steward.backups.restore_and_replay import CompletedRestore, Recoverer
+from tests.unit.steward.backups.fake_restore import SIZE, Record, Server, Storage, backup, name_of
 
 STEPS = 8
 FATES = ("sound", "sound", "sound", "damaged", "silent", "wiped", "foreign")
@@ -136,6 +138,15 @@ async def test_a_slow_second_storage_is_awaited_if_it_may_be_better(
     asyncio.get_running_loop().call_later(0.05, second.answer.set)
     await build_restore(first, second, tmp_path).start_scratch_server(wall_s)
     assert (first.restored, second.restored) == ([], ["b1"])
+
+
+async def test_a_timeline_number_that_only_the_other_storage_knows_is_not_reused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Recoverer, "recover", recover := AsyncMock(return_value=CompletedRestore(backup(1, 5.0), 10.0)))
+    first, second = live_through(0, 2), live_through(0, 3, restores=1)
+    await build_restore(first, second, tmp_path, None).start_scratch_server(13.0)
+    assert recover.call_args.args[0].taken == second.catalog().lineage.highest + 1 == 4
 
 
 async def test_a_node_knows_its_cluster_by_its_data(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ import math
 from dataclasses import replace
 
 from flightmode.alert.backup_signals import second_storage_signals
-from flightmode.backup.second_storage_plan import list_stanzas_to_copy, merge_lineages
+from flightmode.backup.second_storage_plan import drop_storage_claims, list_stanzas_to_copy, merge_lineages
 from flightmode.model.backup_archive import (
     ArchiveGap,
     ArchiveGapCause,
@@ -34,6 +34,12 @@ def test_wal_that_only_the_first_storage_has_lost_is_no_gap_in_the_second() -> N
     first = BackupCatalog(RepositoryContents("1"), {}, Lineage((LineageBranch(TimelineHistory(1), gaps=gaps),)))
     second = replace(first, files={WalSegment(1, at).file_name(SIZE): StoredFile(0.0) for at in (0, 1)})
     assert merge_lineages(first, second).live_branch.gaps == gaps[1:]
+
+
+def test_the_second_storage_inherits_no_claim_of_how_far_the_first_has_got() -> None:
+    live = LineageBranch(TimelineHistory(1), 5.0)
+    told = replace(live, since=Lsn(SIZE), until=Lsn(9 * SIZE), newest_wall_s=90.0)
+    assert drop_storage_claims(Lineage((told,))).live_branch == live
 
 
 def test_a_stale_second_storage_is_a_warning() -> None:
