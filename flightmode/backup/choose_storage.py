@@ -63,6 +63,8 @@ def choose_storage(
         if is_behind and not _follows_same_branch(read[role], read[role.other], wall_s):
             obstacles[role] = MomentUnreachable("it has missed a restore in place or a forced failover")
             order.remove(role)
+    if wall_s is None and before is None and len(order) > 1 and _hides_failover(read[order[1]], read[order[0]]):
+        obstacles[order.pop()] = MomentUnreachable("it has missed a failover, and lacks the commits since")
     compared = [role for role in order if role.other not in foreign]
     stale = {role for role in compared if role.other not in reach or reach[role] < reach[role.other]}
     # A first storage that was wiped may have had more.  A second one begins empty.
@@ -85,6 +87,19 @@ def _find_foreign_storages(looks: StorageLooks, system_identifier: str | None) -
             "storage in [backup], remove [backup.second], and run the command again"
         )
     return {role: ArchiveError(text) for role, owner in owners.items() if owner != system_identifier}
+
+
+def reject_lone_stranger(looks: StorageLooks, system_identifier: str | None) -> StorageLooks:
+    """Count another cluster's backups as a failed look while the other storage is away.
+
+    The stanza may have been chosen when that one still answered.
+    """
+    for role, look in looks.items():
+        is_alone = isinstance(looks[role.other], ArchiveError)
+        owner = look.contents.system_identifier if isinstance(look, BackupCatalog) else None
+        if is_alone and owner is not None and system_identifier not in (None, owner):
+            return {**looks, role: ArchiveError("it has the backups of another cluster with this name")}
+    return looks
 
 
 def is_first_storage_enough(
@@ -131,6 +146,13 @@ def _follows_same_branch(staler: BackupCatalog, fresher: BackupCatalog, wall_s: 
     """Whether both mean the same history by that moment.  If not, the staler has abandoned data."""
     old, new = (branch_at_time(each.lineage, wall_s).history for each in (staler, fresher))
     return keeps_commits(old, new)
+
+
+def _hides_failover(staler: BackupCatalog, fresher: BackupCatalog) -> bool:
+    """Whether the old primary's last WAL gets as far as the new one's.  No position then shows what is missing."""
+    old, new = (each.lineage.live_branch.history for each in (staler, fresher))
+    is_as_long = _measure_reach(staler)[1] >= _measure_reach(fresher)[1]
+    return old.timeline < new.timeline and keeps_commits(old, new) and is_as_long
 
 
 def forget_stored_end(lineage: Lineage | None) -> Lineage | None:

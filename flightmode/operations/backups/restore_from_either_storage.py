@@ -17,6 +17,7 @@ from flightmode.backup.choose_storage import (
     forget_stored_end,
     is_first_storage_enough,
     keep_own_foreign_gaps,
+    reject_lone_stranger,
     require_stored_end,
 )
 from flightmode.errors import ArchiveError, MomentUnreachable
@@ -86,7 +87,7 @@ class PairedRestore(NodeRestore):
         is_enough = partial(is_first_storage_enough, wall_s=wall_s, system_identifier=identifier, is_primary=is_primary)
         looks = await self._look_at_both(is_enough)
         while True:
-            choice = choose_storage(looks, wall_s, before, identifier)
+            choice = choose_storage(reject_lone_stranger(looks, self.system_identifier), wall_s, before, identifier)
             for role in (each for each in choice.order if each not in failed):
                 try:
                     return await self._restore_from(role, choice, {**choice.obstacles, **failed}, wall_s, before)

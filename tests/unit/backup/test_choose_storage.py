@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.backup.choose_storage import StorageRole, choose_storage, merge_stored_clusters
+from flightmode.backup.choose_storage import StorageRole, choose_storage, merge_stored_clusters, reject_lone_stranger
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
 from flightmode.model.backup_archive import BackupCatalog, LineageBranch
 from flightmode.model.lsn import Lsn
@@ -29,6 +29,12 @@ def restored_in_place() -> BackupCatalog:
     return Storage({name: [] for name in names}, (backup(1, 10.0),), branches).catalog()
 
 
+def failed_over() -> BackupCatalog:
+    """A standby took over within the segment 5."""
+    live = LineageBranch(TimelineHistory(2, (TimelineSwitch(1, Lsn(5 * SIZE + 50)),)))
+    return Storage({name: [] for name in (*holding(4).files, name_of(5, 2))}, (backup(1, 10.0),), (live,)).catalog()
+
+
 EMPTY = Storage({}, ()).catalog()
 STRANGER = replace(holding(9), contents=replace(holding(9).contents, system_identifier="2"))
 Look = BackupCatalog | ArchiveError
@@ -47,6 +53,9 @@ CASES: dict[str, tuple[Look, Look, float | None, list[StorageRole], set[StorageR
     "first missed a restore": (holding(5), restored_in_place(), None, [SECOND], {SECOND}),
     "second missed a restore": (restored_in_place(), holding(5), 60.0, [FIRST], set()),
     "a moment before the missed restore": (restored_in_place(), holding(5), 25.0, [FIRST, SECOND], {SECOND}),
+    "first ends before a failover": (holding(4), failed_over(), None, [SECOND, FIRST], {FIRST}),
+    "first has the old primary's last WAL": (holding(5), failed_over(), None, [SECOND], {SECOND}),
+    "second has the old primary's last WAL": (failed_over(), holding(5), None, [FIRST], set()),
     "neither": (ArchiveRefused(""), EMPTY, None, [], {SECOND}),
 }
 
@@ -62,6 +71,12 @@ def test_the_first_storage_serves_unless_the_second_is_better(case: str) -> None
 def test_another_cluster_in_the_second_storage_is_never_fresher() -> None:
     choice = choose_storage({FIRST: holding(3), SECOND: STRANGER}, None, system_identifier="1")
     assert (choice.order, choice.maybe_stale) == ((FIRST,), set())
+
+
+def test_another_cluster_does_not_serve_while_ours_is_away() -> None:
+    looks: dict[StorageRole, Look] = {FIRST: ArchiveUnreachable(""), SECOND: STRANGER}
+    orders = [choose_storage(reject_lone_stranger(looks, each), None).order for each in ("1", "2", None)]
+    assert orders == [(), (SECOND,), (SECOND,)]
 
 
 def test_a_copy_is_no_sign_that_a_replaced_cluster_still_ran() -> None:
