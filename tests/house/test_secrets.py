@@ -1,7 +1,7 @@
 """Every secret is in `provision/secret_catalog.py`, and only its holders get it."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from importlib import import_module
 from operator import attrgetter
@@ -30,7 +30,9 @@ def list_used_names() -> Iterator[tuple[str, str]]:
                 continue
             # A function may import the name for itself.
             inner = re.search(rf"(?m)^ +from (\S+) import .*\b{used}\b", text)
-            yield module, str(attrgetter(used)(import_module(inner[1] if inner else module)))
+            value = attrgetter(used)(import_module(inner[1] if inner else module))
+            for name in value.values() if isinstance(value, Mapping) else (value,):
+                yield module, str(name)
 
 
 def is_listed(name: str) -> bool:
