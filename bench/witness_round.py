@@ -59,7 +59,9 @@ async def make_witness_distant(cluster: DemoCluster) -> AsyncIterator[None]:
 
     async def connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         far_reader, far_writer = await asyncio.open_connection(witness.host, witness.wal_port + 1)
-        await asyncio.gather(forward_late(reader, far_writer), forward_late(far_reader, writer))
+        # asyncio prints a traceback for a handler that ends as cancelled, as each does with the round.
+        with suppress(asyncio.CancelledError):
+            await asyncio.gather(forward_late(reader, far_writer), forward_late(far_reader, writer))
 
     server = await asyncio.start_server(connect, witness.host, witness.wal_port)
     try:
@@ -77,8 +79,24 @@ async def find_primary(cluster: DemoCluster) -> str:
     raise RuntimeError("no node is the primary")
 
 
+async def await_quiet_machine() -> None:
+    """Wait until the processors are mostly idle.  A node that has just started still loads its programs."""
+
+    def read_ticks() -> list[int]:
+        return [int(word) for word in Path("/proc/stat").read_text().split()[1:9]]
+
+    async with asyncio.timeout(120):
+        while True:
+            before = read_ticks()
+            await asyncio.sleep(2)
+            ticks = [after - then for after, then in zip(read_ticks(), before, strict=True)]
+            if ticks[3] > 0.7 * sum(ticks):
+                return
+
+
 async def count_commits(cluster: DemoCluster) -> float:
     """Return the commits a second of eight clients that insert one row each."""
+    await await_quiet_machine()
     options = ("--no-vacuum", "--client=8", f"--time={SECONDS}", "--file=-")
     place, pipe = cluster.conninfo(await find_primary(cluster)), asyncio.subprocess.PIPE
     run = await asyncio.create_subprocess_exec(BIN / "pgbench", *options, place, stdin=pipe, stdout=pipe)
