@@ -123,7 +123,7 @@ async def test_the_keyboard_reaches_the_buttons_and_an_incident(opened: Open) ->
 
 async def test_the_mouse_reads_values_and_zooms(opened: Open) -> None:
     page, plot = opened.page, opened.page.locator("#plot-commits .canvas")
-    await expect(plot).to_have_accessible_name(re.compile(r"Commits a second: from \d"))
+    await expect(plot).to_have_accessible_name(re.compile(r"Transactions a second: from \d"))
     await plot.hover(position={"x": 200, "y": 60})
     await expect(page.locator("#plot-commits .values")).to_contain_text(re.compile(r"\d:\d\d:"))
     await page.mouse.down()
