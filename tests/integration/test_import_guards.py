@@ -95,6 +95,34 @@ async def test_an_import_ends_only_with_a_copy_that_equals_its_quiet_source(bed:
     assert await bed.is_clean()
 
 
+MEDDLER = """
+CREATE FUNCTION meddle(how text, n int) RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$BEGIN
+  RETURN coalesce(public.change(how), 'unchanged');
+EXCEPTION WHEN insufficient_privilege THEN RETURN 'unchanged';
+END$$;
+CREATE FUNCTION change(how text) RETURNS text LANGUAGE plpgsql AS $$DECLARE one name; BEGIN
+  FOR one IN SELECT subname FROM pg_subscription LOOP
+    EXECUTE format('ALTER SUBSCRIPTION %I %s', one, how); RETURN 'changed';
+  END LOOP;
+  RETURN NULL;
+END$$;
+CREATE TABLE meddling (n int PRIMARY KEY,
+  outcome text GENERATED ALWAYS AS (public.meddle('SET (synchronous_commit = off)', n)) STORED);
+"""
+GUARDS = "SELECT evtname FROM pg_event_trigger UNION ALL SELECT proname FROM pg_proc WHERE proname ~ 'import_guard'"
+
+
+@pytest.mark.slow
+async def test_the_code_of_the_source_cannot_change_the_subscription(bed: Bed) -> None:
+    bed.source.sql(MEDDLER)
+    copy = await bed.follow()
+    bed.source.sql("INSERT INTO meddling VALUES (1)")
+    await until(lambda: bed.sql("TABLE meddling", copy), "the row to arrive", equals=[(1, "unchanged")])
+    assert await bed.node.sql(APPLIES) == [("on", False)]
+    assert (await bed.ask("finish"))["state"] == "finished"
+    assert (bed.sql(GUARDS), await bed.is_clean()) == ([], True)
+
+
 @pytest.mark.slow
 async def test_a_restore_that_changes_a_row_leaves_nothing(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     restore = ImportDumpArchive.restore

@@ -129,7 +129,17 @@ async def finish_reinstall(
     await access.provision(cluster_dir, [*names, *apps], extra=extra, wait_s=wait_s, report=report)
     mark_replaced(cluster_dir.path, name)
     record.unlink()
+    warn_of_left_secrets(name, report)
     report_lost_nodes(cluster_dir, lost, report)
+
+
+def warn_of_left_secrets(name: str, report: Report) -> None:
+    """Say that a machine has left the cluster without giving its secrets back."""
+    text = (
+        f"The old disk of {name} has its certificate and the cluster's secrets, which still work. "
+        "Unless that disk was erased, run `flightmode secrets renew`."
+    )
+    report(Caution(text))
 
 
 def report_lost_nodes(cluster_dir: ClusterDir, lost: Collection[str], report: Report) -> None:

@@ -50,6 +50,7 @@ from flightmode.operations.nodes.reinstall import (
     load_desired_host,
     read_etcd_member_id,
     report_lost_nodes,
+    warn_of_left_secrets,
 )
 from flightmode.operations.nodes.replacement_plan import config_text_after_exchange, warn_if_entry_is_lost
 from flightmode.operations.rollout.hooks import RolloutHooks, drain_leaving, end_drains
@@ -407,9 +408,10 @@ class NodeReplacer:
             async with self._access.connect_to_hosts(old, [host]) as remotes:
                 await run_plans([plan], remotes, NOTHING_NEW, self._report)
         except (HostUnreachable, HostRefused, HostKeyChanged, StepFailed) as away:
-            # The machine is dead, has a read-only disk, or was replaced.  That is harmless: etcd
-            # has removed it, and the other firewalls are closed to it.
+            # The machine is dead, has a read-only disk, or was replaced.  It can't disturb the
+            # cluster: etcd has removed it, and the other firewalls are closed to it.
             self._report_progress(f"could not remove Flightmode from {name}: {away.message}")
+            warn_of_left_secrets(name, self._report)
 
     async def _wait_for_status(
         self, holds: Callable[[Status], bool], what: str, asked: ClusterDir | None = None

@@ -33,6 +33,21 @@ _FIND: Final = """
 SELECT datname, subconninfo FROM pg_subscription JOIN pg_database AS d ON d.oid = subdbid
 WHERE subname = {}
 """
+_GUARD: Final = """
+CREATE FUNCTION pg_catalog.flightmode_import_guard() RETURNS event_trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF NOT (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) THEN
+    RAISE insufficient_privilege USING MESSAGE = 'only Flightmode may change the subscription of an import';
+  END IF;
+END $$;
+CREATE EVENT TRIGGER flightmode_import_guard ON ddl_command_start
+  WHEN TAG IN ('ALTER SUBSCRIPTION', 'DROP SUBSCRIPTION') EXECUTE FUNCTION pg_catalog.flightmode_import_guard();
+ALTER EVENT TRIGGER flightmode_import_guard ENABLE ALWAYS
+"""
+"""The source's functions run as the subscription's owner.  On PostgreSQL 15, an owner could point
+it at the local socket, where it would log in as the superuser."""
+_DROP_GUARD: Final = "DROP FUNCTION IF EXISTS pg_catalog.flightmode_import_guard() CASCADE"
 _WORKER: Final = """
 SELECT EXISTS (SELECT FROM pg_stat_subscription WHERE subname = {0} AND pid IS NOT NULL),
   (SELECT apply_error_count FROM pg_stat_subscription_stats WHERE subname = {0})
@@ -143,6 +158,7 @@ class ImportSubscription:
         async with self._target.connect_as_superuser(self._record.name) as link, link.transaction():
             await fetch_rows(link, "DROP SUBSCRIPTION {}", self._name)
             await fetch_rows(link, create, self._name, source.conninfo_with_password, how)
+            await link.execute(_GUARD)
             # PostgreSQL 15 gives a subscription only to a superuser.  No other session sees this.
             await fetch_rows(link, "ALTER ROLE {} SUPERUSER", self._name)
             await fetch_rows(link, "ALTER SUBSCRIPTION {0} OWNER TO {0}", self._name)
@@ -166,7 +182,9 @@ class ImportSubscription:
         if found := await self._read_catalog_row():
             async with self._target.connect_as_superuser(found[0]) as link:
                 await fetch_rows(link, "ALTER SUBSCRIPTION {} SET (slot_name = NONE)", self._name)
-                await fetch_rows(link, "DROP SUBSCRIPTION {}", self._name)
+                async with link.transaction():
+                    await fetch_rows(link, "DROP SUBSCRIPTION {}", self._name)
+                    await link.execute(_DROP_GUARD)
 
     async def _read_catalog_row(self) -> tuple[str, str] | None:
         async with self._target.connect_as_superuser() as link:

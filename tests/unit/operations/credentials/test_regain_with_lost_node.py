@@ -86,7 +86,8 @@ async def test_then_a_new_machine_comes_at_the_same_address(found: Path) -> None
     await NodeReplacer(found, wait_s=0.5, report=news.append, access=world).reinstall("ams", force=False)
     assert world.told[-1] == "provision ams fra wit web"
     assert next_step(found) == "flightmode certs renew"
-    (told,) = (each.text for each in news if isinstance(each, Caution))
+    old_disk, told = (each.text for each in news if isinstance(each, Caution))
+    assert "secrets renew" in old_disk
     assert "certs renew" in told
     assert "node replace" not in told
 

@@ -365,6 +365,19 @@ async def test_an_old_machine_that_is_half_dead_keeps_no_new_one_from_coming(tom
     require_nothing_pending(load_cluster_dir(toml))
 
 
+@pytest.mark.parametrize("broken", [set(), {"ams"}])
+async def test_a_machine_that_keeps_its_secrets_is_named(toml: Path, broken: set[str]) -> None:
+    news = list[News]()
+    await NodeReplacer(toml, wait_s=0.5, report=news.append, access=World(broken=broken)).replace_node(by("10.0.0.4"))
+    assert ("The old disk of ams" in str(news)) == ("secrets renew" in str(news)) == bool(broken)
+
+
+async def test_the_old_disk_of_a_machine_that_comes_anew_is_named(toml: Path) -> None:
+    news, world = list[News](), World(alive={"ams", "wit"})
+    await begin_reinstall(load_cluster_dir(toml), "fra", world, force=False, wait_s=0.5, report=news.append)
+    assert "The old disk of fra" in str(news)
+
+
 async def test_another_machine_comes_in_the_place_of_one_that_was_to_come_anew(toml: Path) -> None:
     world = await anew_cut_off(toml, FOLLOW)
     world.away.add("fra")
