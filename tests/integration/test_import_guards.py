@@ -4,14 +4,16 @@ Each comparison opens many sessions, so the core tier's guards share one import.
 """
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import psycopg
 import pytest
 
-from flightmode.errors import CopyDiffers, ImportFailed, ImportOpen, ImportRefused, NotFollowing
+from flightmode.errors import CopyDiffers, ImportFailed, ImportOpen, ImportRefused, NotFollowing, SourceNotCleaned
 from flightmode.operations.local.progress_events import News
 from flightmode.parts.imports.operations import live_import_cutover
 from flightmode.parts.imports.operations.dispatch_import_request import perform_request
+from flightmode.parts.imports.operations.steps import ImportSteps
 from flightmode.parts.imports.postgres.connections import open_source_session
 from flightmode.parts.imports.postgres.dump_archive import ImportDumpArchive
 from flightmode.parts.imports.postgres.fact_types import ImportRequest
@@ -113,14 +115,21 @@ GUARDS = "SELECT evtname FROM pg_event_trigger UNION ALL SELECT proname FROM pg_
 
 
 @pytest.mark.slow
-async def test_the_code_of_the_source_cannot_change_the_subscription(bed: Bed) -> None:
+async def test_the_code_of_the_source_cannot_change_the_subscription(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     bed.source.sql(MEDDLER)
     copy = await bed.follow()
     bed.source.sql("INSERT INTO meddling VALUES (1)")
     await until(lambda: bed.sql("TABLE meddling", copy), "the row to arrive", equals=[(1, "unchanged")])
     assert await bed.node.sql(APPLIES) == [("on", False)]
-    assert (await bed.ask("finish"))["state"] == "finished"
-    assert (bed.sql(GUARDS), await bed.is_clean()) == ([], True)
+    with monkeypatch.context() as patch:
+        patch.setattr(ImportSteps, "drop_source_replication", AsyncMock(side_effect=SourceNotCleaned("away")))
+        with pytest.raises(SourceNotCleaned, match="is complete"):
+            await bed.ask("finish")
+    # The application may already use the database.
+    assert (bed.sql(GUARDS), await bed.node.sql(APPLIES)) == ([], [("on", True)])
+    assert bed.sql("SELECT subenabled FROM pg_subscription") == [(False,)]
+    await bed.ask("abort")
+    assert (bed.sql("TABLE meddling"), await bed.is_clean()) == ([(1, "unchanged")], True)
 
 
 @pytest.mark.slow

@@ -10,6 +10,7 @@ from flightmode.errors import RequestWrong
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.nodes.cluster_move_precheck import check_move_target
+from flightmode.operations.nodes.reinstall import warn_of_left_secrets
 from flightmode.operations.nodes.replace import NodeReplacer
 from flightmode.operations.rollout.hooks import drain_leaving, end_drains
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
@@ -42,6 +43,7 @@ async def move_cluster(
             has_entry = each in entry_machines(moving.cluster_dir.config)
             left = "proxy and web entry are" if has_entry else "proxy is"
             report(f"{each} is no longer an application machine: its {left} left running")
+            warn_of_left_secrets(each, report)
         moving.rewrite_config(lambda _: text)
     await _provision_all(moving, access, wait_s=wait_s, report=report)
     for each in serving:

@@ -128,16 +128,16 @@ async def finish_reinstall(
     extra = {name: (build_join_drop_in(member, known, cluster_dir.config),)}
     await access.provision(cluster_dir, [*names, *apps], extra=extra, wait_s=wait_s, report=report)
     mark_replaced(cluster_dir.path, name)
-    record.unlink()
     warn_of_left_secrets(name, report)
+    record.unlink()
     report_lost_nodes(cluster_dir, lost, report)
 
 
 def warn_of_left_secrets(name: str, report: Report) -> None:
     """Say that a machine has left the cluster without giving its secrets back."""
     text = (
-        f"The old disk of {name} has its certificate and the cluster's secrets, which still work. "
-        "Unless that disk was erased, run `flightmode secrets renew`."
+        f"The old disk of {name} has secrets of this cluster, which still work. "
+        "Unless that disk was erased, run `flightmode secrets renew`, and revoke what it lists."
     )
     report(Caution(text))
 

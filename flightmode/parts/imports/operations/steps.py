@@ -267,6 +267,8 @@ class ImportSteps:
         subscription = ImportSubscription(self.target, record)
         source = await subscription.read_source()
         await subscription.set_enabled(on=False)
+        if record.phase == "done":
+            await subscription.remove_guard()
         if source is not None and without_source:
             self.report(Caution(f"Run this on {source}, if it still exists: {manual_cleanup_sql(record.name)}"))
         elif source is not None:

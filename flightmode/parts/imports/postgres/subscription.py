@@ -33,11 +33,13 @@ _FIND: Final = """
 SELECT datname, subconninfo FROM pg_subscription JOIN pg_database AS d ON d.oid = subdbid
 WHERE subname = {}
 """
-_GUARD: Final = """
+_DROP_GUARD: Final = "DROP FUNCTION IF EXISTS pg_catalog.flightmode_import_guard() CASCADE"
+_GUARD: Final = f"""
+{_DROP_GUARD};
 CREATE FUNCTION pg_catalog.flightmode_import_guard() RETURNS event_trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  IF NOT (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) THEN
+  IF (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) IS NOT TRUE THEN
     RAISE insufficient_privilege USING MESSAGE = 'only Flightmode may change the subscription of an import';
   END IF;
 END $$;
@@ -47,7 +49,6 @@ ALTER EVENT TRIGGER flightmode_import_guard ENABLE ALWAYS
 """
 """The source's functions run as the subscription's owner.  On PostgreSQL 15, an owner could point
 it at the local socket, where it would log in as the superuser."""
-_DROP_GUARD: Final = "DROP FUNCTION IF EXISTS pg_catalog.flightmode_import_guard() CASCADE"
 _WORKER: Final = """
 SELECT EXISTS (SELECT FROM pg_stat_subscription WHERE subname = {0} AND pid IS NOT NULL),
   (SELECT apply_error_count FROM pg_stat_subscription_stats WHERE subname = {0})
@@ -167,9 +168,26 @@ class ImportSubscription:
     async def set_enabled(self, *, on: bool) -> None:
         """Enable or disable the subscription, if there is one."""
         if found := await self._read_catalog_row():
-            async with self._target.connect_as_superuser(found[0]) as link:
+            async with self._target.connect_as_superuser(found[0]) as link, link.transaction():
+                if on:
+                    # An older release may have begun this import.
+                    await link.execute(_GUARD)
                 state = sql.SQL("ENABLE" if on else "DISABLE")
                 await fetch_rows(link, "ALTER SUBSCRIPTION {} {}", self._name, state)
+
+    async def remove_guard(self) -> None:
+        """Take the disabled subscription from the import's role, and drop its guard, which would break dumps.
+
+        Call it only in the phase `done`.  Enabled again, the subscription would run as the superuser.
+        """
+        found = await self._read_catalog_row()
+        database = found[0] if found else self._record.database
+        if await self._target.has_database(database):
+            async with self._target.connect_as_superuser(database) as link, link.transaction():
+                if found:
+                    await fetch_rows(link, "ALTER SUBSCRIPTION {} DISABLE", self._name)
+                    await fetch_rows(link, "ALTER SUBSCRIPTION {} OWNER TO CURRENT_USER", self._name)
+                await link.execute(_DROP_GUARD)
 
     async def read_worker_status(self) -> tuple[bool, int]:
         """Return whether its worker runs, and how often that has failed to apply a change."""
@@ -182,9 +200,7 @@ class ImportSubscription:
         if found := await self._read_catalog_row():
             async with self._target.connect_as_superuser(found[0]) as link:
                 await fetch_rows(link, "ALTER SUBSCRIPTION {} SET (slot_name = NONE)", self._name)
-                async with link.transaction():
-                    await fetch_rows(link, "DROP SUBSCRIPTION {}", self._name)
-                    await link.execute(_DROP_GUARD)
+                await fetch_rows(link, "DROP SUBSCRIPTION {}", self._name)
 
     async def _read_catalog_row(self) -> tuple[str, str] | None:
         async with self._target.connect_as_superuser() as link:

@@ -152,11 +152,15 @@ class ImportTarget:
         async with self.connect_as_superuser() as link:
             await _save_record(link, record)
 
+    async def has_database(self, database: str) -> bool:
+        """Whether the primary has a database of that name."""
+        async with self.connect_as_superuser() as link:
+            return await _has_database(link, database)
+
     async def list_objects(self, database: str) -> list[str]:
         """Name the user's objects in a database, which need not exist."""
-        async with self.connect_as_superuser() as link:
-            if not await _has_database(link, database):
-                return []
+        if not await self.has_database(database):
+            return []
         async with self.connect_as_superuser(database) as link:
             return await source_inspection.list_user_objects(link)
 
