@@ -42,15 +42,13 @@ class StorageChoice:
     """How far a restore of the newest moment must get, whichever storage serves it."""
 
 
-def choose_storage(
-    looks: StorageLooks, wall_s: float | None, before: Lsn | None = None, system_identifier: str | None = None
-) -> StorageChoice:
+def choose_storage(looks: StorageLooks, wall_s: float | None, before: Lsn | None = None) -> StorageChoice:
     """Prefer the first storage, unless it can't serve that moment, or is behind the second.
 
-    `system_identifier` is that of the wanted cluster, if it is known.
+    Where the wanted cluster is known, a look at another cluster's backups has failed already.
     """
     first, second = StorageRole
-    foreign = _find_foreign_storages(looks, system_identifier)
+    foreign = _find_foreign_storages(looks)
     read = {role: each for role, each in looks.items() if isinstance(each, BackupCatalog) and role not in foreign}
     found = {role: foreign.get(role) or _find_obstacle(looks[role], wall_s, before) for role in StorageRole}
     obstacles = {role: each for role, each in found.items() if each is not None}
@@ -65,8 +63,7 @@ def choose_storage(
             order.remove(role)
     if wall_s is None and before is None and len(order) > 1 and _hides_failover(read[order[1]], read[order[0]]):
         obstacles[order.pop()] = MomentUnreachable("it has missed a failover, and lacks the commits since")
-    compared = [role for role in order if role.other not in foreign]
-    stale = {role for role in compared if role.other not in reach or reach[role] < reach[role.other]}
+    stale = {role for role in order if role.other not in reach or reach[role] < reach[role.other]}
     # A first storage that was wiped may have had more.  A second one begins empty.
     stale |= {second} if first in obstacles else set()
     highest = max((each.lineage.highest for each in read.values()), default=1)
@@ -74,32 +71,16 @@ def choose_storage(
     return StorageChoice(tuple(order), obstacles, frozenset(stale), highest, end)
 
 
-def _find_foreign_storages(looks: StorageLooks, system_identifier: str | None) -> dict[StorageRole, ArchiveError]:
-    """If the two have the backups of different clusters, return each that is not known to have ours."""
+def _find_foreign_storages(looks: StorageLooks) -> dict[StorageRole, ArchiveError]:
+    """Refuse both if they have the backups of different clusters."""
     filled = {role: x.contents for role, x in looks.items() if isinstance(x, BackupCatalog) and x.contents.complete}
-    owners = {role: each.system_identifier for role, each in filled.items()}
-    if len({*owners.values()}) < 2:
+    if len({each.system_identifier for each in filled.values()}) < 2:
         return {}
-    text = "it has the backups of another cluster with this name"
-    if system_identifier not in owners.values():
-        text = (
-            "the two storages have different clusters with this name. Describe only the right "
-            "storage in [backup], remove [backup.second], and run the command again"
-        )
-    return {role: ArchiveError(text) for role, owner in owners.items() if owner != system_identifier}
-
-
-def reject_lone_stranger(looks: StorageLooks, system_identifier: str | None) -> StorageLooks:
-    """Count another cluster's backups as a failed look while the other storage is away.
-
-    The stanza may have been chosen when that one still answered.
-    """
-    for role, look in looks.items():
-        is_alone = isinstance(looks[role.other], ArchiveError)
-        owner = look.contents.system_identifier if isinstance(look, BackupCatalog) else None
-        if is_alone and owner is not None and system_identifier not in (None, owner):
-            return {**looks, role: ArchiveError("it has the backups of another cluster with this name")}
-    return looks
+    text = (
+        "the two storages have different clusters with this name. Describe only the right "
+        "storage in [backup], remove [backup.second], and run the command again"
+    )
+    return dict.fromkeys(filled, ArchiveError(text))
 
 
 def is_first_storage_enough(

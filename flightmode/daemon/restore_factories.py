@@ -7,11 +7,12 @@ from dataclasses import replace
 from functools import partial
 
 from flightmode.agent.clock import SystemClock
+from flightmode.backup.choose_storage import StorageRole
 from flightmode.config import etcd_endpoints
 from flightmode.config.derived_values import ssh_login_for_host
 from flightmode.daemon.factories import archive_config, postgres_config, second_archive_config
 from flightmode.daemon.witness_wal_sources import build_live_witness, build_witness_for_empty_node
-from flightmode.errors import ConfigError, RequestWrong
+from flightmode.errors import ArchiveError, ConfigError, RequestWrong
 from flightmode.model.backup_archive import Lineage
 from flightmode.model.staging_copy_record import SETTINGS
 from flightmode.operations.backups.choose_stanza import StanzaChooser
@@ -118,6 +119,9 @@ def build_backup_chooser(
     """Build the choice of the cluster whose backups are restored into `scratch`."""
     (first, second), into = _load_storages(cluster_dir, name, ignore_progress), scratch.data_dir
     stanzas = StanzaFinder(first, into) if second is None else PairedStanzaFinder(first, second, into)
+    if second is None and cluster_dir.config.backup.second is not None:
+        unread = StorageRole.FIRST if first.is_second else StorageRole.SECOND
+        stanzas.failures[unread] = ArchiveError("this node lacks its key")
     return StanzaChooser(stanzas, report, named)
 
 

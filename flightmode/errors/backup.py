@@ -82,7 +82,7 @@ class StoredFileDamaged(ArchiveError):
 
 
 class ClusterUnclear(ArchiveError):
-    """The storage has backups of several clusters with this name. Say which one to restore."""
+    """The storages have, or may have, backups of several clusters with this name. Say which one to restore."""
 
     code = "FM909"
     exit_status = 64

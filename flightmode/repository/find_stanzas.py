@@ -2,7 +2,9 @@
 
 from pathlib import Path
 
+from flightmode.backup.choose_storage import StorageRole
 from flightmode.backup.stanza_naming import parse_stanza_name
+from flightmode.errors import ArchiveError
 from flightmode.model.stanza import Ancestry, ClusterOrigin, StoredCluster
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.pgbackrest import PgBackRest
@@ -19,6 +21,8 @@ class StanzaFinder:
         self.name = config.stanza
         self.data_dir = config.data_dir
         self.backup_every_s = config.place.every_hours * 3600
+        self.failures: dict[StorageRole, ArchiveError] = {}
+        """Each of two storages that could not be read so far."""
 
     def has_local_data(self) -> bool:
         """Whether this node has data.  Without, nothing on it says which cluster is its own."""

@@ -61,24 +61,23 @@ class PairedStanzaFinder(StanzaFinder):
             StorageRole.FIRST: StanzaFinder(first, copy_dir),
             StorageRole.SECOND: StanzaFinder(second, copy_dir),
         }
-        self._failures: dict[StorageRole, ArchiveError] = {}
 
     async def _ask(self, ask: Callable[[StanzaFinder], Awaitable[T]]) -> list[T]:
         """Return the answers, the first storage's first.  Raises ArchiveError if there is none."""
-        told = await ask_both_storages(lambda role: ask(self._finders[role]), self._failures)
-        self._failures |= {role: each for role, each in told.items() if isinstance(each, ArchiveError)}
+        told = await ask_both_storages(lambda role: ask(self._finders[role]), self.failures)
+        self.failures |= {role: each for role, each in told.items() if isinstance(each, ArchiveError)}
         if not (answers := [each for each in told.values() if not isinstance(each, ArchiveError)]):
-            raise join_storage_errors(self._failures)
+            raise join_storage_errors(self.failures)
         return answers
 
     def open_for_restore(self, stanza: str) -> BackupArchive:
         config = replace(self._config, stanza=stanza, data_dir=self._copy_dir)
-        return PairedStanza(config, self._finders[StorageRole.SECOND].open_for_restore(stanza), self._failures)
+        return PairedStanza(config, self._finders[StorageRole.SECOND].open_for_restore(stanza), self.failures)
 
     async def list_stanzas(self) -> list[ClusterOrigin]:
         found = {each.stanza: each for some in await self._ask(StanzaFinder.list_stanzas) for each in some}
-        if not found and self._failures:
-            raise join_storage_errors(self._failures)
+        if not found and self.failures:
+            raise join_storage_errors(self.failures)
         return [found[name] for name in sorted(found)]
 
     async def read_ancestry(self, birth: ClusterOrigin) -> Ancestry:
@@ -92,8 +91,8 @@ class PairedStanzaFinder(StanzaFinder):
         """Look at both storages."""
         exact = exact or len(await self.list_stanzas()) > 1
         found = [each for some in await self._ask(lambda x: x.list_stored_clusters(exact=exact)) for each in some]
-        if self._failures and all(each.last_write_wall_s is None for each in found):
-            raise join_storage_errors(self._failures)
+        if self.failures and all(each.last_write_wall_s is None for each in found):
+            raise join_storage_errors(self.failures)
         return merge_stored_clusters(found)
 
 

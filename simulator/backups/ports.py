@@ -54,6 +54,10 @@ class Server:
     def wal(self) -> Path:
         return directory(self._node.data.files)
 
+    def read_system_identifier(self) -> str | None:
+        """The simulated storage holds only this cluster's backups, so there is nothing to compare."""
+        return None
+
     async def _data(self, *, writes: bool = False) -> Data:
         await self._process.wait(self._delay_s)
         if not self._node.runs or (writes and not self._node.is_primary):

@@ -58,7 +58,10 @@ async def test_a_new_cluster_has_every_row_that_the_second_storage_got() -> None
         me.hosts.boot()
         knows_storage(me, second)
         (me.home / "known_hosts").unlink()
-        began = me.does("provision", "--from-backup", within_s=1000)
+        refused = me.types("provision", "--from-backup", "--config", str(me.toml), within_s=1000)
+        assert refused.status != 0
+        assert "--backups-of" in refused.out
+        began = me.does("provision", "--from-backup", "--backups-of", "main", within_s=1000)
         said = " ".join(began.out.split())
         assert "reading the second storage" in said
         assert "flightmode explain storage-is-gone" in said

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.errors import ArchiveError
+from flightmode.errors import ArchiveError, ClusterUnclear
 from flightmode.model.backup_archive import BackupKind, Lineage, LineageBranch
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRole
@@ -18,7 +18,9 @@ from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.restore_from_either_storage import PairedRestore
 from flightmode.operations.backups.restore_into_empty_node import restore_into_empty_node
 from flightmode.operations.local.progress_events import Caution, News
+from flightmode.postgres.datadir.replace_system_identifier import change_system_identifier
 from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.storage_pair import PairedStanzaFinder
 from tests.integration.restore_bench import Bench, batches_in, bench_of
@@ -101,7 +103,24 @@ async def test_a_deleted_first_storage_costs_no_moment_and_no_cluster(storages: 
     scratch = ScratchServer(fra.config, fra.config.data_dir.with_name("restored"))
     first, second = (replace(each, data_dir=fra.config.data_dir) for each in (storages.bench.config, storages.config))
     choosing = StanzaChooser(PairedStanzaFinder(first, second, scratch.data_dir), storages.news.append)
-    made = await restore_into_empty_node(replace(storages.restoring, scratch=scratch), choosing, None, None)
+    doing = replace(storages.restoring, scratch=scratch)
+    with pytest.raises(ClusterUnclear, match=r"(?s)the first storage can't be read.*last write.*--backups-of"):
+        await restore_into_empty_node(doing, choosing, None, None)
+    made = await restore_into_empty_node(doing, replace(choosing, named=first.stanza), None, None)
     assert "flightmode explain storage-is-gone" in made.storage_notes[-1]
     await fra.start(PostgresRole.PRIMARY)
     assert await batches_in(fra.config) == [1, 2]
+
+
+async def test_another_cluster_serves_no_restore_and_no_wal_while_ours_is_away(storages: Storages) -> None:
+    other = storages.bench.machine.node("fra")
+    await storages.bench.machine.unpack(other.config.data_dir)
+    await change_system_identifier(other.config)
+    doing = replace(storages.restoring, server=LocalWal(other.config))
+    storages.first.chmod(0)
+    for each in (doing, replace(doing, archive=PgBackRest(storages.config), second=None)):
+        with pytest.raises(ArchiveError, match="another cluster with this name"):
+            await each.start_scratch_server(storages.between_s)
+        with pytest.raises(ArchiveError, match="another cluster with this name"):
+            await each.read_wal_sources()
+    storages.first.chmod(0o750)

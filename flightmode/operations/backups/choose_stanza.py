@@ -76,6 +76,12 @@ class StanzaChooser:
         if chosen is None:
             why = "several clusters with this name have backups, and any may be production"
             raise ambiguous_cluster_error(why, clusters, local_zone())
+        for role, failure in self.stanzas.failures.items():
+            why = (
+                f"the {role} storage can't be read: {' '.join(failure.message.split())}\n"
+                f"It may have a newer cluster with this name. So check the last write in the {role.other} storage"
+            )
+            raise ambiguous_cluster_error(why, await self.stanzas.list_stored_clusters(exact=True), local_zone())
         stanza = chosen.birth.stanza
         return stanza, tuple(each.stanza for each in children_without_backup(clusters, stanza))
 

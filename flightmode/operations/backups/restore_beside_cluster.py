@@ -148,6 +148,7 @@ class NodeRestore:
         live = None if written is None else written.history
         known = None if self.reported is None else await self.reported()
         found = await read_catalog(self.archive, live, (known,), time.time())
+        self._refuse_other_cluster(found.contents.system_identifier)
         lineage, theirs = found.lineage, found.lineage.live_branch.history
         if written is None:
             # Only the leader can tell a copy's history from that of a failover a moment ago.
@@ -167,6 +168,16 @@ class NodeRestore:
         began_s = new_branch_start_time(lineage, time.time(), written.since_wall_s)
         lineage = advance_lineage(lineage, written.history, began_s, written.segment_bytes)
         return replace(found, lineage=lineage)
+
+    def _refuse_other_cluster(self, stored: str | None) -> None:
+        """Raise ArchiveTaken if the backups are not those of the cluster that this node or etcd knows."""
+        ours = self._read_system_identifier() if self.is_own else self.system_identifier
+        if None not in (ours, stored) and ours != stored:
+            raise ArchiveTaken("the storage has the backups of another cluster with this name")
+
+    def _read_system_identifier(self) -> str | None:
+        """Return that of etcd's cluster, or else that of this node's data."""
+        return self.system_identifier or self.server.read_system_identifier()
 
     async def _plan_recovery(self, wall_s: float | None, before: Lsn | None) -> RestorePlan:
         return plan_restore(await self.read_backup_catalog(), wall_s, before)

@@ -1,7 +1,6 @@
 """Restores from the first storage or the second, whichever can serve the moment."""
 
 import asyncio
-import sys
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -17,7 +16,6 @@ from flightmode.backup.choose_storage import (
     forget_stored_end,
     is_first_storage_enough,
     keep_own_foreign_gaps,
-    reject_lone_stranger,
     require_stored_end,
 )
 from flightmode.errors import ArchiveError, MomentUnreachable
@@ -87,7 +85,7 @@ class PairedRestore(NodeRestore):
         is_enough = partial(is_first_storage_enough, wall_s=wall_s, system_identifier=identifier, is_primary=is_primary)
         looks = await self._look_at_both(is_enough)
         while True:
-            choice = choose_storage(reject_lone_stranger(looks, self.system_identifier), wall_s, before, identifier)
+            choice = choose_storage(looks, wall_s, before)
             for role in (each for each in choice.order if each not in failed):
                 try:
                     return await self._restore_from(role, choice, {**choice.obstacles, **failed}, wall_s, before)
@@ -115,16 +113,6 @@ class PairedRestore(NodeRestore):
         if is_newest:
             notes += await self._warn_if_stale(role, choice, restored)
         return replace(restored, storage_notes=tuple(notes), is_first_unusable=StorageRole.FIRST in obstacles)
-
-    def _read_system_identifier(self) -> str | None:
-        """Return that of etcd's cluster, or else that of this node's data.  pg_control begins with it."""
-        if self.system_identifier is not None:
-            return self.system_identifier
-        try:
-            with (self.server.wal.parent / "global" / "pg_control").open("rb") as file:
-                return str(int.from_bytes(file.read(8), sys.byteorder))
-        except OSError:
-            return None
 
     async def archive_latest_wal(self, within_s: float) -> None:
         """Either storage will do: the one that has it can restore it."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -82,6 +83,14 @@ class LocalWal:
     def wal(self) -> Path:
         """The pg_wal directory."""
         return self._config.data_dir / "pg_wal"
+
+    def read_system_identifier(self) -> str | None:
+        """Return that of the data, also while the server is down.  pg_control begins with it.  None: no data."""
+        try:
+            with (self._config.data_dir / "global" / "pg_control").open("rb") as file:
+                return str(int.from_bytes(file.read(8), sys.byteorder))
+        except FileNotFoundError:
+            return None
 
     async def checksum(self, name: str) -> str | None:
         """Return the SHA-1 of a segment in pg_wal, or None if it is not there."""

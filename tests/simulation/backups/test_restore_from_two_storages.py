@@ -18,6 +18,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.backups import restore_from_either_storage
 from flightmode.operations.backups.restore_from_either_storage import PairedRestore
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.steward.backups.restore_and_replay import CompletedRestore, Recoverer
 from tests.unit.steward.backups.fake_restore import SIZE, Record, Server, Storage, backup, name_of
 
@@ -75,7 +76,7 @@ def meet_fate(place: Place, fate: str) -> Place:
 
 def build_restore(first: Place, second: Place, room: Path, identifier: str | None = "1") -> PairedRestore:
     """Build a restore on a node that is no primary."""
-    server, scratch = cast(Any, SimpleNamespace(wal=room / "pg_wal")), cast(Any, Server(room))
+    server, scratch = cast(Any, SimpleNamespace(read_system_identifier=lambda: None)), cast(Any, Server(room))
     restoring = PairedRestore(first.archive, server, scratch, lambda _: None, is_own=False, second=second.archive)
     return replace(restoring, system_identifier=identifier)
 
@@ -149,11 +150,23 @@ async def test_a_timeline_number_that_only_the_other_storage_knows_is_not_reused
     assert recover.call_args.args[0].taken == second.catalog().lineage.highest + 1 == 4
 
 
-async def test_a_node_knows_its_cluster_by_its_data(tmp_path: Path) -> None:
+async def test_a_node_knows_its_cluster_by_its_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "global").mkdir()
     (tmp_path / "global" / "pg_control").write_bytes((1).to_bytes(8, "little") + b"more")
-    restoring = build_restore(meet_fate(live_through(0, 5), "foreign"), live_through(0, 3), tmp_path, None)
+    stranger, ours = meet_fate(live_through(0, 5), "foreign"), live_through(0, 3)
+    server = LocalWal(cast(Any, SimpleNamespace(data_dir=tmp_path)))
+    monkeypatch.setattr(server, "read_wal_position", AsyncMock(return_value=None))
+    restoring = replace(build_restore(stranger, ours, tmp_path, None), server=server, is_own=True)
     assert (await restoring.start_scratch_server(None)).last_commit_wall_s == 30.0
+    ours.fate = "silent"
+    with pytest.raises(ArchiveError, match="another cluster with this name"):
+        await restoring.start_scratch_server(None)
+
+
+async def test_a_known_cluster_takes_no_other_while_its_own_storage_is_away(tmp_path: Path) -> None:
+    places = meet_fate(live_through(0, 3), "silent"), meet_fate(live_through(0, 5), "foreign")
+    with pytest.raises(ArchiveError, match="another cluster with this name"):
+        await build_restore(*places, tmp_path).start_scratch_server(None)
 
 
 async def test_the_leaders_report_hides_no_foreign_segment_of_the_second_storage(tmp_path: Path) -> None:
@@ -170,8 +183,7 @@ PLANTED = {
     "a missed restore": ("return keeps_commits(old, new)", "return True", "older or wrong"),
     "the WAL before the timeline": ("return live.history.timeline, find", "return 1, find", "older or wrong|refuses"),
     "an older result passes": ("highest, end)", "highest, NOWHERE)", "older or wrong"),
-    "a stranger serves": ("if len({*owners.values()}) < 2:", "if True:", "older or wrong"),
-    "a stranger blocks": (" if owner != system_identifier}", "}", "refuses"),
+    "a stranger serves": ("filled.values()}) < 2:", "filled.values()}) < 3:", "older or wrong"),
     "a silent storage is no doubt": ("role.other not in reach or", "role.other in reach and", "hides"),
     "a wiped first is no doubt": ("if first in obstacles else", "if False else", "hides"),
 }

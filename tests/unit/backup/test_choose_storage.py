@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.backup.choose_storage import StorageRole, choose_storage, merge_stored_clusters, reject_lone_stranger
+from flightmode.backup.choose_storage import StorageRole, choose_storage, merge_stored_clusters
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
 from flightmode.model.backup_archive import BackupCatalog, LineageBranch
 from flightmode.model.lsn import Lsn
@@ -66,17 +66,6 @@ def test_the_first_storage_serves_unless_the_second_is_better(case: str) -> None
     choice = choose_storage({FIRST: first, SECOND: second}, wall_s)
     assert (list(choice.order), choice.maybe_stale) == (order, stale)
     assert choice.obstacles.keys() == {FIRST, SECOND} - {*order}
-
-
-def test_another_cluster_in_the_second_storage_is_never_fresher() -> None:
-    choice = choose_storage({FIRST: holding(3), SECOND: STRANGER}, None, system_identifier="1")
-    assert (choice.order, choice.maybe_stale) == ((FIRST,), set())
-
-
-def test_another_cluster_does_not_serve_while_ours_is_away() -> None:
-    looks: dict[StorageRole, Look] = {FIRST: ArchiveUnreachable(""), SECOND: STRANGER}
-    orders = [choose_storage(reject_lone_stranger(looks, each), None).order for each in ("1", "2", None)]
-    assert orders == [(), (SECOND,), (SECOND,)]
 
 
 def test_a_copy_is_no_sign_that_a_replaced_cluster_still_ran() -> None:

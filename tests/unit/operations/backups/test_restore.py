@@ -32,7 +32,7 @@ async def lineage_on(primary: TimelineHistory, reported: TimelineHistory | None)
         return None if reported is None else Lineage((LineageBranch(reported),), reported.timeline)
 
     storage = Storage({name_of(1): []}, branches=(LineageBranch(THEIRS, newest_wall_s=50.0),))
-    server = cast(LocalWal, SimpleNamespace(read_wal_position=written))
+    server = cast(LocalWal, SimpleNamespace(read_wal_position=written, read_system_identifier=lambda: None))
     doing = NodeRestore(storage.archive, server, cast(ScratchServer, None), ignore_progress, reported=report)
     return (await doing.read_backup_catalog()).lineage
 
@@ -61,7 +61,7 @@ async def test_a_standby_does_not_follow_a_history_that_the_leader_disowns(
     await store.commit((), (Put(keys.duty_report("main", ARCHIVE_DUTY), codec.dump(report)),))
     doing = NodeRestore(
         Storage({name_of(1): []}, branches=(LineageBranch(THEIRS, newest_wall_s=50.0),)).archive,
-        cast(LocalWal, SimpleNamespace(read_wal_position=written)),
+        cast(LocalWal, SimpleNamespace(read_wal_position=written, read_system_identifier=lambda: None)),
         cast(ScratchServer, None),
         ignore_progress,
         reported=partial(read_reported_lineage, store, "main"),
