@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::io::{ReadHalf, WriteHalf};
-use tokio::time::{interval, sleep, sleep_until, timeout_at, Instant, MissedTickBehavior};
+use tokio::time::{interval, sleep, timeout_at, Instant, MissedTickBehavior};
 
 use crate::cipher::{read_secret, LogSecret, Sealer};
 use crate::header::Header;
@@ -385,7 +385,9 @@ async fn forward_wal(
             return Ok(StreamEnd::Leave);
         }
         if let Some(moment) = next_read.take() {
-            sleep_until(moment).await;
+            // A waiting runtime would wake for each message of the server, and so for each commit.
+            std::thread::sleep(moment.saturating_duration_since(Instant::now()));
+            tokio::task::yield_now().await;
         }
         tokio::select! {
             biased;
