@@ -10,6 +10,7 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows
 from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.system.run_program import run_as_postgres
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import ArchiveConfig
 
@@ -41,7 +42,8 @@ class PlainArchive(PgBackRest):
         self._backups = (BaseBackup("plain", kind, began_s, time.time(), *span, 1, 1),)
 
     async def read_contents(self) -> RepositoryContents:
-        return RepositoryContents("1", self._backups, next(self._wal.iterdir()).stat().st_size)
+        identifier = LocalWal(self._server).read_system_identifier()
+        return RepositoryContents(identifier, self._backups, next(self._wal.iterdir()).stat().st_size)
 
     async def read_lineage(self) -> None:
         return None

@@ -127,7 +127,7 @@ async def test_the_code_of_the_source_cannot_change_the_subscription(bed: Bed, m
             await bed.ask("finish")
     # The application may already use the database.
     assert (bed.sql(GUARDS), await bed.node.sql(APPLIES)) == ([], [("on", True)])
-    assert bed.sql("SELECT subenabled FROM pg_subscription") == [(False,)]
+    assert bed.sql("SELECT subenabled, subslotname FROM pg_subscription") == [(False, None)]
     await bed.ask("abort")
     assert (bed.sql("TABLE meddling"), await bed.is_clean()) == ([(1, "unchanged")], True)
 

@@ -79,7 +79,8 @@ class StanzaChooser:
         for role, failure in self.stanzas.failures.items():
             why = (
                 f"the {role} storage can't be read: {' '.join(failure.message.split())}\n"
-                f"It may have a newer cluster with this name. So check the last write in the {role.other} storage"
+                f"It may have a newer cluster with this name. In the {role.other} storage, "
+                f"the newest is {chosen.birth.stanza}. Check that it is yours"
             )
             raise ambiguous_cluster_error(why, await self.stanzas.list_stored_clusters(exact=True), local_zone())
         stanza = chosen.birth.stanza

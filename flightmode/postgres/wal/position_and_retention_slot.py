@@ -85,12 +85,16 @@ class LocalWal:
         return self._config.data_dir / "pg_wal"
 
     def read_system_identifier(self) -> str | None:
-        """Return that of the data, also while the server is down.  pg_control begins with it.  None: no data."""
+        """Return that of the data, also while the server is down.  pg_control begins with it.
+
+        None if that file is missing, unreadable or zeroed: a node needs its backups most then.
+        """
         try:
             with (self._config.data_dir / "global" / "pg_control").open("rb") as file:
-                return str(int.from_bytes(file.read(8), sys.byteorder))
-        except FileNotFoundError:
+                number = int.from_bytes(file.read(8), sys.byteorder)
+        except OSError:
             return None
+        return str(number) if number else None
 
     async def checksum(self, name: str) -> str | None:
         """Return the SHA-1 of a segment in pg_wal, or None if it is not there."""

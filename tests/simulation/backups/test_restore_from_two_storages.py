@@ -163,6 +163,14 @@ async def test_a_node_knows_its_cluster_by_its_data(tmp_path: Path, monkeypatch:
         await restoring.start_scratch_server(None)
 
 
+@pytest.mark.parametrize("content", [b"", bytes(8192), None])
+def test_a_damaged_control_file_names_no_cluster(content: bytes | None, tmp_path: Path) -> None:
+    control = tmp_path / "global" / "pg_control"
+    control.parent.mkdir()
+    control.mkdir() if content is None else control.write_bytes(content)
+    assert LocalWal(cast(Any, SimpleNamespace(data_dir=tmp_path))).read_system_identifier() is None
+
+
 async def test_a_known_cluster_takes_no_other_while_its_own_storage_is_away(tmp_path: Path) -> None:
     places = meet_fate(live_through(0, 3), "silent"), meet_fate(live_through(0, 5), "foreign")
     with pytest.raises(ArchiveError, match="another cluster with this name"):

@@ -178,7 +178,8 @@ class ImportSubscription:
     async def remove_guard(self) -> None:
         """Take the disabled subscription from the import's role, and drop its guard, which would break dumps.
 
-        Call it only in the phase `done`.  Enabled again, the subscription would run as the superuser.
+        Call it only in the phase `done`.  The subscription would now run as the superuser, so it loses
+        its slot's name.  Nobody can enable it without one.
         """
         found = await self._read_catalog_row()
         database = found[0] if found else self._record.database
@@ -186,6 +187,7 @@ class ImportSubscription:
             async with self._target.connect_as_superuser(database) as link, link.transaction():
                 if found:
                     await fetch_rows(link, "ALTER SUBSCRIPTION {} DISABLE", self._name)
+                    await fetch_rows(link, "ALTER SUBSCRIPTION {} SET (slot_name = NONE)", self._name)
                     await fetch_rows(link, "ALTER SUBSCRIPTION {} OWNER TO CURRENT_USER", self._name)
                 await link.execute(_DROP_GUARD)
 
