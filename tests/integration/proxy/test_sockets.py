@@ -30,9 +30,15 @@ def toml(tmp_path_factory: pytest.TempPathFactory) -> Path:
     # Below `tmp_path`, the console's socket could exceed the 107 bytes of a Unix socket's path.
     tmp_path = tmp_path_factory.mktemp("sockets")
     argv = [sys.executable, "-m", "flightmode.cli.main", "init", str(tmp_path / "cluster")]
+    argv += ["--database", "ams=127.0.0.1", "--database", "fra=127.0.0.2", "--witness", "wit=127.0.0.3"]
     subprocess.run(argv, check=True, capture_output=True)
     path = tmp_path / "cluster" / "flightmode.toml"
-    path.write_text(f'{path.read_text()}\n[provision.apps.web]\nhost = "10.0.0.9"\n')
+    # The proxy calls its nodes, so they get ports on which nobody listens.
+    document = tomlkit.parse(path.read_text())
+    for node in document["nodes"].values():
+        node.update({key: free_port() for key in ("api_port", "etcd_client_port", "postgres_port")})
+    path.write_text(tomlkit.dumps(document))
+    path.write_text(f'{path.read_text()}\n[provision.apps.web]\nhost = "127.0.0.4"\n')
     load_host_bundle(parse_config(path.read_text(), name="it"), path, "web")
     return path
 
