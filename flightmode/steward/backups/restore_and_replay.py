@@ -103,7 +103,7 @@ class Recoverer:
         done = await self._replay_to_target(_Attempt(recovery, backup, RecoveryOutcome(None)), renew)
         recovery, backup, replay = done.recovery, done.backup, done.replay
         if replay.half_dropped and recovery.target.wall_s is not None:
-            replay = await self._restore_to_before_drop(recovery, backup, replay)
+            backup, replay = await self._restore_to_before_drop(recovery, backup, replay)
         for name in replay.half_dropped:
             self.report(f"the database {name} was being dropped at that moment, and is unusable")
         await self._keep_unstored_segments(recovery, replay)
@@ -203,24 +203,25 @@ class Recoverer:
 
     async def _restore_to_before_drop(
         self, recovery: RestorePlan, backup: BaseBackup, first: RecoveryOutcome
-    ) -> RecoveryOutcome:
+    ) -> tuple[BaseBackup, RecoveryOutcome]:
         """Restore again, and stop right after the last wanted commit.
 
         A time only stops recovery at the next commit.  DROP DATABASE deletes its files before its
-        commit, so the first recovery has replayed a drop that lies after the moment.
+        commit, so the first recovery has replayed a drop that lies after the moment.  If `backup` has
+        expired since, an older one serves.
         """
         assert first.reached is not None
         self.report("a DROP DATABASE follows that moment: restoring again, to stop before it")
         before = await self._lsn_after_last_commit(recovery, backup, first)
         target = RecoveryTarget(recovery.target.timeline, before=before)
-        again = replace(recovery, backups=(backup,))
-        await self._restore_base_backup(again)
+        again = replace(recovery, backups=(backup, *(each for each in recovery.backups if each.stop < backup.stop)))
+        backup = await self._restore_base_backup(again)
         replay, failure = await self._run_recovery(self._build_wal_feed(again), target, RecoveryOutcome(None))
-        if replay.reached is None or replay.last_commit_wall_s != first.last_commit_wall_s:
+        if replay.reached is None or first.last_commit_wall_s not in (None, replay.last_commit_wall_s):
             raise _target_unreached_error(
                 recovery, replay, failure or ArchiveError("a DROP DATABASE lies at that moment")
             )
-        return replay
+        return backup, replay
 
     async def _lsn_after_last_commit(self, recovery: RestorePlan, backup: BaseBackup, first: RecoveryOutcome) -> Lsn:
         """Return an LSN between the last commit of `first` and the next record."""
