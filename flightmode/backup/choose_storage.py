@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from typing import Final
 
 from flightmode.backup.restore_plan import find_stored_end, plan_restore
 from flightmode.backup.timeline_lineage import branch_at_time, keeps_commits, list_inherited_gaps, replace_live_branch
@@ -25,6 +26,10 @@ class StorageRole(StrEnum):
 
 StorageLooks = Mapping[StorageRole, BackupCatalog | ArchiveError]
 """What each storage holds, or why that is unknown."""
+
+
+OTHER_CLUSTER: Final = "the storage has the backups of another cluster with this name"
+"""The message of a look at such a storage."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +69,8 @@ def choose_storage(looks: StorageLooks, wall_s: float | None, before: Lsn | None
     if wall_s is None and before is None and len(order) > 1 and _hides_failover(read[order[1]], read[order[0]]):
         obstacles[order.pop()] = MomentUnreachable("it has missed a failover, and lacks the commits since")
     stale = {role for role in order if role.other not in reach or reach[role] < reach[role.other]}
+    if second in obstacles and obstacles[second].message == OTHER_CLUSTER:
+        stale.discard(first)
     # A first storage that was wiped may have had more.  A second one begins empty.
     stale |= {second} if first in obstacles else set()
     highest = max((each.lineage.highest for each in read.values()), default=1)
@@ -76,11 +83,16 @@ def _find_foreign_storages(looks: StorageLooks) -> dict[StorageRole, ArchiveErro
     filled = {role: x.contents for role, x in looks.items() if isinstance(x, BackupCatalog) and x.contents.complete}
     if len({each.system_identifier for each in filled.values()}) < 2:
         return {}
+    return dict.fromkeys(filled, build_two_clusters_error())
+
+
+def build_two_clusters_error() -> ArchiveError:
+    """Build the error for two storages with different clusters, of which nothing marks ours."""
     text = (
         "the two storages have different clusters with this name. Describe only the right "
         "storage in [backup], remove [backup.second], and run the command again"
     )
-    return dict.fromkeys(filled, ArchiveError(text))
+    return ArchiveError(text)
 
 
 def is_first_storage_enough(

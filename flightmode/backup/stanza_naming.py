@@ -38,7 +38,8 @@ def add_upgrades_to_ancestry(ancestry: Ancestry, upgrades: Sequence[StanzaUpgrad
     """
     for upgrade in upgrades[sum(each.upgrade is not None for each in ancestry) :]:
         birth = new_cluster_ancestry(ancestry, upgrade.wall_s, 0.0, None)[-1]
-        ancestry = (*ancestry, replace(birth, restored_wall_s=None, upgrade=upgrade))
+        birth = replace(birth, restored_wall_s=None, upgrade=upgrade, parent_identifier=upgrade.old_identifier)
+        ancestry = (*ancestry, birth)
     return ancestry
 
 
@@ -81,6 +82,20 @@ def stanza_at_time(ancestry: Ancestry, wall_s: float | None) -> str:
     """Return the stanza that holds a moment of this cluster's past.  None means the newest."""
     existed = [each for each in ancestry if wall_s is None or each.wall_s <= wall_s]
     return (existed or ancestry[:1])[-1].stanza
+
+
+def find_stanza_identifier(ancestry: Ancestry, stanza: str, newest: str | None) -> str | None:
+    """Return the system identifier that a stanza must have, if the last of `ancestry` has `newest`.
+
+    A name alone proves nothing: a cluster that was installed anew takes the same one.  None: the
+    stanza is no ancestor's, or nobody recorded it.
+    """
+    for birth in reversed(ancestry):
+        if birth.stanza == stanza:
+            return newest
+        if birth.sealed_passphrase is None:
+            newest = birth.parent_identifier
+    return None
 
 
 def choose_cluster_to_restore(

@@ -7,13 +7,13 @@ from dataclasses import replace
 from functools import partial
 
 from flightmode.agent.clock import SystemClock
-from flightmode.backup.choose_storage import StorageRole
 from flightmode.config import etcd_endpoints
 from flightmode.config.derived_values import ssh_login_for_host
 from flightmode.daemon.factories import archive_config, postgres_config, second_archive_config
 from flightmode.daemon.witness_wal_sources import build_live_witness, build_witness_for_empty_node
-from flightmode.errors import ArchiveError, ConfigError, RequestWrong
+from flightmode.errors import ConfigError, RequestWrong
 from flightmode.model.backup_archive import Lineage
+from flightmode.model.cluster_state import ClusterState
 from flightmode.model.staging_copy_record import SETTINGS
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.commit_after_restore_target import (
@@ -88,9 +88,9 @@ def build_restore_into(scratch: ScratchServer, cluster_dir: ClusterDir, name: st
         async with _open_store(cluster_dir, name) as store:
             return await is_storage_taken(store, cluster_dir.config.cluster.name)
 
-    elsewhere = build_backup_chooser(cluster_dir, name, scratch, report).find_other_archive
+    choose = build_backup_chooser(cluster_dir, name, scratch, report).choose_backups
     restoring = PairedRestore(
-        archive, server, scratch, report, mark=mark, reported=reported, elsewhere=elsewhere, is_taken=is_taken
+        archive, server, scratch, report, mark=mark, reported=reported, choose=choose, is_taken=is_taken
     )
     return replace(restoring, second=None if second is None else PgBackRest(second), is_second=first.is_second)
 
@@ -118,19 +118,27 @@ def build_backup_chooser(
 ) -> StanzaChooser:
     """Build the choice of the cluster whose backups are restored into `scratch`."""
     (first, second), into = _load_storages(cluster_dir, name, ignore_progress), scratch.data_dir
-    stanzas = StanzaFinder(first, into) if second is None else PairedStanzaFinder(first, second, into)
-    if second is None and cluster_dir.config.backup.second is not None:
-        unread = StorageRole.FIRST if first.is_second else StorageRole.SECOND
-        stanzas.failures[unread] = ArchiveError("this node lacks its key")
-    return StanzaChooser(stanzas, report, named)
+
+    async def ask_etcd() -> str | None:
+        known = await _read_known_cluster(cluster_dir, name)
+        return None if known is None else known.system_identifier
+
+    if second is not None:
+        return StanzaChooser(PairedStanzaFinder(first, second, into), report, named, ask_etcd)
+    stanzas = StanzaFinder(first, into, lacks_other_key=cluster_dir.config.backup.second is not None)
+    return StanzaChooser(stanzas, report, named, ask_etcd)
+
+
+async def _read_known_cluster(cluster_dir: ClusterDir, name: str) -> ClusterState | None:
+    async with _open_store(cluster_dir, name) as store:
+        return await read_cluster_state(store, cluster_dir.config.cluster.name)
 
 
 async def restore_node(
     cluster_dir: ClusterDir, name: str, doing: NodeRestore, choosing: StanzaChooser, wall_s: float | None
 ) -> RestoredDatabase:
     """Restore into this node's empty data directory.  Raises like `restore_into_empty_node`."""
-    async with _open_store(cluster_dir, name) as store:
-        known = await read_cluster_state(store, cluster_dir.config.cluster.name)
+    known = await _read_known_cluster(cluster_dir, name)
     witness = build_witness_for_empty_node(cluster_dir.config, name, choosing.stanzas, is_same_cluster=bool(known))
     return await restore_into_empty_node(replace(doing, witness=witness), choosing, wall_s, known)
 

@@ -19,6 +19,8 @@ class StanzaUpgrade:
     end: int
     """The old version's last timeline, and the LSN of its shutdown checkpoint."""
     segment_bytes: int
+    old_identifier: str | None = None
+    """The old version's system identifier.  Older releases did not record it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +40,8 @@ class ClusterOrigin:
     """Set if it is its parent with a new passphrase: the old one, encrypted with the new one."""
     is_pending: bool = False
     """The stanza is being filled for a new passphrase, and the cluster still uses the parent's."""
+    parent_identifier: str | None = None
+    """The parent's system identifier, if it has another.  Older releases did not record it."""
 
 
 Ancestry = tuple[ClusterOrigin, ...]

@@ -15,14 +15,20 @@ from flightmode.repository.port import BackupArchive
 class StanzaFinder:
     """All stanzas of one name.  Its methods raise ArchiveError and ProgramMissing."""
 
-    def __init__(self, config: ArchiveConfig, copy_dir: Path) -> None:
-        """`copy_dir` is the data directory into which a backup is restored."""
+    def __init__(self, config: ArchiveConfig, copy_dir: Path, *, lacks_other_key: bool = False) -> None:
+        """`copy_dir` is the data directory into which a backup is restored.
+
+        `lacks_other_key`: the cluster has two storages, and this node can only read this one.
+        """
         self._config, self._copy_dir = config, copy_dir
         self.name = config.stanza
         self.data_dir = config.data_dir
         self.backup_every_s = config.place.every_hours * 3600
         self.failures: dict[StorageRole, ArchiveError] = {}
         """Each of two storages that could not be read so far."""
+        self._role = StorageRole.SECOND if config.is_second else StorageRole.FIRST
+        if lacks_other_key:
+            self.failures[self._role.other] = ArchiveError("this node lacks its key")
 
     def has_local_data(self) -> bool:
         """Whether this node has data.  Without, nothing on it says which cluster is its own."""
@@ -52,6 +58,11 @@ class StanzaFinder:
     async def read_major_version(self, stanza: str) -> int | None:
         """Return the version of PostgreSQL that wrote a stanza, if the storage tells."""
         return (await self.open_for_restore(stanza).read_contents()).pg_major
+
+    async def read_identifiers(self, stanza: str) -> dict[StorageRole, str]:
+        """Return a stanza's system identifier in each storage that has a backup of it."""
+        contents = await self._open_read_only(stanza).read_contents()
+        return {self._role: contents.system_identifier} if contents.complete and contents.system_identifier else {}
 
     async def list_stored_clusters(self, *, exact: bool = False) -> list[StoredCluster]:
         """Look at every stanza.  One that can't be read is an error: it may be the right one."""

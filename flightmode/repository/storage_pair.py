@@ -87,6 +87,10 @@ class PairedStanzaFinder(StanzaFinder):
     async def read_major_version(self, stanza: str) -> int | None:
         return next(filter(None, await self._ask(lambda each: each.read_major_version(stanza))), None)
 
+    async def read_identifiers(self, stanza: str) -> dict[StorageRole, str]:
+        found = await self._ask(lambda each: each.read_identifiers(stanza))
+        return {role: identifier for some in found for role, identifier in some.items()}
+
     async def list_stored_clusters(self, *, exact: bool = False) -> list[StoredCluster]:
         """Look at both storages."""
         exact = exact or len(await self.list_stanzas()) > 1

@@ -7,6 +7,7 @@ import pytest
 from chaos.storage import BUCKET
 from flightmode.demo.load.lost_commit_check import check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
+from flightmode.errors import ClusterUnclear, StepFailed
 from flightmode.repository.pgbackrest_settings import SECOND_FILES
 from tests.hosts.machines import MACHINES, Founder, acknowledged, founder, missing, writing
 from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage
@@ -59,7 +60,8 @@ async def test_a_new_cluster_has_every_row_that_the_second_storage_got() -> None
         knows_storage(me, second)
         (me.home / "known_hosts").unlink()
         refused = me.types("provision", "--from-backup", "--config", str(me.toml), within_s=1000)
-        assert refused.status != 0
+        assert refused.status == StepFailed.exit_status
+        assert ClusterUnclear.code in refused.out
         assert "--backups-of" in refused.out
         began = me.does("provision", "--from-backup", "--backups-of", "main", within_s=1000)
         said = " ".join(began.out.split())

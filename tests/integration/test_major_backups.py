@@ -94,7 +94,7 @@ class Site:
 
     def restoring(self, scratch: ScratchServer | None = None, named: str | None = None) -> NodeRestore:
         doing = NodeRestore(self.archive, self.server, scratch or self.scratch, ignore_progress, stored_s=0)
-        return replace(doing, elsewhere=self.choosing(scratch, named).find_other_archive)
+        return replace(doing, choose=self.choosing(scratch, named).choose_backups)
 
     async def note(self, word: str) -> float:
         """Commit a row, and return a moment after that."""

@@ -88,8 +88,8 @@ def choose(bench: Bench, config: ArchiveConfig) -> StanzaChooser:
 
 
 async def restore(bench: Bench, config: ArchiveConfig, wall_s: float | None) -> list[int]:
-    elsewhere = choose(bench, config).find_other_archive
-    await replace(bench.restoring, archive=PgBackRest(config), elsewhere=elsewhere).start_scratch_server(wall_s)
+    elsewhere = choose(bench, config).choose_backups
+    await replace(bench.restoring, archive=PgBackRest(config), choose=elsewhere).start_scratch_server(wall_s)
     return await batches_in(bench.copy)
 
 

@@ -18,7 +18,7 @@ from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.restore_from_either_storage import PairedRestore
 from flightmode.operations.backups.restore_into_empty_node import restore_into_empty_node
 from flightmode.operations.local.progress_events import Caution, News
-from flightmode.postgres.datadir.replace_system_identifier import change_system_identifier
+from flightmode.postgres.datadir.system_identifier import change_system_identifier
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository.pgbackrest import PgBackRest

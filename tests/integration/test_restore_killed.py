@@ -27,7 +27,7 @@ restoring.archive.fetch_segment = hangs
 command.load_cluster_dir = command.require_backups_configured = command.local_node_name = lambda *_: None
 command.act_as_postgres_user = contextlib.nullcontext
 command.build_locked_restore = lambda *_: restoring
-command.build_backup_chooser = lambda *_: types.SimpleNamespace(find_other_archive=None)
+command.build_backup_chooser = lambda *_: types.SimpleNamespace(choose_backups=None)
 command.restore()
 """
 """The verb without a flightmode.toml.  Its storage hangs when the server asks for WAL."""

@@ -55,7 +55,7 @@ class Site:
     def restoring(self, named: str | None = None) -> tuple[NodeRestore, StanzaChooser]:
         choosing = StanzaChooser(self.stanzas, ignore_progress, named)
         doing = NodeRestore(self.archive, self.server, self.scratch, ignore_progress, stored_s=0)
-        return replace(doing, elsewhere=choosing.find_other_archive), choosing
+        return replace(doing, choose=choosing.choose_backups), choosing
 
     async def fill(self, named: str | None = None, wall_s: float | None = None) -> RestoredDatabase:
         return await restore_into_empty_node(*self.restoring(named), wall_s, None)
@@ -163,6 +163,8 @@ async def test_each_disaster_keeps_the_rows_of_the_one_before(scene: Scene) -> N
     await third.back_up()
     ancestry = (await third.archive.read_contents()).ancestry
     assert [each.stanza for each in ancestry] == ["main", middle, made.stanza]
+    identifiers = [(await each.archive.read_contents()).system_identifier for each in (first, second)]
+    assert [each.parent_identifier for each in ancestry[1:]] == identifiers
     await third.note("five")
     late_s = time.time()
     await third.note("six")

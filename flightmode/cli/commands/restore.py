@@ -91,9 +91,10 @@ def restore(
         if in_place:
             wall_s = validate_in_place_options(wall_s, table)
             choosing.check_in_place_restore(wall_s)
-            _restore_in_place(cluster_dir, me, replace(doing, elsewhere=None), wall_s, yes=yes, json=json)
+            doing = replace(doing, choose=choosing.choose_own_backups)
+            _restore_in_place(cluster_dir, me, doing, wall_s, yes=yes, json=json)
             return
-        doing = replace(doing, elsewhere=choosing.find_other_archive)
+        doing = replace(doing, choose=choosing.choose_backups)
         _restore_beside_cluster(doing, RestoreTarget(wall_s, tuple(table or ()), database, into), json=json)
 
 

@@ -1,23 +1,37 @@
 """Finds the cluster whose backups a restore reads (B4)."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from typing import NoReturn
 
+from flightmode.backup.choose_storage import StorageRole, build_two_clusters_error
 from flightmode.backup.stanza_naming import (
     ambiguous_cluster_error,
     children_without_backup,
     choose_cluster_to_restore,
     find_rekeyed_clusters,
+    find_stanza_identifier,
     list_earlier_stanzas,
     stanza_at_time,
     stanzas_ended_by_upgrade,
 )
 from flightmode.errors import BeforeUpgrade, RequestWrong, shell_quote
-from flightmode.model.stanza import StoredCluster
+from flightmode.model.stanza import Ancestry, StoredCluster
 from flightmode.operations.backups.parse_time import format_utc, local_zone
 from flightmode.operations.local.progress_events import Report
+from flightmode.postgres.datadir.system_identifier import read_system_identifier
 from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.repository.port import BackupArchive
+
+
+@dataclass(frozen=True, slots=True)
+class ChosenBackups:
+    """The backups that a restore reads."""
+
+    archive: BackupArchive | None
+    """None: those that this node's data writes to."""
+    system_identifier: str | None
+    """No storage may serve that has another.  None: no storage has a backup of that stanza."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,18 +42,73 @@ class StanzaChooser:
     report: Report
     named: str | None = None
     """The value of `--backups-of`."""
+    ask_etcd: Callable[[], Awaitable[str | None]] | None = None
+    """Returns the system identifier of the cluster in etcd, if etcd answers."""
 
-    async def find_other_archive(self, wall_s: float | None) -> BackupArchive | None:
-        """Return the backups that hold a moment, unless they are those of this node's data."""
-        if self.stanzas.has_local_data():
-            own = self.stanzas.read_local_ancestry()
-            stanza = stanza_at_time(own, wall_s) if self.named is None else await self._resolve_named_stanza(wall_s)
-            if stanza == own[-1].stanza:
-                return None
-        else:
-            stanza, _ = await self.choose_for_new_cluster(wall_s)
+    async def choose_backups(self, wall_s: float | None) -> ChosenBackups:
+        """Return the backups that hold a moment."""
+        has_data, ours = self.stanzas.has_local_data(), await self._read_own_identifier()
+        if not has_data and (ours is None or self.named is not None):
+            return await self.open_stanza((await self.choose_for_new_cluster(wall_s))[0])
+        own = self.stanzas.read_local_ancestry() if has_data else await self._find_stored_ancestry(ours)
+        stanza = stanza_at_time(own, wall_s) if self.named is None else await self._resolve_named_stanza(wall_s)
+        expected = await self._identify_stanza(stanza, find_stanza_identifier(own, stanza, ours))
+        if has_data and stanza == own[-1].stanza and ours in (None, expected):
+            return ChosenBackups(None, expected)
+        return self._open_identified(stanza, expected)
+
+    async def choose_own_backups(self, _: float | None) -> ChosenBackups:
+        """Return this cluster's present backups, whatever the moment, as a restore in place needs."""
+        ours = await self._read_own_identifier()
+        return ChosenBackups(None, ours or await self._identify_stanza(self.stanzas.read_local_ancestry()[-1].stanza))
+
+    async def open_stanza(self, stanza: str, identifier: str | None = None) -> ChosenBackups:
+        """Open a stanza that no data on this node belongs to.  `identifier` is its own, if that is known."""
+        return self._open_identified(stanza, identifier or await self._identify_stanza(stanza))
+
+    def _open_identified(self, stanza: str, identifier: str | None) -> ChosenBackups:
         self.report(f"reading the backups of the cluster {stanza}")
-        return self.stanzas.open_for_restore(stanza)
+        return ChosenBackups(self.stanzas.open_for_restore(stanza), identifier)
+
+    async def _read_own_identifier(self) -> str | None:
+        """Return the system identifier of this node's data, or else that of etcd's cluster."""
+        found = read_system_identifier(self.stanzas.data_dir)
+        return found if found is not None or self.ask_etcd is None else await self.ask_etcd()
+
+    async def _find_stored_ancestry(self, identifier: str | None) -> Ancestry:
+        """Return the ancestry of the running cluster, for a node that has none of its data."""
+        clusters = await self.stanzas.list_stored_clusters()
+        if found := _list_stanzas_in_use(clusters, identifier):
+            return found[0].ancestry
+        why = f"{self._describe_failures()}no storage shows backups of the cluster that runs on these machines"
+        raise ambiguous_cluster_error(why, clusters, local_zone())
+
+    async def _identify_stanza(self, stanza: str, recorded: str | None = None) -> str | None:
+        """Return the system identifier that a stanza must have.  Without a record, the storages must agree.
+
+        The second storage alone proves nothing, unless the operator names the stanza.  The name also
+        overrides the record, if all storages answer and none has that cluster.
+        """
+        if recorded is not None and self.named is None:
+            return recorded
+        found = await self.stanzas.read_identifiers(stanza)
+        if recorded is not None and (recorded in found.values() or self.stanzas.failures or not found):
+            return recorded
+        if len(set(found.values())) > 1:
+            raise build_two_clusters_error()
+        if self.named is None and found.keys() == {StorageRole.SECOND}:
+            why = self._describe_failures() or f"the first storage has no backup of {stanza}.\n"
+            await self._ask_for_name(f"{why}Nothing shows that {stanza} in the second storage is yours. Check that")
+        return next(iter(found.values()), None)
+
+    def _describe_failures(self) -> str:
+        """Return a line for each storage that can't be read."""
+        failures = self.stanzas.failures.items()
+        return "".join(f"the {role} storage can't be read: {' '.join(x.message.split())}\n" for role, x in failures)
+
+    async def _ask_for_name(self, why: str) -> NoReturn:
+        """Raise ClusterUnclear, with the exact time of each cluster's last write."""
+        raise ambiguous_cluster_error(why, await self.stanzas.list_stored_clusters(exact=True), local_zone())
 
     def check_in_place_restore(self, wall_s: float) -> None:
         """Raise RequestWrong if the moment is in another cluster's backups, or BeforeUpgrade."""
@@ -76,22 +145,16 @@ class StanzaChooser:
         if chosen is None:
             why = "several clusters with this name have backups, and any may be production"
             raise ambiguous_cluster_error(why, clusters, local_zone())
-        for role, failure in self.stanzas.failures.items():
-            why = (
-                f"the {role} storage can't be read: {' '.join(failure.message.split())}\n"
-                f"It may have a newer cluster with this name. In the {role.other} storage, "
-                f"the newest is {chosen.birth.stanza}. Check that it is yours"
-            )
-            raise ambiguous_cluster_error(why, await self.stanzas.list_stored_clusters(exact=True), local_zone())
         stanza = chosen.birth.stanza
+        if unread := self._describe_failures():
+            doubt = f"It may have a newer cluster with this name. In the other storage, the newest is {stanza}"
+            await self._ask_for_name(f"{unread}{doubt}. Check that it is yours")
         return stanza, tuple(each.stanza for each in children_without_backup(clusters, stanza))
 
     async def choose_for_known_cluster(self, system_identifier: str, wall_s: float | None) -> str:
         """Return the stanza of the cluster that etcd still knows.  Raises RequestWrong."""
-        clusters = await self.stanzas.list_stored_clusters()
-        # A stanza from before a new passphrase has the same identifier, and lacks the later data.
-        for each in (x for x in clusters if x.birth.stanza not in find_rekeyed_clusters(clusters)):
-            if each.system_identifier == system_identifier and self._covers_moment(each, wall_s):
+        for each in _list_stanzas_in_use(await self.stanzas.list_stored_clusters(), system_identifier):
+            if self._covers_moment(each, wall_s):
                 return each.birth.stanza
         text = (
             "etcd on these machines still knows a cluster, and only takes data from that cluster's "
@@ -109,5 +172,10 @@ class StanzaChooser:
         for birth in await self.stanzas.list_stanzas():
             if birth.stanza == self.named:
                 return stanza_at_time(await self.stanzas.read_ancestry(birth), wall_s)
-        why = f"the storage has no cluster {self.named!r}"
-        raise ambiguous_cluster_error(why, await self.stanzas.list_stored_clusters(), local_zone())
+        await self._ask_for_name(f"{self._describe_failures()}the storage has no cluster {self.named!r}")
+
+
+def _list_stanzas_in_use(clusters: Sequence[StoredCluster], identifier: str | None) -> list[StoredCluster]:
+    """Return those of one cluster.  One from before a new passphrase has its identifier too, but not its later data."""
+    ended = find_rekeyed_clusters(clusters)
+    return [each for each in clusters if each.system_identifier == identifier and each.birth.stanza not in ended]

@@ -5,13 +5,15 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final
+from typing import Final, Self
 
+from flightmode.backup.choose_storage import OTHER_CLUSTER
 from flightmode.backup.restore_plan import RestorePlan, plan_restore
 from flightmode.backup.timeline_lineage import advance_lineage, new_branch_start_time
 from flightmode.errors import ArchiveTaken, ArchiveUnreachable, MomentUnreachable, PostgresError, RequestWrong
 from flightmode.model.backup_archive import AT_ONCE, BackupCatalog, Lineage, expected_segments
 from flightmode.model.lsn import Lsn
+from flightmode.operations.backups.choose_stanza import ChosenBackups
 from flightmode.operations.backups.continue_with_witness import WitnessInquiry, WitnessWalSource
 from flightmode.operations.backups.restore_tables import copy_restored_tables
 from flightmode.operations.local.progress_events import Report
@@ -58,8 +60,8 @@ class NodeRestore:
     """Asks the primary for an end marker, with a timeout.  None if there is no cluster to ask."""
     reported: Callable[[], Awaitable[Lineage | None]] | None = None
     """Returns the lineage in the leader's last report.  None if there is no cluster to ask."""
-    elsewhere: Callable[[float | None], Awaitable[BackupArchive | None]] | None = None
-    """Returns the backups that hold a moment, if they are another cluster's."""
+    choose: Callable[[float | None], Awaitable[ChosenBackups]] | None = None
+    """Returns the backups that hold a moment.  None: they are chosen."""
     is_own: bool = True
     """Whether `server` writes to `archive`."""
     is_taken: Callable[[], Awaitable[bool]] | None = None
@@ -67,12 +69,14 @@ class NodeRestore:
     witness: WitnessWalSource | None = None
     """Has the WAL after the end of the backups.  None: this restore does without."""
     system_identifier: str | None = None
-    """That of the cluster in etcd, for a node without data."""
+    """That of the chosen backups."""
 
-    def with_archive(self, archive: BackupArchive) -> "NodeRestore":
-        """Return a restore from backups about which the running cluster knows nothing."""
-        apart = replace(self, mark=None, reported=None, elsewhere=None)
-        return replace(apart, archive=archive, is_own=False)
+    def with_backups(self, chosen: ChosenBackups) -> Self:
+        """Return a restore from these backups.  The running cluster knows only its own."""
+        bound = replace(self, choose=None, system_identifier=chosen.system_identifier)
+        if chosen.archive is None:
+            return bound
+        return replace(bound, archive=chosen.archive, is_own=False, mark=None, reported=None)
 
     async def restore_tables(
         self, wanted: RestoreTarget, on_restored: Callable[[CompletedRestore], None] = lambda _: None
@@ -100,8 +104,8 @@ class NodeRestore:
 
         With `before` instead of a time, recovery stops before that LSN of the live history.
         """
-        if self.elsewhere is not None and (other := await self.elsewhere(wall_s)) is not None:
-            return await self.with_archive(other).start_scratch_server(wall_s, before)
+        if self.choose is not None:
+            return await self.with_backups(await self.choose(wall_s)).start_scratch_server(wall_s, before)
         catalog = await self.read_backup_catalog()
         recovery = plan_restore(catalog, wall_s, before)
         is_primary = await self._read_wal_position() is not None
@@ -170,14 +174,13 @@ class NodeRestore:
         return replace(found, lineage=lineage)
 
     def _refuse_other_cluster(self, stored: str | None) -> None:
-        """Raise ArchiveTaken if the backups are not those of the cluster that this node or etcd knows."""
-        ours = self._read_system_identifier() if self.is_own else self.system_identifier
-        if None not in (ours, stored) and ours != stored:
-            raise ArchiveTaken("the storage has the backups of another cluster with this name")
+        """Raise ArchiveTaken if the backups are not those of the wanted cluster."""
+        if stored is not None and self._read_system_identifier() not in (None, stored):
+            raise ArchiveTaken(OTHER_CLUSTER)
 
     def _read_system_identifier(self) -> str | None:
-        """Return that of etcd's cluster, or else that of this node's data."""
-        return self.system_identifier or self.server.read_system_identifier()
+        """Return that of the chosen backups, or else that of this node's data."""
+        return self.system_identifier or (self.server.read_system_identifier() if self.is_own else None)
 
     async def _plan_recovery(self, wall_s: float | None, before: Lsn | None) -> RestorePlan:
         return plan_restore(await self.read_backup_catalog(), wall_s, before)

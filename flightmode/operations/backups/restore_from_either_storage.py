@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Final
+from typing import Final, Self
 
 from flightmode.backup.choose_storage import (
     StorageChoice,
@@ -22,6 +22,7 @@ from flightmode.errors import ArchiveError, MomentUnreachable
 from flightmode.model.backup_archive import BackupCatalog, Lineage
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.operations.backups.choose_stanza import ChosenBackups
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Caution
 from flightmode.polling import Poll
@@ -52,12 +53,11 @@ class PairedRestore(NodeRestore):
     is_second: bool = False
     """`archive` is the second storage."""
 
-    def with_archive(self, archive: BackupArchive) -> NodeRestore:
-        apart = super().with_archive(archive)
-        assert isinstance(apart, PairedRestore)
-        if isinstance(archive, PairedStanza):
-            return replace(apart, second=archive.second, failures=archive.failures)
-        return replace(apart, second=None)
+    def with_backups(self, chosen: ChosenBackups) -> Self:
+        bound = super().with_backups(chosen)
+        if isinstance(chosen.archive, PairedStanza):
+            return replace(bound, second=chosen.archive.second, failures=chosen.archive.failures)
+        return bound if chosen.archive is None else replace(bound, second=None)
 
     async def read_backup_catalog(self) -> BackupCatalog:
         found = await super().read_backup_catalog()
@@ -65,6 +65,8 @@ class PairedRestore(NodeRestore):
         return replace(found, lineage=replace(lineage, highest=max(lineage.highest, self.highest)))
 
     async def read_wal_sources(self) -> list[tuple[BackupArchive, BackupCatalog]]:
+        if self.choose is not None:
+            return await self.with_backups(await self.choose(None)).read_wal_sources()
         if self.second is None:
             return await super().read_wal_sources()
         looks = await self._look_at_both()
@@ -76,10 +78,8 @@ class PairedRestore(NodeRestore):
         return [(self._narrow_to(role).archive, x) for role, x in looks.items() if isinstance(x, BackupCatalog)]
 
     async def start_scratch_server(self, wall_s: float | None, before: Lsn | None = None) -> CompletedRestore:
-        if self.second is None:
+        if self.second is None or self.choose is not None:
             return await super().start_scratch_server(wall_s, before)
-        if self.elsewhere is not None and (other := await self.elsewhere(wall_s)) is not None:
-            return await self.with_archive(other).start_scratch_server(wall_s, before)
         identifier, failed = self._read_system_identifier(), dict[StorageRole, ArchiveError]()
         is_primary = await self._read_wal_position() is not None
         is_enough = partial(is_first_storage_enough, wall_s=wall_s, system_identifier=identifier, is_primary=is_primary)
@@ -129,7 +129,7 @@ class PairedRestore(NodeRestore):
 
     def _narrow_to(self, role: StorageRole) -> "PairedRestore":
         """Return a restore that reads only this storage."""
-        alone = replace(self, second=None, elsewhere=None)
+        alone = replace(self, second=None, choose=None)
         if role is StorageRole.FIRST:
             return alone
         assert self.second is not None

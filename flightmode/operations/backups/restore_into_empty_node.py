@@ -20,7 +20,7 @@ from flightmode.model.stanza import Ancestry, ClusterOrigin
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.parse_time import local_zone
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
-from flightmode.postgres.datadir.replace_system_identifier import change_system_identifier
+from flightmode.postgres.datadir.system_identifier import change_system_identifier
 from flightmode.postgres.settings import STARTED, PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 from flightmode.repository import stanza_ancestry_file
@@ -95,10 +95,8 @@ async def restore_into_empty_node(
     else:
         source, lost = await choosing.choose_for_known_cluster(known.system_identifier, wall_s), ()
     _check_major_version(source, await stanzas.read_major_version(source), scratch.own_major)
-    doing.report(f"reading the backups of the cluster {source}")
-    reading = doing.with_archive(stanzas.open_for_restore(source))
-    if known is not None:
-        reading = replace(reading, reported=doing.reported, system_identifier=known.system_identifier)
+    chosen = await choosing.open_stanza(source, None if known is None else known.system_identifier)
+    reading = replace(doing.with_backups(chosen), reported=None if known is None else doing.reported)
     restored = await reading.start_scratch_server(wall_s)
     notes = (*restored.storage_notes, *((_REPAIR_FIRST,) if restored.is_first_unusable else ()))
     made = RestoredDatabase(source, source, restored.wall_s, lost, storage_notes=notes)
@@ -112,7 +110,8 @@ async def restore_into_empty_node(
         if any(each.sealed_passphrase for each in recorded):
             # The data knows nothing of the stanzas that new passphrases have begun.
             parent = recorded
-        ancestry = new_cluster_ancestry(parent, time.time(), restored.wall_s, wall_s)
+        birth = new_cluster_ancestry(parent, time.time(), restored.wall_s, wall_s)[-1]
+        ancestry = (*parent, replace(birth, parent_identifier=chosen.system_identifier))
         await scratch.move_into_data_dir(partial(_assign_new_identity, ancestry))
         return replace(made, stanza=ancestry[-1].stanza)
     finally:

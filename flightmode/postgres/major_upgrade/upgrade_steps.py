@@ -158,7 +158,8 @@ class LocalMajorUpgrade:
             await upgrade.initdb(notes)
         await run_in_thread(carry_over_logical_slots.drop_logical_slots, old)
         end, size = Lsn.parse(notes.checkpoint), int(control["Bytes per WAL segment"])
-        upgraded = StanzaUpgrade(time.time(), old.pg_major, new.pg_major, timeline, int(end), size)
+        identifier = control["Database system identifier"]
+        upgraded = StanzaUpgrade(time.time(), old.pg_major, new.pg_major, timeline, int(end), size, identifier)
         # Clients could add code until the server stopped.
         async with upgrade.run_old_server() as served:
             code = await gather_facts.find_untrusted_code(served)

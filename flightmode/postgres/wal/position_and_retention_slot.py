@@ -2,7 +2,6 @@
 
 import asyncio
 import hashlib
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -11,6 +10,7 @@ from flightmode.errors import PostgresError
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, history_file_name
 from flightmode.postgres.datadir import timeline_history as history
+from flightmode.postgres.datadir.system_identifier import read_system_identifier
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
 from flightmode.postgres.sql.queries import ADVANCE_SLOT, CREATE_SLOT, DROP_SLOT, RECOVERS
@@ -85,16 +85,8 @@ class LocalWal:
         return self._config.data_dir / "pg_wal"
 
     def read_system_identifier(self) -> str | None:
-        """Return that of the data, also while the server is down.  pg_control begins with it.
-
-        None if that file is missing, unreadable or zeroed: a node needs its backups most then.
-        """
-        try:
-            with (self._config.data_dir / "global" / "pg_control").open("rb") as file:
-                number = int.from_bytes(file.read(8), sys.byteorder)
-        except OSError:
-            return None
-        return str(number) if number else None
+        """Return that of the data.  None if its pg_control is missing or damaged."""
+        return read_system_identifier(self._config.data_dir)
 
     async def checksum(self, name: str) -> str | None:
         """Return the SHA-1 of a segment in pg_wal, or None if it is not there."""

@@ -20,6 +20,7 @@ from flightmode.operations.backups import restore_from_either_storage
 from flightmode.operations.backups.restore_from_either_storage import PairedRestore
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.steward.backups.restore_and_replay import CompletedRestore, Recoverer
+from tests.unit.postgres.datadir.control_file import write_control_file
 from tests.unit.steward.backups.fake_restore import SIZE, Record, Server, Storage, backup, name_of
 
 STEPS = 8
@@ -104,6 +105,7 @@ async def run_seed(seed: int, room: Path) -> None:
     is_unsure = first.fate in ("silent", "wiped") or second.fate == "silent"
     is_warned = any("may have got later ones" in each for each in restored.storage_notes)
     assert is_warned or not is_unsure or step is not None, "it hides a doubt"
+    assert not (is_warned and first.fate == "sound" and second.fate == "foreign"), "it doubts for a stranger's sake"
 
 
 @pytest.fixture(autouse=True)
@@ -151,8 +153,7 @@ async def test_a_timeline_number_that_only_the_other_storage_knows_is_not_reused
 
 
 async def test_a_node_knows_its_cluster_by_its_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "global").mkdir()
-    (tmp_path / "global" / "pg_control").write_bytes((1).to_bytes(8, "little") + b"more")
+    write_control_file(tmp_path, 1)
     stranger, ours = meet_fate(live_through(0, 5), "foreign"), live_through(0, 3)
     server = LocalWal(cast(Any, SimpleNamespace(data_dir=tmp_path)))
     monkeypatch.setattr(server, "read_wal_position", AsyncMock(return_value=None))
@@ -161,14 +162,6 @@ async def test_a_node_knows_its_cluster_by_its_data(tmp_path: Path, monkeypatch:
     ours.fate = "silent"
     with pytest.raises(ArchiveError, match="another cluster with this name"):
         await restoring.start_scratch_server(None)
-
-
-@pytest.mark.parametrize("content", [b"", bytes(8192), None])
-def test_a_damaged_control_file_names_no_cluster(content: bytes | None, tmp_path: Path) -> None:
-    control = tmp_path / "global" / "pg_control"
-    control.parent.mkdir()
-    control.mkdir() if content is None else control.write_bytes(content)
-    assert LocalWal(cast(Any, SimpleNamespace(data_dir=tmp_path))).read_system_identifier() is None
 
 
 async def test_a_known_cluster_takes_no_other_while_its_own_storage_is_away(tmp_path: Path) -> None:
@@ -192,6 +185,7 @@ PLANTED = {
     "the WAL before the timeline": ("return live.history.timeline, find", "return 1, find", "older or wrong|refuses"),
     "an older result passes": ("highest, end)", "highest, NOWHERE)", "older or wrong"),
     "a stranger serves": ("filled.values()}) < 2:", "filled.values()}) < 3:", "older or wrong"),
+    "a stranger is a doubt": ("stale.discard(first)", "stale.add(first)", "doubts"),
     "a silent storage is no doubt": ("role.other not in reach or", "role.other in reach and", "hides"),
     "a wiped first is no doubt": ("if first in obstacles else", "if False else", "hides"),
 }

@@ -93,7 +93,7 @@ class Site:
     restores: bool = True
     answers: bool = True
     own: machine_access_interface.ProductionBackups = field(
-        default_factory=lambda: machine_access_interface.ProductionBackups("main--1", 1000.0)
+        default_factory=lambda: machine_access_interface.ProductionBackups("main--1", 1000.0, "71")
     )
     stored: list[DrillResultRecord] = field(default_factory=list)
     sent: bytes = b""
@@ -117,7 +117,7 @@ class Site:
         births = (
             ClusterOrigin("main"),
             ClusterOrigin("main--1"),
-            ClusterOrigin("main--2", 1100.0, 1000.0),
+            ClusterOrigin("main--2", 1100.0, 1000.0, parent_identifier="71"),
         )
         said = f"1042.0\n{stanza_ancestry_file.dump(births)}" if self.restores else ""
         report(ProvisionProgress("spare1", 1, 1, RESTORE, True, 0.0, said, ended_s=time.monotonic()))
@@ -303,6 +303,12 @@ def test_the_backups_of_another_cluster_do_not_pass_for_production_s(site: Site)
     assert isinstance(site.drills("--backups-of", "main--1").exception, RequestWrong)
     assert site.is_untouched
     assert isinstance(site.drills().exception, DisasterDrillFailed)
+    assert [each.verdict for each in site.stored] == [DrillVerdict.FAILED]
+
+
+def test_the_backups_of_a_cluster_with_the_same_name_do_not_pass(site: Site) -> None:
+    site.own = machine_access_interface.ProductionBackups("main--1", 1000.0, "72")
+    assert "another cluster with this name" in str(site.drills().exception)
     assert [each.verdict for each in site.stored] == [DrillVerdict.FAILED]
 
 

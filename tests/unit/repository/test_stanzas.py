@@ -140,7 +140,7 @@ async def test_a_restore_reads_another_stanza_only_if_the_moment_is_there(
 ) -> None:
     restored(config)
     choosing = StanzaChooser(StanzaFinder(config, config.home), lambda _: None, named)
-    other = await choosing.find_other_archive(wall_s)
+    other = (await choosing.choose_backups(wall_s)).archive
     program.stanzas.clear()
     if other is None:
         choosing.check_in_place_restore(wall_s or BORN_S)
@@ -160,7 +160,7 @@ async def test_a_node_without_data_does_not_take_the_first_cluster_for_its_own(
     config: ArchiveConfig,
 ) -> None:
     with pytest.raises(ClusterUnclear):
-        await StanzaChooser(TwoClusters(config, config.home), lambda _: None).find_other_archive(None)
+        await StanzaChooser(TwoClusters(config, config.home), lambda _: None).choose_backups(None)
 
 
 async def test_a_cluster_that_etcd_knows_only_takes_its_own_backups(config: ArchiveConfig) -> None:

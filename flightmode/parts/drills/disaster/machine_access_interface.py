@@ -29,6 +29,7 @@ class ProductionBackups:
     stanza: str | None = None
     newest_wall_s: float | None = None
     """When the newest backup began."""
+    system_identifier: str | None = None
 
 
 class DisasterDrillAccess(Protocol):
@@ -75,10 +76,11 @@ class _NetworkDrillAccess:
                 operator_client(production, production.find_operator_cert(None, None)) as cluster,
             ):
                 said = (await cluster.get_best("/backups")).body
+                identifier = (await cluster.get_best("/status")).body.get("system_identifier")
         except (FlightmodeError, TimeoutError):
             return ProductionBackups()
         stanza = said["ancestry"][-1]["stanza"] if said.get("ancestry") else None
-        return ProductionBackups(stanza, max((e["began_wall_s"] for e in said["backups"]), default=None))
+        return ProductionBackups(stanza, max((e["began_wall_s"] for e in said["backups"]), default=None), identifier)
 
     async def store_result(self, production: ClusterDir, result: DrillResultRecord) -> None:
         async with (

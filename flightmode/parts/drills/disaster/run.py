@@ -199,7 +199,7 @@ class DisasterDrill:
         restored_wall_s = ancestry[-1].restored_wall_s if len(ancestry) > 1 else None
         if restore is None or restored_wall_s is None:
             raise DisasterDrillFailed("the copy runs, but nothing shows that it has the backups")
-        _check_restored_backup(own, stanza := ancestry[-2].stanza, restored_wall_s)
+        _check_restored_backup(own, stanza := ancestry[-2].stanza, ancestry[-1].parent_identifier, restored_wall_s)
         verified = await verify_copy(copy, production.databases, self.access)
         phases_s = {
             "check": checked_s - began_s,
@@ -247,11 +247,14 @@ class DisasterDrill:
             self.left = None
 
 
-def _check_restored_backup(own: ProductionBackups, stanza: str, restored_wall_s: float) -> None:
+def _check_restored_backup(own: ProductionBackups, stanza: str, identifier: str | None, restored_wall_s: float) -> None:
     """Raise DisasterDrillFailed if the copy has other data than production has stored."""
     if own.stanza not in (None, stanza):
         text = f"the restore chose the backups of {stanza}, but production's are {own.stanza}"
         raise DisasterDrillFailed(f"{text}: name them with --backups-of")
+    if own.system_identifier not in (None, identifier):
+        text = f"the backups of {stanza} that were restored are those of another cluster with this name"
+        raise DisasterDrillFailed(f"{text}: does [backup] name the storage that production uses?")
     if (behind_s := (own.newest_wall_s or 0.0) - restored_wall_s) > _CLOCKS_S:
         text = f"the copy's data is {humanize_duration(behind_s)} older than production's newest backup"
         raise DisasterDrillFailed(f"{text}: does [backup] name the storage that production uses?")

@@ -27,7 +27,7 @@ from flightmode.parts.staging.postgres import (
 )
 from flightmode.parts.staging.postgres import demote_roles_grant_logins as roles
 from flightmode.postgres.datadir import relocate_tablespaces
-from flightmode.postgres.datadir.replace_system_identifier import change_system_identifier
+from flightmode.postgres.datadir.system_identifier import change_system_identifier
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig, render_ident
 from flightmode.postgres.sql.connection import fetch_rows, local_connection

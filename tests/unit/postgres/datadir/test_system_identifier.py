@@ -1,11 +1,13 @@
 """Tests how the system identifier in pg_control is replaced, with a valid checksum."""
 
 import struct
+from pathlib import Path
 
 import pytest
 
 from flightmode.errors import DataUnreadable
-from flightmode.postgres.datadir.replace_system_identifier import prefix_checksums, replace_identifier
+from flightmode.postgres.datadir.system_identifier import prefix_checksums, read_system_identifier, replace_identifier
+from tests.unit.postgres.datadir.control_file import write_control_file
 
 
 def test_checksums_are_those_of_postgres() -> None:
@@ -22,6 +24,16 @@ def test_the_identifier_changes_and_nothing_else_does() -> None:
     assert changed[8 : len(body)] == body[8:]
     assert changed[len(body) :][:4] == struct.pack("=I", prefix_checksums(changed[: len(body)])[-1])
     assert replace_identifier(changed, 7) == control
+
+
+@pytest.mark.parametrize("damage", ["empty", "zeroed", "a flipped bit", "cut short", "missing"])
+def test_a_damaged_file_names_no_cluster(damage: str, tmp_path: Path) -> None:
+    path = write_control_file(tmp_path, 7)
+    assert read_system_identifier(tmp_path) == "7"
+    sound = path.read_bytes()
+    contents = {"empty": b"", "zeroed": bytes(8192), "a flipped bit": b"\x06" + sound[1:], "cut short": sound[:100]}
+    path.unlink() if damage == "missing" else path.write_bytes(contents[damage])
+    assert read_system_identifier(tmp_path) is None
 
 
 def test_a_file_that_is_damaged_is_left_as_it_is() -> None:

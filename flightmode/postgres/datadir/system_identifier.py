@@ -1,4 +1,4 @@
-"""Gives a copy its own system identifier, so that nothing mistakes it for the cluster.
+"""Reads the system identifier, and gives a copy its own, so that nothing mistakes it for the cluster.
 
 The method is that of pg_createsubscriber: change pg_control, then reset the WAL.
 """
@@ -45,16 +45,31 @@ def _overwrite_pg_control(path: Path, identifier: int) -> None:
         os.fsync(file.fileno())
 
 
+def read_system_identifier(data_dir: Path) -> str | None:
+    """Return that of the data, also while the server is down.
+
+    None if pg_control is missing or damaged: a node needs its backups most then.
+    """
+    try:
+        control = (data_dir / "global" / "pg_control").read_bytes()
+    except OSError:
+        return None
+    return None if _find_checksum(control) is None else str(_IDENTIFIER.unpack_from(control)[0])
+
+
+def _find_checksum(control: bytes) -> int | None:
+    """Return the offset of pg_control's last field, which depends on the version.  None: no checksum fits."""
+    sums = prefix_checksums(control[:_LONGEST])
+    offsets = range(_IDENTIFIER.size, min(len(control), _LONGEST) - _WORD.size + 1, _WORD.size)
+    return next((at for at in offsets if _WORD.unpack_from(control, at)[0] == sums[at]), None)
+
+
 def replace_identifier(control: bytes, identifier: int) -> bytes:
     """Return the content of pg_control with a new system identifier, which is its first field.
 
-    The last field is a checksum.  Its offset depends on the version, so it is found by searching
-    for a matching checksum.  Raises DataUnreadable.
+    Raises DataUnreadable.
     """
-    sums = prefix_checksums(control[:_LONGEST])
-    ends = (at for at in range(8, _LONGEST, 4) if _WORD.unpack_from(control, at)[0] == sums[at])
-    end = next(ends, None)
-    if end is None:
+    if (end := _find_checksum(control)) is None:
         raise DataUnreadable("pg_control has no valid checksum")
     changed = _IDENTIFIER.pack(identifier) + control[_IDENTIFIER.size : end]
     return changed + _WORD.pack(prefix_checksums(changed)[end]) + control[end + _WORD.size :]

@@ -1,0 +1,173 @@
+"""A restore never takes another cluster of the same name, whatever the node and the two storages hold (B4)."""
+
+import os
+from dataclasses import dataclass, replace
+from itertools import product
+from pathlib import Path
+
+import pytest
+
+from flightmode.backup.choose_storage import StorageRole
+from flightmode.backup.stanza_naming import add_upgrades_to_ancestry, find_stanza_identifier, new_cluster_ancestry
+from flightmode.config.backup import Backup
+from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.errors import ArchiveError, ArchiveUnreachable, ClusterUnclear
+from flightmode.model.backup_archive import RepositoryContents, StoredFile
+from flightmode.model.stanza import Ancestry, ClusterOrigin, StanzaUpgrade
+from flightmode.operations.backups.choose_stanza import ChosenBackups, StanzaChooser
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.find_stanzas import StanzaFinder
+from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
+from flightmode.repository.storage_pair import PairedStanzaFinder
+from tests.unit.postgres.datadir.control_file import write_control_file
+from tests.unit.steward.backups.fake_restore import backup
+
+BORN_S = 1_800_000_000.0
+PARENT, OURS, STRANGER = "1", "2", "9"
+UNRECORDED = new_cluster_ancestry((ClusterOrigin("main"),), BORN_S, BORN_S - 60, None)
+RECORDED = (UNRECORDED[0], replace(UNRECORDED[1], parent_identifier=PARENT))
+CHILD = RECORDED[1].stanza
+FATES = ("sound", "away", "empty", "foreign")
+NODES = ("data", "damaged data", "damaged data, no etcd", "no data", "bare")
+
+
+@dataclass
+class Stanza:
+    """One stanza of a storage."""
+
+    fate: str
+    name: str
+    ancestry: Ancestry
+
+    def _list_identifiers(self) -> dict[str, str]:
+        if self.fate == "away":
+            raise ArchiveUnreachable("it is silent")
+        ours = dict(zip((each.stanza for each in self.ancestry), (PARENT, OURS)[-len(self.ancestry) :], strict=True))
+        return {"sound": ours, "empty": {}, "foreign": {"main": STRANGER}}[self.fate]
+
+    async def list_stanzas(self) -> list[str]:
+        return list(self._list_identifiers())
+
+    async def read_stored_ancestry(self) -> Ancestry | None:
+        return self.ancestry if self.name == CHILD and CHILD in self._list_identifiers() else None
+
+    async def read_contents(self) -> RepositoryContents:
+        found = self._list_identifiers().get(self.name)
+        ended_s = BORN_S + 9 * 86400 if self.name == CHILD else BORN_S - 60
+        return RepositoryContents(found, () if found is None else (backup(1, ended_s),))
+
+    async def list_segments(self) -> dict[str, StoredFile]:
+        return {}
+
+
+@dataclass
+class Site:
+    """A node, and what its two storages hold."""
+
+    room: Path
+    monkeypatch: pytest.MonkeyPatch
+
+    def build_chooser(self, node: str, ancestry: Ancestry, first: str, second: str) -> StanzaChooser:
+        data_dir = self.room / f"{node} {len(ancestry)} {ancestry[-1].parent_identifier}"
+        if node not in ("no data", "bare"):
+            control = write_control_file(data_dir, int(OURS))
+            (data_dir / stanza_ancestry_file.NAME).write_text(stanza_ancestry_file.dump(ancestry))
+            if node != "data":
+                control.write_bytes(b"x" * 8192)
+        place, room = Backup(kind=BackupStorageKind.DIRECTORY), self.room
+        config = ArchiveConfig(
+            stanza="main",
+            place=place,
+            secrets={PASSPHRASE: "open"},
+            secrets_dir=room,
+            home=room,
+            data_dir=data_dir,
+            socket_dir=room,
+            port=5432,
+            uid=os.getuid(),
+            gid=os.getgid(),
+        )
+        self.monkeypatch.setattr(
+            StanzaFinder,
+            "_open_read_only",
+            lambda finder, name: Stanza(second if finder._config.is_second else first, name, ancestry),
+        )
+
+        async def ask_etcd() -> str | None:
+            return None if node in ("bare", "damaged data, no etcd") else OURS
+
+        other = replace(config, is_second=True)
+        if first == "no key":
+            return StanzaChooser(StanzaFinder(other, room, lacks_other_key=True), lambda _: None, None, ask_etcd)
+        return StanzaChooser(PairedStanzaFinder(config, other, room), lambda _: None, None, ask_etcd)
+
+
+@pytest.fixture
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+    return Site(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize("node", NODES)
+async def test_a_stranger_in_the_second_storage_is_never_expected(site: Site, node: str) -> None:
+    for ancestry, first, wall_s in product(
+        (RECORDED[:1], RECORDED, UNRECORDED), ("sound", "away", "empty", "no key"), (None, BORN_S - 1)
+    ):
+        case = (ancestry, first, wall_s)
+        try:
+            chosen = await site.build_chooser(node, ancestry, first, "foreign").choose_backups(wall_s)
+        except ArchiveError:
+            assert node != "data" or (ancestry is UNRECORDED and wall_s is not None), case
+            continue
+        wanted = PARENT if len(ancestry) > 1 and wall_s is not None else OURS
+        # Only the stranger's stanza has its identifier, and nothing can be restored from an empty one.
+        is_nothing_stored = first != "sound" and wanted == OURS and len(ancestry) > 1
+        assert chosen.system_identifier in ((wanted, None) if is_nothing_stored else (wanted,)), case
+
+
+@pytest.mark.parametrize("node", ["data", "damaged data", "no data"])
+async def test_a_known_cluster_needs_no_name_while_one_storage_has_it(site: Site, node: str) -> None:
+    for fate, is_first in product(FATES, (True, False)):
+        choosing = site.build_chooser(node, RECORDED, *(("sound", fate) if is_first else (fate, "sound")))
+        newest, earlier = await choosing.choose_backups(None), await choosing.choose_backups(BORN_S - 1)
+        assert (newest.system_identifier, earlier.system_identifier) == (OURS, PARENT)
+        assert (newest.archive is None, earlier.archive is None) == (node != "no data", False)
+
+
+@pytest.mark.parametrize("first", ["away", "empty", "no key"])
+async def test_bare_machines_take_the_second_storage_alone_only_by_name(site: Site, first: str) -> None:
+    choosing = site.build_chooser("bare", RECORDED[:1], first, "sound")
+    with pytest.raises(ClusterUnclear, match=r"(?s)the first storage.*last write.*--backups-of"):
+        await choosing.choose_backups(None)
+    assert (await replace(choosing, named="main").choose_backups(None)).system_identifier == OURS
+
+
+async def test_bare_machines_need_no_name_for_a_second_storage_that_is_new(site: Site) -> None:
+    chosen = await site.build_chooser("bare", RECORDED, "sound", "empty").choose_backups(None)
+    assert chosen.system_identifier == OURS
+
+
+async def test_a_name_reads_the_cluster_that_had_it_before_only_if_both_storages_answer(site: Site) -> None:
+    async def choose(first: str, second: str) -> ChosenBackups:
+        return await replace(site.build_chooser("data", RECORDED[:1], first, second), named="main").choose_backups(None)
+
+    before = await choose("foreign", "empty")
+    assert (before.archive is None, before.system_identifier) == (False, STRANGER)
+    assert await choose("foreign", "away") == await choose("foreign", "sound") == ChosenBackups(None, OURS)
+
+
+async def test_a_restore_in_place_knows_its_cluster_without_pg_control(site: Site) -> None:
+    choosing = site.build_chooser("damaged data", RECORDED[:1], "away", "foreign")
+    assert await choosing.choose_own_backups(None) == ChosenBackups(None, OURS)
+
+
+async def test_an_unknown_name_says_which_storage_is_away(site: Site) -> None:
+    choosing = replace(site.build_chooser("bare", RECORDED[:1], "away", "sound"), named=CHILD)
+    with pytest.raises(ClusterUnclear, match=f"the {StorageRole.FIRST} storage can't be read: it is silent"):
+        await choosing.choose_backups(None)
+
+
+def test_only_a_new_passphrase_keeps_the_identifier() -> None:
+    upgraded = add_upgrades_to_ancestry(RECORDED, [StanzaUpgrade(BORN_S + 9, 15, 16, 1, 0, 1, OURS)])
+    ancestry = (*upgraded, ClusterOrigin("rekeyed", BORN_S + 99, sealed_passphrase="sealed"))
+    assert [find_stanza_identifier(ancestry, each.stanza, "3") for each in ancestry] == [PARENT, OURS, "3", "3"]
+    assert find_stanza_identifier(ancestry, "a sibling", "3") is None
