@@ -98,6 +98,17 @@ def find_stanza_identifier(ancestry: Ancestry, stanza: str, newest: str | None) 
     return None
 
 
+def can_be_ancestor(ancestry: Ancestry, stanza: str, newest: str | None, found: str | None) -> bool:
+    """Whether the backups in `stanza`, whose system identifier is `found`, may be that ancestor's.
+
+    Without a record, only their age tells.  An identifier begins with the second in which it was made.
+    """
+    recorded = find_stanza_identifier(ancestry, stanza, newest)
+    if found is None or recorded is not None:
+        return found in (None, recorded)
+    return all(int(found) >> 32 <= child.wall_s for parent, child in pairwise(ancestry) if parent.stanza == stanza)
+
+
 def choose_cluster_to_restore(
     clusters: Collection[StoredCluster], wall_s: float | None, backup_every_s: float
 ) -> StoredCluster | None:
@@ -115,14 +126,21 @@ def choose_cluster_to_restore(
         when = "" if wall_s is None else " from before that moment"
         text = f"the storage has no backup of this cluster{when}: check its name and [backup] path"
         raise MomentUnreachable(text, hint="flightmode check")
-    ended = {stanza for each in fitting for stanza in stanzas_ended_by_upgrade(each.ancestry)}
-    # A node that still has the old passphrase may have become the leader, and stored more.
-    last_s = {name: _last_write_time(each) for name, each in find_rekeyed_clusters(fitting).items()}
-    ended |= {x.birth.stanza for x in fitting if _last_write_time(x) <= last_s.get(x.birth.stanza, -1)}
-    *others, latest = sorted((x for x in fitting if x.birth.stanza not in ended), key=_last_write_time)
+    going_on = (each for each in fitting if not any(_continues(later, each) for later in fitting))
+    *others, latest = sorted(going_on, key=_last_write_time)
     # An idle cluster stores nothing but its planned backups.
     quiet_s = max(_QUIET_S, 2 * backup_every_s)
     return latest if all(_is_clearly_production(latest, each, quiet_s) for each in others) else None
+
+
+def _continues(later: StoredCluster, earlier: StoredCluster) -> bool:
+    """Whether `later` is `earlier` after a major upgrade, or with a new passphrase."""
+    stanza = earlier.birth.stanza
+    if not can_be_ancestor(later.ancestry, stanza, later.system_identifier, earlier.system_identifier):
+        return False
+    # A node that still has the old passphrase may have become the leader, and stored more.
+    is_rekeyed = stanza in find_rekeyed_clusters([later]) and _last_write_time(earlier) <= _last_write_time(later)
+    return is_rekeyed or stanza in stanzas_ended_by_upgrade(later.ancestry)
 
 
 def _is_clearly_production(latest: StoredCluster, other: StoredCluster, quiet_s: float) -> bool:

@@ -120,7 +120,11 @@ def build_backup_chooser(
     (first, second), into = _load_storages(cluster_dir, name, ignore_progress), scratch.data_dir
 
     async def ask_etcd() -> str | None:
-        known = await _read_known_cluster(cluster_dir, name)
+        try:
+            known = await _read_known_cluster(cluster_dir, name)
+        except ConfigError:
+            # Backups must open without a valid certificate.  etcd then counts as silent.
+            return None
         return None if known is None else known.system_identifier
 
     if second is not None:

@@ -139,7 +139,9 @@ def _check_newest_backup(contents: RepositoryContents, report: BackupReport | No
     A former primary has filled its own disk if the shared one was not mounted.  During a major
     upgrade or a restore, the two nodes may look at different stanzas.
     """
-    if report is None or not report.backups or report.ancestry != contents.ancestry:
+    if report is None or not report.backups:
+        return
+    if [each.stanza for each in report.ancestry] != [each.stanza for each in contents.ancestry]:
         return
     newest = max(report.backups, key=lambda each: each.ended_wall_s)
     if all(each.ended_wall_s < newest.ended_wall_s for each in contents.complete):

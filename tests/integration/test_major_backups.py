@@ -181,6 +181,8 @@ async def test_every_moment_on_both_sides_of_an_upgrade_can_be_restored(machine:
     await site.note("later")
     await site.archive.push_segment(site.server.wal / await site.server.finish_segment())
 
+    recorded = (await site.archive.read_contents()).ancestry[-1].parent_identifier
+    assert [recorded] == list((await site.choosing().stanzas.read_identifiers("main")).values())
     old = ["early", "never archived by the old version"]
     assert await site.notes_at(new_s) == [*old, "new"]
     assert await site.notes_at(last_s) == old

@@ -1,12 +1,13 @@
 """Finds the cluster whose backups a restore reads (B4)."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NoReturn
 
-from flightmode.backup.choose_storage import StorageRole, build_two_clusters_error
+from flightmode.backup.choose_storage import OTHER_CLUSTER, StorageRole, build_two_clusters_error
 from flightmode.backup.stanza_naming import (
     ambiguous_cluster_error,
+    can_be_ancestor,
     children_without_backup,
     choose_cluster_to_restore,
     find_rekeyed_clusters,
@@ -15,13 +16,14 @@ from flightmode.backup.stanza_naming import (
     stanza_at_time,
     stanzas_ended_by_upgrade,
 )
-from flightmode.errors import BeforeUpgrade, RequestWrong, shell_quote
+from flightmode.errors import ArchiveTaken, BeforeUpgrade, RequestWrong, shell_quote
 from flightmode.model.stanza import Ancestry, StoredCluster
 from flightmode.operations.backups.parse_time import format_utc, local_zone
 from flightmode.operations.local.progress_events import Report
 from flightmode.postgres.datadir.system_identifier import read_system_identifier
 from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.repository.port import BackupArchive
+from flightmode.repository.storage_pair import join_storage_errors
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +54,7 @@ class StanzaChooser:
             return await self.open_stanza((await self.choose_for_new_cluster(wall_s))[0])
         own = self.stanzas.read_local_ancestry() if has_data else await self._find_stored_ancestry(ours)
         stanza = stanza_at_time(own, wall_s) if self.named is None else await self._resolve_named_stanza(wall_s)
-        expected = await self._identify_stanza(stanza, find_stanza_identifier(own, stanza, ours))
+        expected = await self._identify_stanza(stanza, own, ours)
         if has_data and stanza == own[-1].stanza and ours in (None, expected):
             return ChosenBackups(None, expected)
         return self._open_identified(stanza, expected)
@@ -83,20 +85,33 @@ class StanzaChooser:
         why = f"{self._describe_failures()}no storage shows backups of the cluster that runs on these machines"
         raise ambiguous_cluster_error(why, clusters, local_zone())
 
-    async def _identify_stanza(self, stanza: str, recorded: str | None = None) -> str | None:
-        """Return the system identifier that a stanza must have.  Without a record, the storages must agree.
+    async def _identify_stanza(self, stanza: str, ancestry: Ancestry = (), newest: str | None = None) -> str | None:
+        """Return the system identifier that a stanza must have, if the last of `ancestry` has `newest`.
 
-        The second storage alone proves nothing, unless the operator names the stanza.  The name also
-        overrides the record, if all storages answer and none has that cluster.
+        The operator's name overrides that, if all storages answer and none has that cluster.  It
+        does so only for the named stanza, and not for its ancestors.
         """
-        if recorded is not None and self.named is None:
+        if self.named not in (None, stanza):
+            newest = await self._identify_stanza(self.named, ancestry, newest)
+            ancestry = await self._read_named_ancestry()
+        recorded, is_named = find_stanza_identifier(ancestry, stanza, newest), stanza == self.named
+        if recorded is not None and not is_named:
             return recorded
         found = await self.stanzas.read_identifiers(stanza)
         if recorded is not None and (recorded in found.values() or self.stanzas.failures or not found):
             return recorded
+        identifier = await self._agree_on_identifier(stanza, found)
+        if not is_named and not can_be_ancestor(ancestry, stanza, newest, identifier):
+            raise ArchiveTaken(f"{OTHER_CLUSTER}: {stanza} was installed anew after this cluster had left it")
+        return identifier
+
+    async def _agree_on_identifier(self, stanza: str, found: Mapping[StorageRole, str]) -> str | None:
+        """Return the identifier in the storages.  The second alone proves nothing, unless the operator names it."""
+        if not found and self.stanzas.failures:
+            raise join_storage_errors(self.stanzas.failures)
         if len(set(found.values())) > 1:
             raise build_two_clusters_error()
-        if self.named is None and found.keys() == {StorageRole.SECOND}:
+        if stanza != self.named and found.keys() == {StorageRole.SECOND}:
             why = self._describe_failures() or f"the first storage has no backup of {stanza}.\n"
             await self._ask_for_name(f"{why}Nothing shows that {stanza} in the second storage is yours. Check that")
         return next(iter(found.values()), None)
@@ -169,9 +184,12 @@ class StanzaChooser:
 
     async def _resolve_named_stanza(self, wall_s: float | None) -> str:
         """Return the named stanza, or its ancestor's for a moment before its birth."""
+        return stanza_at_time(await self._read_named_ancestry(), wall_s)
+
+    async def _read_named_ancestry(self) -> Ancestry:
         for birth in await self.stanzas.list_stanzas():
             if birth.stanza == self.named:
-                return stanza_at_time(await self.stanzas.read_ancestry(birth), wall_s)
+                return await self.stanzas.read_ancestry(birth)
         await self._ask_for_name(f"{self._describe_failures()}the storage has no cluster {self.named!r}")
 
 

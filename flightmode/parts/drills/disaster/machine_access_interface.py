@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from flightmode.errors import FlightmodeError
 from flightmode.model.drill import DISASTER_PATH, DrillResultRecord
@@ -70,17 +70,10 @@ class _NetworkDrillAccess:
         return await fetch_status(copy)
 
     async def fetch_backup_info(self, production: ClusterDir) -> ProductionBackups:
-        try:
-            async with (
-                asyncio.timeout(_STORE_WITHIN_S),
-                operator_client(production, production.find_operator_cert(None, None)) as cluster,
-            ):
-                said = (await cluster.get_best("/backups")).body
-                identifier = (await cluster.get_best("/status")).body.get("system_identifier")
-        except (FlightmodeError, TimeoutError):
-            return ProductionBackups()
+        said, status = await asyncio.gather(_ask(production, "/backups"), _ask(production, "/status"))
         stanza = said["ancestry"][-1]["stanza"] if said.get("ancestry") else None
-        return ProductionBackups(stanza, max((e["began_wall_s"] for e in said["backups"]), default=None), identifier)
+        newest_wall_s = max((each["began_wall_s"] for each in said.get("backups", ())), default=None)
+        return ProductionBackups(stanza, newest_wall_s, status.get("system_identifier"))
 
     async def store_result(self, production: ClusterDir, result: DrillResultRecord) -> None:
         async with (
@@ -88,6 +81,19 @@ class _NetworkDrillAccess:
             operator_client(production, production.find_operator_cert(None, None)) as cluster,
         ):
             await cluster.post(DISASTER_PATH, codec.to_data(result))
+
+
+async def _ask(production: ClusterDir, path: str) -> Mapping[str, Any]:
+    """Return production's answer.  It is empty if production is down."""
+    try:
+        async with (
+            asyncio.timeout(_STORE_WITHIN_S),
+            operator_client(production, production.find_operator_cert(None, None)) as cluster,
+        ):
+            body: Mapping[str, Any] = (await cluster.get_best(path)).body
+    except (FlightmodeError, TimeoutError):
+        return {}
+    return body
 
 
 NETWORK: Final[DisasterDrillAccess] = _NetworkDrillAccess()

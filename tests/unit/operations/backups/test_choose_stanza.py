@@ -11,7 +11,7 @@ from flightmode.backup.choose_storage import StorageRole
 from flightmode.backup.stanza_naming import add_upgrades_to_ancestry, find_stanza_identifier, new_cluster_ancestry
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
-from flightmode.errors import ArchiveError, ArchiveUnreachable, ClusterUnclear
+from flightmode.errors import ArchiveError, ArchiveTaken, ArchiveUnreachable, ClusterUnclear
 from flightmode.model.backup_archive import RepositoryContents, StoredFile
 from flightmode.model.stanza import Ancestry, ClusterOrigin, StanzaUpgrade
 from flightmode.operations.backups.choose_stanza import ChosenBackups, StanzaChooser
@@ -24,6 +24,8 @@ from tests.unit.steward.backups.fake_restore import backup
 
 BORN_S = 1_800_000_000.0
 PARENT, OURS, STRANGER = "1", "2", "9"
+LATER = str(int(BORN_S + 60) << 32)
+"""The identifier of a cluster that was installed after the child was made."""
 UNRECORDED = new_cluster_ancestry((ClusterOrigin("main"),), BORN_S, BORN_S - 60, None)
 RECORDED = (UNRECORDED[0], replace(UNRECORDED[1], parent_identifier=PARENT))
 CHILD = RECORDED[1].stanza
@@ -43,7 +45,8 @@ class Stanza:
         if self.fate == "away":
             raise ArchiveUnreachable("it is silent")
         ours = dict(zip((each.stanza for each in self.ancestry), (PARENT, OURS)[-len(self.ancestry) :], strict=True))
-        return {"sound": ours, "empty": {}, "foreign": {"main": STRANGER}}[self.fate]
+        taken = {"parent is foreign": {**ours, "main": STRANGER}, "parent is later": {**ours, "main": LATER}}
+        return {"sound": ours, "empty": {}, "foreign": {"main": STRANGER}, **taken}[self.fate]
 
     async def list_stanzas(self) -> list[str]:
         return list(self._list_identifiers())
@@ -119,8 +122,8 @@ async def test_a_stranger_in_the_second_storage_is_never_expected(site: Site, no
             assert node != "data" or (ancestry is UNRECORDED and wall_s is not None), case
             continue
         wanted = PARENT if len(ancestry) > 1 and wall_s is not None else OURS
-        # Only the stranger's stanza has its identifier, and nothing can be restored from an empty one.
-        is_nothing_stored = first != "sound" and wanted == OURS and len(ancestry) > 1
+        # Nothing can be restored from a stanza that both storages lack.
+        is_nothing_stored = first == "empty" and wanted == OURS and len(ancestry) > 1
         assert chosen.system_identifier in ((wanted, None) if is_nothing_stored else (wanted,)), case
 
 
@@ -153,6 +156,27 @@ async def test_a_name_reads_the_cluster_that_had_it_before_only_if_both_storages
     before = await choose("foreign", "empty")
     assert (before.archive is None, before.system_identifier) == (False, STRANGER)
     assert await choose("foreign", "away") == await choose("foreign", "sound") == ChosenBackups(None, OURS)
+
+
+@pytest.mark.parametrize("node", NODES)
+async def test_a_name_approves_no_ancestor(site: Site, node: str) -> None:
+    for first in ("away", "empty", "parent is foreign"):
+        choosing = replace(site.build_chooser(node, RECORDED, first, "parent is foreign"), named=CHILD)
+        assert (await choosing.choose_backups(BORN_S - 1)).system_identifier == PARENT
+    with pytest.raises(ClusterUnclear):
+        await replace(site.build_chooser(node, UNRECORDED, "away", "parent is foreign"), named=CHILD).choose_backups(1)
+
+
+async def test_a_cluster_that_is_younger_than_its_child_is_no_ancestor(site: Site) -> None:
+    with pytest.raises(ArchiveTaken, match="installed anew"):
+        await site.build_chooser("data", UNRECORDED, "parent is later", "empty").choose_backups(BORN_S - 1)
+    chosen = await site.build_chooser("data", UNRECORDED, "sound", "away").choose_backups(BORN_S - 1)
+    assert chosen.system_identifier == PARENT
+
+
+async def test_a_storage_that_did_not_answer_is_not_read_unchecked(site: Site) -> None:
+    with pytest.raises(ArchiveUnreachable):
+        await site.build_chooser("damaged data, no etcd", RECORDED[:1], "empty", "away").choose_backups(None)
 
 
 async def test_a_restore_in_place_knows_its_cluster_without_pg_control(site: Site) -> None:

@@ -149,6 +149,14 @@ def test_the_upgraded_cluster_is_production_although_the_old_stanza_got_wal_late
     assert choose_cluster_to_restore((old, replace(new, last_write_wall_s=None)), None, DAY) == old
 
 
+@pytest.mark.parametrize("recorded", ["7", None])
+def test_a_cluster_that_was_installed_after_the_upgrade_has_not_been_ended_by_it(recorded: str | None) -> None:
+    ancestry = add_upgrades_to_ancestry(MAIN, [replace(upgraded(1e9), old_identifier=recorded)])
+    stale, anew = StoredCluster(ancestry, 1e9 + 30, "8"), StoredCluster(MAIN, 1e9 + 140 * DAY, str(10**9 + 60 << 32))
+    assert choose_cluster_to_restore((anew, stale), None, DAY) != stale
+    assert choose_cluster_to_restore((replace(anew, system_identifier="7"), stale), None, DAY) == stale
+
+
 def test_a_cluster_from_backups_does_not_own_the_stanzas_of_its_parent() -> None:
     parent = add_upgrades_to_ancestry(MAIN, [upgraded(1e9)])
     assert list(stanzas_ended_by_upgrade(parent)) == ["main"]
