@@ -17,6 +17,7 @@ from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, BackupC
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.backups import restore_from_either_storage
+from flightmode.operations.backups.choose_stanza import ChosenBackups
 from flightmode.operations.backups.restore_from_either_storage import PairedRestore
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.steward.backups.restore_and_replay import CompletedRestore, Recoverer
@@ -118,6 +119,15 @@ def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 async def test_a_restore_returns_the_wanted_data_or_fails(seeds: int, tmp_path: Path) -> None:
     for seed in range(seeds):
         await run_seed(seed, tmp_path)
+
+
+async def test_a_restore_refuses_backups_without_the_chosen_identifier(tmp_path: Path) -> None:
+    stranger = meet_fate(live_through(0, 5, restores=0), "foreign")
+    restoring = build_restore(stranger, stranger, tmp_path, None)
+    for archive in (None, stranger.archive):
+        choose = AsyncMock(return_value=ChosenBackups(archive, "1"))
+        with pytest.raises(ArchiveError, match=choose_storage.OTHER_CLUSTER):
+            await replace(restoring, choose=choose).start_scratch_server(None)
 
 
 async def test_a_second_storage_that_hangs_is_only_awaited_if_it_matters(tmp_path: Path) -> None:

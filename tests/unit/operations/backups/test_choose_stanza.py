@@ -8,7 +8,12 @@ from pathlib import Path
 import pytest
 
 from flightmode.backup.choose_storage import StorageRole
-from flightmode.backup.stanza_naming import add_upgrades_to_ancestry, find_stanza_identifier, new_cluster_ancestry
+from flightmode.backup.stanza_naming import (
+    add_upgrades_to_ancestry,
+    can_be_ancestor,
+    find_stanza_identifier,
+    new_cluster_ancestry,
+)
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveTaken, ArchiveUnreachable, ClusterUnclear
@@ -165,6 +170,18 @@ async def test_a_name_approves_no_ancestor(site: Site, node: str) -> None:
         assert (await choosing.choose_backups(BORN_S - 1)).system_identifier == PARENT
     with pytest.raises(ClusterUnclear):
         await replace(site.build_chooser(node, UNRECORDED, "away", "parent is foreign"), named=CHILD).choose_backups(1)
+
+
+async def test_a_named_stanza_with_a_new_passphrase_tells_the_identifier_of_the_old_one(site: Site) -> None:
+    rekeyed = (UNRECORDED[0], replace(UNRECORDED[1], restored_wall_s=None, sealed_passphrase="sealed"))
+    choosing = replace(site.build_chooser("bare", rekeyed, "parent is foreign", "empty"), named=CHILD)
+    assert (await choosing.choose_backups(BORN_S - 1)).system_identifier == OURS
+
+
+def test_an_ancestor_must_only_be_older_than_its_own_child() -> None:
+    ancestry = new_cluster_ancestry(UNRECORDED, BORN_S + 86400, BORN_S + 86000, None)
+    assert can_be_ancestor(ancestry, CHILD, OURS, LATER)
+    assert not can_be_ancestor(ancestry, "main", OURS, LATER)
 
 
 async def test_a_cluster_that_is_younger_than_its_child_is_no_ancestor(site: Site) -> None:
