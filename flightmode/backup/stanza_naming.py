@@ -12,6 +12,7 @@ from itertools import pairwise
 from typing import Final
 
 from flightmode.backup.time_parsing import format_full_time
+from flightmode.backup.timeline_lineage import SKEW_S
 from flightmode.errors import ClusterUnclear, MomentUnreachable
 from flightmode.model.stanza import Ancestry, ClusterOrigin, StanzaUpgrade, StoredCluster
 
@@ -128,6 +129,8 @@ def choose_cluster_to_restore(
         raise MomentUnreachable(text, hint="flightmode check")
     going_on = (each for each in fitting if not any(_continues(later, each) for later in fitting))
     *others, latest = sorted(going_on, key=_last_write_time)
+    if any(_disowns(each, latest) for each in clusters if each not in fitting):
+        return None
     # An idle cluster stores nothing but its planned backups.
     quiet_s = max(_QUIET_S, 2 * backup_every_s)
     return latest if all(_is_clearly_production(latest, each, quiet_s) for each in others) else None
@@ -140,7 +143,16 @@ def _continues(later: StoredCluster, earlier: StoredCluster) -> bool:
         return False
     # A node that still has the old passphrase may have become the leader, and stored more.
     is_rekeyed = stanza in find_rekeyed_clusters([later]) and _last_write_time(earlier) <= _last_write_time(later)
-    return is_rekeyed or stanza in stanzas_ended_by_upgrade(later.ancestry)
+    upgrade = stanzas_ended_by_upgrade(later.ancestry).get(stanza)
+    # The old version stores its last WAL after the upgrade, but begins no backup.
+    return is_rekeyed or (upgrade is not None and earlier.last_backup_wall_s <= upgrade.wall_s + SKEW_S)
+
+
+def _disowns(child: StoredCluster, other: StoredCluster) -> bool:
+    """Whether `other` has the name of an ancestor of `child`, but is another cluster."""
+    stanza = other.birth.stanza
+    has_name = any(each.stanza == stanza for each in child.ancestry[:-1])
+    return has_name and not can_be_ancestor(child.ancestry, stanza, child.system_identifier, other.system_identifier)
 
 
 def _is_clearly_production(latest: StoredCluster, other: StoredCluster, quiet_s: float) -> bool:

@@ -122,8 +122,9 @@ def build_backup_chooser(
     async def ask_etcd() -> str | None:
         try:
             known = await _read_known_cluster(cluster_dir, name)
-        except ConfigError:
-            # Backups must open without a valid certificate.  etcd then counts as silent.
+        except ConfigError as failure:
+            # Backups must open without a valid certificate.
+            report(Caution(f"etcd can't be asked whose backups these are: {failure.message}"))
             return None
         return None if known is None else known.system_identifier
 

@@ -58,6 +58,8 @@ class StoredCluster:
     system_identifier: str | None = None
     newest_file: str = ""
     """The highest name in its WAL, if that was listed."""
+    last_backup_wall_s: float = 0.0
+    """When its newest backup began."""
 
     @property
     def birth(self) -> ClusterOrigin:

@@ -78,4 +78,5 @@ class StanzaFinder:
         writes = [each.ended_wall_s for each in contents.complete]
         files = await archive.list_segments() if writes and exact else {}
         last_s = max([*writes, *(each.wall_s for each in files.values())], default=None)
-        return StoredCluster(ancestry, last_s, contents.system_identifier, max(files, default=""))
+        began_s = max((each.began_wall_s for each in contents.complete), default=0.0)
+        return StoredCluster(ancestry, last_s, contents.system_identifier, max(files, default=""), began_s)

@@ -92,8 +92,10 @@ class StanzaChooser:
         does so only for the named stanza, and not for its ancestors.
         """
         if self.named not in (None, stanza):
-            newest = await self._identify_stanza(self.named, ancestry, newest)
-            ancestry = await self._read_named_ancestry()
+            theirs = await self._read_named_ancestry()
+            # Only the stanzas of earlier passphrases need the identifier of the named one.
+            is_shared = find_stanza_identifier(theirs, stanza, "named") == "named"
+            ancestry, newest = theirs, await self._identify_stanza(self.named, ancestry, newest) if is_shared else None
         recorded, is_named = find_stanza_identifier(ancestry, stanza, newest), stanza == self.named
         if recorded is not None and not is_named:
             return recorded
@@ -102,7 +104,8 @@ class StanzaChooser:
             return recorded
         identifier = await self._agree_on_identifier(stanza, found)
         if not is_named and not can_be_ancestor(ancestry, stanza, newest, identifier):
-            raise ArchiveTaken(f"{OTHER_CLUSTER}: {stanza} was installed anew after this cluster had left it")
+            text = f"{OTHER_CLUSTER}: by its clock, {stanza} was installed anew after this cluster had left it"
+            raise ArchiveTaken(f"{text}. If that clock was wrong, add: --backups-of {shell_quote(stanza)}")
         return identifier
 
     async def _agree_on_identifier(self, stanza: str, found: Mapping[StorageRole, str]) -> str | None:
@@ -195,5 +198,5 @@ class StanzaChooser:
 
 def _list_stanzas_in_use(clusters: Sequence[StoredCluster], identifier: str | None) -> list[StoredCluster]:
     """Return those of one cluster.  One from before a new passphrase has its identifier too, but not its later data."""
-    ended = find_rekeyed_clusters(clusters)
-    return [each for each in clusters if each.system_identifier == identifier and each.birth.stanza not in ended]
+    ours = [each for each in clusters if each.system_identifier == identifier]
+    return [each for each in ours if each.birth.stanza not in find_rekeyed_clusters(ours)]

@@ -184,6 +184,24 @@ def test_an_ancestor_must_only_be_older_than_its_own_child() -> None:
     assert not can_be_ancestor(ancestry, "main", OURS, LATER)
 
 
+async def test_a_named_cluster_leads_to_its_parent_though_its_own_backups_do_not_open(site: Site) -> None:
+    read = Stanza.read_contents
+
+    async def read_all_but_child(stanza: Stanza) -> RepositoryContents:
+        assert stanza.name != CHILD
+        return await read(stanza)
+
+    site.monkeypatch.setattr(Stanza, "read_contents", read_all_but_child)
+    choosing = replace(site.build_chooser("bare", RECORDED, "sound", "empty"), named=CHILD)
+    assert (await choosing.choose_backups(BORN_S - 1)).system_identifier == PARENT
+
+
+async def test_another_cluster_s_new_passphrase_does_not_end_our_stanza(site: Site) -> None:
+    rekeyed = (*RECORDED[:1], ClusterOrigin(CHILD, BORN_S, sealed_passphrase="sealed"))
+    choosing = site.build_chooser("no data", rekeyed, "parent is foreign", "empty")
+    assert await choosing.choose_for_known_cluster(STRANGER, None) == "main"
+
+
 async def test_a_cluster_that_is_younger_than_its_child_is_no_ancestor(site: Site) -> None:
     with pytest.raises(ArchiveTaken, match="installed anew"):
         await site.build_chooser("data", UNRECORDED, "parent is later", "empty").choose_backups(BORN_S - 1)

@@ -157,6 +157,19 @@ def test_a_cluster_that_was_installed_after_the_upgrade_has_not_been_ended_by_it
     assert choose_cluster_to_restore((replace(anew, system_identifier="7"), stale), None, DAY) == stale
 
 
+def test_an_older_cluster_that_took_the_name_after_the_upgrade_has_not_been_ended_by_it() -> None:
+    stale = StoredCluster(add_upgrades_to_ancestry(MAIN, [upgraded(1e9)]), 1e9 + 30, "8")
+    older = StoredCluster(MAIN, 1e9 + 140 * DAY, "5", last_backup_wall_s=1e9 + 139 * DAY)
+    assert choose_cluster_to_restore((older, stale), None, DAY) != stale
+
+
+def test_an_early_moment_needs_a_name_if_a_child_has_another_parent() -> None:
+    child = StoredCluster(add_upgrades_to_ancestry(MAIN, [replace(upgraded(1e9), old_identifier="7")]), 1e9 + 30, "8")
+    parent, stranger = (StoredCluster(MAIN, 1e9 - 5, each) for each in "75")
+    assert choose_cluster_to_restore((parent, child), 1e9 - 9, DAY) == parent
+    assert choose_cluster_to_restore((stranger, child), 1e9 - 9, DAY) is None
+
+
 def test_a_cluster_from_backups_does_not_own_the_stanzas_of_its_parent() -> None:
     parent = add_upgrades_to_ancestry(MAIN, [upgraded(1e9)])
     assert list(stanzas_ended_by_upgrade(parent)) == ["main"]
