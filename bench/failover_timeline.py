@@ -22,7 +22,7 @@ from flightmode.demo.failure_scenarios import ScenarioResult
 from flightmode.demo.load.lost_commit_check import WriteGap
 
 _WIDTH = 110
-_OF_POSTGRES = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+) \S+ \[\d+\] LOG:  (.*)")
+_OF_POSTGRES = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+) \S+ \[\d+\] \w{5} LOG:  (.*)")
 
 
 @dataclass(frozen=True, slots=True)
