@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -81,10 +81,13 @@ async def plain_cluster() -> AsyncIterator[DemoCluster]:
 
 
 @asynccontextmanager
-async def web_cluster() -> AsyncIterator[WebCluster]:
-    """Start the cluster with Knot as its DNS provider, and pebble as its ACME authority."""
+async def web_cluster(hosts: Sequence[str] = NODES, more: str = "") -> AsyncIterator[WebCluster]:
+    """Start the cluster with Knot as its DNS provider, and pebble as its ACME authority.
+
+    `more` has further tables of flightmode.toml.
+    """
     async with AsyncExitStack() as stack:
-        lab = await stack.enter_async_context(LoopbackLab(NODES))
+        lab = await stack.enter_async_context(LoopbackLab(hosts))
         ports = {key: free_port() for key in ("port", "http_port", "https_port", "peer_port")}
         knot = stack.enter_context(real_knot(lab.scratch_dir, free_port()))
         name_server = knot.address, knot.port
@@ -92,7 +95,7 @@ async def web_cluster() -> AsyncIterator[WebCluster]:
             real_pebble(lab.scratch_dir / "pebble", dns=name_server, http_port=ports["http_port"])
         )
         entry = {"domains": [web_site.DOMAIN], "acme_directory": pebble.directory, **ports}
-        more = tomlkit.dumps({"entry": {**entry, "dns": {**knot.settings, "ttl_s": TTL_S}}})
+        more += tomlkit.dumps({"entry": {**entry, "dns": {**knot.settings, "ttl_s": TTL_S}}})
         cluster = await stack.enter_async_context(_cluster(lab, more))
         for secrets in (cluster.directory / name / "secrets" for name in NODES):
             write_private(secrets / DNS_SECRET, knot.secret)
