@@ -10,17 +10,14 @@ import ssl
 import subprocess
 import sys
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Final
 
 from flightmode.model import cache
 from flightmode.model.cache import GROUP, NODE, STEERER, WATCHER, CacheObservation, CacheSettings
-from flightmode.parts.cache.eviction import keep_evicting
-from flightmode.parts.cache.flush_guard import guard_queues
-from flightmode.parts.cache.redis_admin_client import CacheAdminClient, CacheConnection
+from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.parts.cache.reload_secrets import digest_fixed_settings, reload_secrets
 from flightmode.parts.cache.rules import startup_role
 from flightmode.pki.private_files import write_private
@@ -85,9 +82,10 @@ def run_server(local: LocalCacheNode) -> None:
     local.data.mkdir(mode=0o700, exist_ok=True)
     lines = f"dir {local.data}\nreplica-priority 0\n"
     lines += f"replicaof {role.follows} {local.cache.server_port}\n" if role.follows else ""
-    python = [sys.executable, *sys.orig_argv[1:-2]]
+    python = [sys.executable, *sys.orig_argv[1:-3]]
+    evictor = [*build_respawn_argv(os.getpid()), *python, "flightmode.daemon.cache_evictor"]
     # They stay in the unit's cgroup, so they end with the server.
-    for program in ([*build_respawn_argv(os.getpid()), *python, "evict"], [*python, "admit"]):
+    for program in (evictor, [*python, "flightmode.daemon.cache", "admit"]):
         subprocess.run(["setsid", "--fork", *program, str(local.directory)], check=True)
     local.exec_with_config(cache.SERVER_CONF, local.settings.run_dir, lines)
 
@@ -111,34 +109,6 @@ async def allow_promotion(local: LocalCacheNode) -> None:
             else:
                 return
         await asyncio.sleep(_POLL_S if waited_s < startup_role.YIELDS_S else 2.0)
-
-
-async def evict_when_full(local: LocalCacheNode) -> None:
-    """Evict cached values whenever this server is a primary that fills up.  Never returns.
-
-    It also keeps `cache.clear()` from erasing a queue.
-    """
-    # In the middle of an upgrade the file may be missing.  The server then still evicts by itself.
-    path = local.directory / cache.EVICTION
-    policy = path.read_text().strip() if path.exists() else "noeviction"
-    async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(_run_with_reconnect(local, partial(keep_evicting, policy=policy)))
-        tasks.create_task(_run_with_reconnect(local, guard_queues))
-
-
-async def _run_with_reconnect(local: LocalCacheNode, work: Callable[[CacheConnection], Awaitable[None]]) -> None:
-    told = ""
-    while True:
-        try:
-            # A reload may have changed the password and the certificates.
-            client = LocalCacheNode(local.directory).build_client(NODE)
-            async with client.connect_to_server(local.me) as connection:
-                await work(connection)
-        except OSError as failure:
-            if str(failure) != told:
-                print(f"eviction waits for the server: {failure}", file=sys.stderr)
-            told = str(failure)
-            await asyncio.sleep(_POLL_S)
 
 
 async def fail_over_before_stop(local: LocalCacheNode) -> None:
@@ -203,7 +173,6 @@ VERBS: Final[dict[str, Callable[[LocalCacheNode], None]]] = {
     "sentinel": run_sentinel,
     "server": run_server,
     "admit": lambda local: asyncio.run(allow_promotion(local)),
-    "evict": lambda local: asyncio.run(evict_when_full(local)),
     "hand-over": lambda local: asyncio.run(fail_over_before_stop(local)),
     "check": lambda local: asyncio.run(check_local_cache(local)),
     "reload-server": lambda local: asyncio.run(reload_server(local)),

@@ -33,6 +33,7 @@ ENTRY_POINTS = (
     "flightmode.parts.entry.floating.hetzner",
     "flightmode.parts.entry.floating.digitalocean",
     "flightmode.daemon.cache",
+    "flightmode.daemon.cache_evictor",
     "flightmode.daemon.cache_proxy",
     "flightmode.daemon.withdraw",
     "flightmode.proxy.alone",

@@ -1,13 +1,17 @@
 """What a full cache drops and what it keeps, with a real Redis."""
 
-import asyncio
+import socket
+import subprocess
+import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 import redis
 
-from flightmode.daemon.cache import evict_when_full
+from flightmode.daemon.cache_evictor import log_in_to_own_server
 from flightmode.model.cache import APP, NODE, QUEUE, QUEUE_DATABASE
+from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 from flightmode.parts.cache.eviction import evict_keys
 from flightmode.parts.cache.flush_guard import guard_queues
 from flightmode.parts.cache.provision.credentials import account_password
@@ -39,18 +43,23 @@ async def is_full(server: CacheServer) -> bool:
     return bool(seen.is_full)
 
 
+@contextmanager
+def run_evictor(server: CacheServer) -> Iterator[None]:
+    with subprocess.Popen([sys.executable, "-m", "flightmode.daemon.cache_evictor", server.home]) as process:
+        try:
+            yield
+        finally:
+            process.kill()
+
+
 async def evict_all_that_may_go(server: CacheServer, client: redis.Redis, left: set[bytes]) -> None:
     """Lower the limit so far that the server stays full, and wait until only `left` is left."""
     with server.connect(account=NODE) as admin:
         admin.config_set("maxmemory", "1")
-    evicting = asyncio.create_task(evict_when_full(server.local))
-    try:
+    with run_evictor(server):
         await until(lambda: set(client.keys()), "only what is spared is left", holds=left.issuperset)
         # The server runs this after the round that dropped the last page.
         assert set(client.keys()) == left
-    finally:
-        evicting.cancel()
-        await asyncio.wait([evicting])
 
 
 async def test_a_full_cache_drops_its_values_and_no_key_of_a_queue(server: CacheServer) -> None:
@@ -98,19 +107,15 @@ async def test_clearing_a_cache_never_erases_a_queue(server: CacheServer, task: 
 
         cache.mset({f"page{number}": 1 for number in range(600)})
         cache.execute_command(*task.split())
-        guarding = asyncio.create_task(evict_when_full(server.local))
-        await until(lambda: not may_clear(server), "FLUSHDB is refused")
-        guarding.cancel()
-        await asyncio.wait([guarding])
+        with run_evictor(server):
+            await until(lambda: not may_clear(server), "FLUSHDB is refused")
         with pytest.raises(redis.exceptions.NoPermissionError):
             cache.flushdb()
 
         cache.delete(task.split()[1])
-        async with server.local.build_client(NODE).connect_to_server("127.0.0.1") as connection:
-            guarding = asyncio.create_task(guard_queues(connection, hold_s=0))
-            await until(lambda: may_clear(server), "FLUSHDB is allowed again")
-            guarding.cancel()
-            await asyncio.wait([guarding])
+        with log_in_to_own_server(server.home) as connection:
+            rounds = guard_queues(connection, hold_s=0)
+            await until(lambda: next(rounds) and may_clear(server), "FLUSHDB is allowed again")
         cache.flushdb()
         assert (cache.dbsize(), queue.llen("celery")) == (0, 1)
 
@@ -123,16 +128,16 @@ async def test_a_volatile_policy_keeps_values_without_an_expiry(server: CacheSer
         await evict_all_that_may_go(server, cache, {b"for ever"})
 
 
-async def test_eviction_makes_room_and_stops_there(server: CacheServer) -> None:
+def test_eviction_makes_room_and_stops_there(server: CacheServer) -> None:
     with server.connect() as cache:
         fill_cache(cache, "page", None)
         before = cache.dbsize()
-        async with server.local.build_client(NODE).connect_to_server("127.0.0.1") as connection:
-            await evict_keys(connection, "noeviction")
+        with log_in_to_own_server(server.home) as connection:
+            evict_keys(connection, "noeviction")
             assert cache.dbsize() == before
-            while await evict_keys(connection, "allkeys-lru") == 0:
+            while evict_keys(connection, "allkeys-lru") == 0:
                 pass
-            assert not parse_server_info("127.0.0.1", await connection.send_command("INFO")).is_full
+            assert not parse_server_info("127.0.0.1", connection.send_command("INFO")).is_full
         assert 0.6 * before < cache.dbsize() < 0.8 * before
 
 
@@ -143,22 +148,42 @@ async def test_values_that_are_in_use_stay(server: CacheServer) -> None:
         await until(lambda: cache.object("idletime", "page200"), holds=lambda idle_s: idle_s > 2)
         used = [f"page{number}" for number in range(50)]
         cache.touch(*used)
-        async with server.local.build_client(NODE).connect_to_server("127.0.0.1") as connection:
-            while await evict_keys(connection, "allkeys-lru") == 0:
+        with log_in_to_own_server(server.home) as connection:
+            while evict_keys(connection, "allkeys-lru") == 0:
                 pass
         assert cache.exists(*used) == len(used)
 
 
-async def test_a_page_is_found_among_many_keys_of_a_queue(server: CacheServer) -> None:
+def test_a_page_is_found_among_many_keys_of_a_queue(server: CacheServer) -> None:
     with server.connect() as cache, server.connect(account=NODE) as admin:
         cache.mset({f"celery-task-meta-{number}": 1 for number in range(2000)})
         found = 0
-        async with server.local.build_client(NODE).connect_to_server("127.0.0.1") as connection:
+        with log_in_to_own_server(server.home) as connection:
             for _ in range(30):
                 admin.config_set("maxmemory", "0")
                 cache.set("page", PAGE)
                 admin.config_set("maxmemory", "1")
-                await evict_keys(connection, "allkeys-lru")
+                evict_keys(connection, "allkeys-lru")
                 found += not cache.exists("page")
         # Two rounds of three find it.  With 200 samples, one of ten would.
         assert found >= 9
+
+
+async def test_the_evictor_comes_back_after_its_connections_are_cut(server: CacheServer) -> None:
+    with server.connect() as cache, server.connect(account=NODE) as admin, run_evictor(server):
+        await until(lambda: sum(each["cmd"] == "eval" for each in admin.client_list()), "it works", equals=2)
+        assert admin.client_kill_filter(user=NODE, skipme=True) == 2
+        cache.lpush("celery", "task")
+        cache.set("page", PAGE)
+        admin.config_set("maxmemory", "1")
+        await until(lambda: not cache.exists("page") and not may_clear(server), "it evicts and guards again")
+
+
+@pytest.mark.parametrize("reply", [b"", b":1", b"$9\r\nab\r\n", b"*2\r\n:1\r\n", b"$x\r\n", b"-LOADING\r\n"])
+def test_an_error_or_a_cut_reply_is_a_connection_error(reply: bytes) -> None:
+    ours, theirs = socket.socketpair()
+    with ours, theirs, ours.makefile("rb") as replies:
+        theirs.sendall(reply)
+        theirs.shutdown(socket.SHUT_WR)
+        with pytest.raises(ConnectionError):
+            BlockingCacheConnection(ours, replies).send_command("PING")

@@ -5,11 +5,11 @@ and chords, which expire.  So the server runs with `noeviction`, and the script 
 runs inside the server, so no key changes before its deletion, and writers wait for it.
 """
 
-import asyncio
+from collections.abc import Iterator
 from typing import Final
 
 from flightmode.model.cache import EVICTS_ABOVE, QUEUE_DATABASE
-from flightmode.parts.cache.redis_admin_client import CacheConnection
+from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 
 QUEUE_PREFIXES: Final = ("rq:", "redbeat:", "arq:", "saq:", "dramatiq:", "huey.", "bull:", "django_q:")
 """The beginnings of the keys of RQ, of Celery's scheduler RedBeat, and of other task queues."""
@@ -111,18 +111,17 @@ return dropped > 0 and dropped or -1
 """
 
 
-async def evict_keys(connection: CacheConnection, policy: str) -> float:
+def evict_keys(connection: BlockingCacheConnection, policy: str) -> float:
     """Run one round of `cache.eviction`, and return the seconds until the next.  Raises OSError."""
     if policy == "noeviction":
         return _IDLE_S
-    dropped = int(await connection.send_command("EVAL", _SCRIPT, "0", *policy.split("-")))
+    dropped = int(connection.send_command("EVAL", _SCRIPT, "0", *policy.split("-")))
     if dropped < 0:
         return _IDLE_S
     return 0.0 if dropped else _EVERY_S
 
 
-async def keep_evicting(connection: CacheConnection, policy: str) -> None:
-    """Evict cached values whenever the server fills up.  Never returns.  Raises OSError."""
+def keep_evicting(connection: BlockingCacheConnection, policy: str) -> Iterator[float]:
+    """Evict cached values whenever the server fills up.  Yields each pause, for ever.  Raises OSError."""
     while True:
-        pause_s = await evict_keys(connection, policy)
-        await asyncio.sleep(pause_s)
+        yield evict_keys(connection, policy)

@@ -5,14 +5,14 @@ single database, so the right is taken away and given back.  Rights are not repl
 looks at its own keys, and a replica is ready before its promotion.
 """
 
-import asyncio
 import sys
 import time
+from collections.abc import Iterator
 from typing import Final
 
 from flightmode.model.cache import APP
+from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 from flightmode.parts.cache.eviction import IS_OF_QUEUE
-from flightmode.parts.cache.redis_admin_client import CacheConnection
 
 _EVERY_S: Final = 0.1
 HOLD_S: Final = 3600.0
@@ -30,19 +30,19 @@ return {{page[1], 0}}
 """
 
 
-async def guard_queues(connection: CacheConnection, hold_s: float = HOLD_S) -> None:
-    """Keep the application's right in step with the keys.  Never returns.  Raises OSError."""
+def guard_queues(connection: BlockingCacheConnection, hold_s: float = HOLD_S) -> Iterator[float]:
+    """Keep the application's right in step with the keys.  Yields each pause, for ever.  Raises OSError."""
     cursor, until_s = "0", 0.0
     is_refused: bool | None = None
     while True:
-        cursor, found = await connection.send_command("EVAL", _SCRIPT, "0", cursor)
+        cursor, found = connection.send_command("EVAL", _SCRIPT, "0", cursor)
         if found == "1":
             until_s = time.monotonic() + hold_s
             if not is_refused:
-                await connection.send_command("ACL", "SETUSER", APP, "-flushdb")
+                connection.send_command("ACL", "SETUSER", APP, "-flushdb")
                 print("FLUSHDB is refused, because CACHE_URL holds a queue", file=sys.stderr)
                 is_refused = True
         elif cursor == "0" and is_refused is not False and time.monotonic() >= until_s:
-            await connection.send_command("ACL", "SETUSER", APP, "+flushdb")
+            connection.send_command("ACL", "SETUSER", APP, "+flushdb")
             is_refused = False
-        await asyncio.sleep(_EVERY_S)
+        yield _EVERY_S

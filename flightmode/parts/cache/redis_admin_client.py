@@ -17,6 +17,7 @@ from flightmode.model.cache import (
     CacheTopology,
     SentinelState,
 )
+from flightmode.parts.cache.blocking_connection import encode_command
 
 WITHIN_S: Final = 2.0
 
@@ -30,8 +31,7 @@ class CacheConnection:
 
     async def send_command(self, *words: str) -> Any:
         """Send one command, and wait for as long as it takes.  Raises OSError."""
-        parts = (b"$%d\r\n%b\r\n" % (len(each), each) for each in map(str.encode, words))
-        self.writer.write(b"*%d\r\n%b" % (len(words), b"".join(parts)))
+        self.writer.write(encode_command(*words))
         return await read_reply(self.reader)
 
 

@@ -65,7 +65,11 @@ def test_an_empty_server_waits_and_then_starts_as_a_replica_without_priority(nod
     copy = node.home / "own/server.conf"
     assert copy.read_text().endswith(f"replica-priority 0\nreplicaof {FRA} 6380\n")
     node.programs.execv.assert_called_once_with("/bin/redis", ["/bin/redis", str(copy)])
-    assert [call.args[0][-2] for call in node.programs.run.call_args_list] == ["evict", "admit"]
+    started = [call.args[0][-2] for call in node.programs.run.call_args_list]
+    assert started == [
+        "flightmode.daemon.cache_evictor",
+        "admit",
+    ]
     assert node.programs.run.call_args_list[0].args[0][2:6] == cache.build_respawn_argv(os.getpid())
 
 

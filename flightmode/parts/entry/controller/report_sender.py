@@ -1,16 +1,20 @@
-"""Posts an entry's reports to the nodes, and takes their orders."""
+"""Posts an entry's reports to the nodes, and takes their orders.
+
+It does without `node_client.py`, because aiohttp would take a quarter of the controller's memory.
+"""
 
 import asyncio
 import json
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
 import structlog
 
-from flightmode.errors import RecordUnreadable
+from flightmode.errors import FlightmodeError, RecordUnreadable
 from flightmode.model.entry import REPORT_PATH, EntryOrders, EntryReport
-from flightmode.node_client import NodeApiClient
+from flightmode.operations.clients.https import HttpsConnection
 from flightmode.pki.tls_contexts import ReloadingClientTls
 from flightmode.store import codec
 
@@ -23,7 +27,8 @@ class EntryReportSender:
     """Talks to each node by itself, so that a silent one delays no other."""
 
     def __init__(self, tls_dir: Path, take: Callable[[EntryOrders], None]) -> None:
-        self._client, self._take = NodeApiClient(ReloadingClientTls(tls_dir, "client").current_context), take
+        self._tls, self._take = ReloadingClientTls(tls_dir, "client"), take
+        self._links: dict[str, HttpsConnection] = {}
         self._posts: dict[str, asyncio.Task[None]] = {}
         self._whys: dict[str, str] = {}
 
@@ -42,13 +47,35 @@ class EntryReportSender:
         for each in self._posts.values():
             each.cancel()
         await asyncio.gather(*self._posts.values(), return_exceptions=True)
-        await self._client.close()
+        for link in self._links.values():
+            link.close()
+
+    def _link_to(self, url: str) -> HttpsConnection:
+        """Return the node's connection.  A renewed certificate gets a new one."""
+        tls, link = self._tls.current_context(), self._links.get(url)
+        if link is None or link.tls is not tls:
+            if link is not None:
+                link.close()
+            address = urlsplit(url)
+            link = self._links[url] = HttpsConnection(address.hostname or "", address.port or 443, tls)
+        return link
+
+    async def _send_report(self, url: str, body: bytes) -> tuple[str, bytes]:
+        """Return the problem, if any, and the answer.  The problem never quotes the answer."""
+        try:
+            async with asyncio.timeout(_WITHIN_S):
+                status, answer = await self._link_to(url).request("POST", REPORT_PATH, body, connect_s=_WITHIN_S)
+        except (OSError, FlightmodeError) as failure:
+            return str(failure) or "no answer in time", b""
+        except ValueError:
+            return "its answer is missing or damaged", b""
+        return "" if status < 300 else f"HTTP {status}", answer
 
     async def _post_to_node(self, url: str, body: bytes, obeys: bool) -> None:
-        reply = await self._client.post(url + REPORT_PATH, body, _WITHIN_S)
-        why, orders = reply.problem, None
+        why, answer = await self._send_report(url, body)
+        orders = None
         try:
-            if not why and (data := reply.parse_json()["orders"]) is not None:
+            if not why and (data := json.loads(answer)["orders"]) is not None:
                 orders = codec.from_data(EntryOrders, data)
         except (RecordUnreadable, ValueError, KeyError, TypeError):
             # The error may quote the answer, which may hold a private key.

@@ -1,6 +1,9 @@
 """An entry's talk with the nodes."""
 
+import shutil
 from pathlib import Path
+
+from structlog.testing import capture_logs
 
 from flightmode.model.entry import EntryOrders, EntryReport
 from flightmode.parts.entry.controller.report_sender import EntryReportSender
@@ -43,3 +46,23 @@ async def test_the_witness_gets_reports_but_gives_no_orders(tmp_path: Path) -> N
         await until(has_answered)
         await nodes.close()
     assert taken == []
+
+
+async def test_a_report_uses_the_certificate_of_that_moment(tmp_path: Path) -> None:
+    cluster, apps = CertificateAuthority.create("cluster"), CertificateAuthority.create("apps")
+    node, tls = Node(), tmp_path / "tls"
+    nodes = EntryReportSender(tls, lambda _: None)
+    async with node.serving(tmp_path / "node", cluster, apps) as url:
+
+        def count_problems(name: str) -> int:
+            nodes.post_to_nodes((url,), EntryReport(name))
+            return sum(each["log_level"] == "warning" for each in logged)
+
+        with capture_logs() as logged:
+            await until(lambda: count_problems("web0"), "the missing files are logged")
+            issue_entry_certificate(apps, cluster, "web1", tls)
+            await until(lambda: count_problems("web1") and "web1" in node.reports)
+            shutil.rmtree(tls)
+            issue_entry_certificate(CertificateAuthority.create("strangers"), cluster, "web1", tls)
+            await until(lambda: count_problems("web1") > 1, "the open connection is not used again")
+        await nodes.close()

@@ -1,0 +1,21 @@
+"""The small processes that always run load no library that they can do without."""
+
+import subprocess
+import sys
+
+import pytest
+
+LARGE = {"aiohttp", "asyncio", "cattrs", "cryptography", "prometheus_client", "psycopg", "pydantic", "rich", "typer"}
+NEEDED = {
+    "cache_evictor": set(),
+    "staging_cache": set(),
+    "entry": {"asyncio", "cattrs", "cryptography"},
+    "jobs": {"asyncio", "cattrs", "psycopg"},
+}
+
+
+@pytest.mark.parametrize("daemon", NEEDED)
+def test_a_process_loads_only_the_large_libraries_that_it_needs(daemon: str) -> None:
+    program = f"import sys, flightmode.daemon.{daemon}; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert LARGE & set(loaded) == NEEDED[daemon]
