@@ -161,8 +161,8 @@ def policy_of(config: "Config") -> Policy:
         backups=config.backup.kind is not None,
         people=tuple(config.people),
         wait_for_witness=config.witness.wait_in_solo,
-        **config.timing.model_dump(),
-        **config.guards.model_dump(),
+        **vars(config.timing),
+        **vars(config.guards),
     )
 
 

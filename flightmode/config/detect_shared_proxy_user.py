@@ -7,7 +7,7 @@ from flightmode.config import Config, locations_of
 from flightmode.config.app_machine_selection import app_machines
 from flightmode.config.derive_entry_site import entry_machines
 from flightmode.config.derived_values import list_database_nodes
-from flightmode.config.proxy import SOCKET_DIR
+from flightmode.config.proxy_socket import SOCKET_DIR
 
 _OPEN: Final = frozenset(map(Path, ("/tmp", "/run/postgresql", "/var/run/postgresql")))
 """PostgreSQL may have a socket there too, but its group can write there."""

@@ -1,7 +1,6 @@
 """[proxy] of flightmode.toml: the connection pool that runs next to an application."""
 
-from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Any, Literal
 
 from pydantic import Field
 
@@ -10,16 +9,6 @@ from flightmode.config.string_patterns import HBA_FROM, LINE, LISTEN, TEXT, Line
 
 PoolMode = Literal["transaction", "session", "statement"]
 ReplayMode = Literal["off", "outcome", "strict", "full"]
-
-SOCKET_DIR: Final = "/run/flightmode-proxy"
-"""The value of `proxy.socket_dir` that messages and the docs suggest."""
-SOCKET_PATH_BYTES: Final = 107
-"""The longest path of a Unix socket (unix(7))."""
-
-
-def unix_socket_path(directory: Path, port: int) -> Path:
-    """Return the path at which libpq expects the socket of this port."""
-    return directory / f".s.PGSQL.{port}"
 
 
 class ProxyPool(Section):

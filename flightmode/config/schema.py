@@ -5,7 +5,7 @@ these classes; a setting is described here, or in the file of its table, and now
 """
 
 from pathlib import Path
-from typing import Final, Literal
+from typing import Literal
 
 from pydantic import Field
 
@@ -24,6 +24,7 @@ from flightmode.config.status_page import StatusPage
 from flightmode.config.string_patterns import ADDRESS, HBA_FROM, HBA_NAMES, LINE, NAME, SYSTEM_USER, Line
 from flightmode.config.uptime import Uptime
 from flightmode.model.api_and_ssh_address import API_PORT, TLS_DIRECTORY
+from flightmode.model.app_role import APP
 from flightmode.model.member import NodeKind
 from flightmode.model.policy import Policy
 from flightmode.model.staging_copy_record import STAGING_USER
@@ -33,9 +34,6 @@ _POLICY = Policy(nodes=(), bootstrap="", pg_major=15)
 """The source of the defaults of [timing] and [guards]."""
 
 Parameter = str | bool | int | float
-
-APP: Final = "app"
-"""The role that every cluster has."""
 
 
 class Cluster(Section):

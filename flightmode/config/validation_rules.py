@@ -17,7 +17,7 @@ from flightmode.config.extensions import check_extension_names
 from flightmode.config.floating_address_rules import check_floating_settings
 from flightmode.config.job_and_drill_rules import drill_problems, job_problems
 from flightmode.config.problem import ConfigProblem
-from flightmode.config.proxy import SOCKET_DIR
+from flightmode.config.proxy_socket import SOCKET_DIR
 from flightmode.config.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.config.schema import Config
 from flightmode.config.string_patterns import NAME

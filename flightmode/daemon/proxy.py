@@ -6,19 +6,18 @@ import json
 import os
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import structlog
-from prometheus_client import start_http_server
 
 from flightmode import __version__, _native
-from flightmode.config import Config, policy_of
+from flightmode.config import policy_of
 from flightmode.config.database_owner_rules import app_login_roles, password_file_name
 from flightmode.config.derived_values import api_url
-from flightmode.config.proxy import unix_socket_path
+from flightmode.config.proxy_socket import unix_socket_path
 from flightmode.daemon.app_worker_monitor import LocalWorkers
 from flightmode.daemon.drill_writer_factory import build_drill_writer
 from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
@@ -40,13 +39,15 @@ from flightmode.pki.private_files import check_private, make_private_directory, 
 from flightmode.proxy.cluster_watch import ClusterWatcher
 from flightmode.proxy.confirm_planned_stop import StopConfirmer
 from flightmode.proxy.log_rate_limit import LogRateLimiter
-from flightmode.proxy.metrics import build_registry
 from flightmode.proxy.probe_primary_when_idle import IdleProber, find_default_login, probe_own_port, wrap_native_probe
 from flightmode.proxy.process_takeover_protocol import TakeoverReceiver, is_systemd_service
 from flightmode.proxy.rust_proxy_settings import ProxyPaths, Settings, build_data_path_settings
 from flightmode.proxy.socket_dir import drop_deleted_socket, make_socket_dir
 from flightmode.proxy.topology import TopologyUpdate
 from flightmode.proxy.traffic_reporter import NodeReportClient, TrafficReporter
+
+if TYPE_CHECKING:
+    from flightmode.config import Config
 
 _log = structlog.get_logger("daemon.proxy")
 
@@ -62,8 +63,8 @@ _FIRST_SOCKET = 3
 _OF_THE_START = ("host", "port", "socket_dir", "shards", "proxy_protocol", "metrics_port")
 """The keys of `[proxy]` that need a restart: the listen addresses and the number of threads."""
 
-Reading = Callable[[], Config]
-"""Reads flightmode.toml again.  Raises ConfigInvalid, ConfigMissing."""
+Reading = Callable[[], "Config"]
+"""Reads flightmode.toml again.  It may block.  Raises FlightmodeError, OSError."""
 
 
 def _console_dir(places: ProxyPaths) -> Path:
@@ -74,7 +75,7 @@ def _console_dir(places: ProxyPaths) -> Path:
     return places.run_dir / "console"
 
 
-def build_proxy_settings(config: Config, places: ProxyPaths) -> Settings:
+def build_proxy_settings(config: "Config", places: ProxyPaths) -> Settings:
     """Build and check the data path's settings.  Raises ProxySettingsWrong."""
     settings = build_data_path_settings(
         config,
@@ -103,7 +104,7 @@ def _salt_file(places: ProxyPaths) -> Path | None:
     return places.secrets_dir / APP_USER
 
 
-def check_proxy_can_start(config: Config, places: ProxyPaths) -> Settings:
+def check_proxy_can_start(config: "Config", places: ProxyPaths) -> Settings:
     """Check that the proxy could start with the local files, and return its settings.
 
     Raises FileMissing, FileUnsafe, CertificateInvalid, ProxySettingsWrong.
@@ -120,7 +121,7 @@ def check_proxy_can_start(config: Config, places: ProxyPaths) -> Settings:
     return build_proxy_settings(config, places)
 
 
-def _render_user_list(config: Config, places: ProxyPaths) -> str:
+def _render_user_list(config: "Config", places: ProxyPaths) -> str:
     """Return the data path's user list: `app` and the other owners, with their passwords."""
     lines = []
     for role in app_login_roles(config):
@@ -130,13 +131,13 @@ def _render_user_list(config: Config, places: ProxyPaths) -> str:
     return "".join(lines)
 
 
-def _write_users_file(config: Config, places: ProxyPaths) -> None:
+def _write_users_file(config: "Config", places: ProxyPaths) -> None:
     users = _render_user_list(config, places)
     make_private_directory(places.run_dir)
     write_private(places.run_dir / "proxy-users", users)
 
 
-def run_proxy(read: Reading, places: ProxyPaths, *, take_over: bool = False) -> None:
+def run_proxy(config: "Config", read: Reading, places: ProxyPaths, *, take_over: bool = False) -> None:
     """Run the proxy until SIGTERM or SIGINT.  SIGHUP reloads, and SIGUSR2 starts a successor.
 
     With `take_over`, it takes the clients of a running proxy, if there is one.  Raises
@@ -144,21 +145,20 @@ def run_proxy(read: Reading, places: ProxyPaths, *, take_over: bool = False) -> 
     """
     drop_libpq_variables()
     with contextlib.suppress(asyncio.CancelledError):
-        asyncio.run(_run_until_signal(read, places, take_over=take_over))
+        asyncio.run(_run_until_signal(config, read, places, take_over=take_over))
 
 
-async def _run_until_signal(read: Reading, places: ProxyPaths, *, take_over: bool) -> None:
+async def _run_until_signal(config: "Config", read: Reading, places: ProxyPaths, *, take_over: bool) -> None:
     task = asyncio.current_task()
     assert task is not None
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, task.cancel)
-    config = read()
     heir = TakeoverReceiver.connect_to_old_proxy(places.run_dir) if take_over else None
     news = None if heir is None else await wait_for_topology(config, places, _boottime_s)
     data_path = _start_data_path(config, places, _systemd_sockets() if heir is None else heir.sockets)
     running = ProxyProcess(data_path, read, places, config, heir)
-    loop.add_signal_handler(signal.SIGHUP, running.reload)
+    loop.add_signal_handler(signal.SIGHUP, running.request_reload)
     loop.add_signal_handler(signal.SIGUSR2, running.start_successor)
     try:
         if heir is not None and news is not None:
@@ -176,7 +176,7 @@ class ProxyProcess:
     data_path: _native.Proxy
     read: Reading
     places: ProxyPaths
-    config: Config
+    config: "Config"
     heir: TakeoverReceiver | None = None
     """The link to the previous proxy, until that has no client left."""
     _metrics: Callable[[], None] | None = None
@@ -184,6 +184,7 @@ class ProxyProcess:
     _watcher: ClusterWatcher | None = None
     _watching: asyncio.Task[None] | None = None
     _telling: LogRateLimiter = field(default_factory=LogRateLimiter)
+    _reloading: asyncio.Lock = field(default_factory=asyncio.Lock)
     _serving: str | None = None
     _was_told_to_stop: bool = False
 
@@ -279,17 +280,26 @@ class ProxyProcess:
     def start_successor(self) -> None:
         """Start a process of the installed version, which takes over."""
         _log.info("starting a new process to take over")
-        task = asyncio.get_running_loop().create_task(start_successor())
+        self._start_task(start_successor())
+
+    def request_reload(self) -> None:
+        """Start a reload.  News of a failover does not wait for it."""
+        self._start_task(self.reload())
+
+    def _start_task(self, work: Coroutine[None, None, None]) -> None:
+        task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def reload(self) -> None:
+    async def reload(self) -> None:
         """Reload flightmode.toml and the files that it names.
 
         An error is logged, and changes nothing.
         """
         try:
-            config = self.read()
+            # One at a time, so that an older reading never replaces a newer one.
+            async with self._reloading:
+                config = await asyncio.to_thread(self.read)
             settings = check_proxy_can_start(config, self.places)
             way = build_store_factory(config, self.places, _boottime_s)
             if config.proxy.users_file is None:
@@ -337,7 +347,7 @@ class ProxyProcess:
             case "found_in_recovery":
                 watcher.wake()
             case "reload_asked":
-                self.reload()
+                self.request_reload()
             case "stop_asked":
                 signal.raise_signal(signal.SIGTERM)
         for event, rest in self._telling.lines_to_log(kind, happened, _boottime_s()):
@@ -354,6 +364,11 @@ class ProxyProcess:
         port = self.config.proxy.metrics_port
         if port is None:
             return
+        # Imported here, because most proxies have no such port.
+        from prometheus_client import start_http_server
+
+        from flightmode.proxy.metrics import build_registry
+
         try:
             server, thread = start_http_server(
                 port, addr="127.0.0.1", registry=build_registry(self.data_path.stats, self._certificate_expiries)
@@ -390,7 +405,7 @@ class ProxyProcess:
         lives.  So it reloads the settings, and starts another successor.
         """
         self._try_start_metrics()
-        self.reload()
+        self.request_reload()
         if is_systemd_service():
             loop = asyncio.get_running_loop()
             loop.call_later(_HEIR_AGAIN_S, self.start_successor)
@@ -409,7 +424,7 @@ async def _await_task_failure(task: asyncio.Task[None]) -> None:
     await asyncio.shield(task)
 
 
-def _changes_needing_restart(began_with: Config, config: Config) -> list[str]:
+def _changes_needing_restart(began_with: "Config", config: "Config") -> list[str]:
     """Return the settings that changed since the start and need a restart."""
     before, now = began_with.proxy, config.proxy
     changed = [f"proxy.{key}" for key in _OF_THE_START if getattr(before, key) != getattr(now, key)]
@@ -417,7 +432,7 @@ def _changes_needing_restart(began_with: Config, config: Config) -> list[str]:
     return [*(["cluster.name"] if is_another else []), *changed]
 
 
-def _start_data_path(config: Config, places: ProxyPaths, sockets: list[int]) -> _native.Proxy:
+def _start_data_path(config: "Config", places: ProxyPaths, sockets: list[int]) -> _native.Proxy:
     settings = check_proxy_can_start(config, places)
     if config.proxy.users_file is None:
         _write_users_file(config, places)

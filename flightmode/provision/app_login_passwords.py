@@ -4,8 +4,8 @@ from pathlib import Path
 
 from flightmode.config import Config
 from flightmode.config.database_owner_rules import app_login_roles, database_owner, password_file_name
-from flightmode.config.schema import APP
 from flightmode.model.api_and_ssh_address import LOOPBACK_BY_WILDCARD
+from flightmode.model.app_role import APP
 from flightmode.model.database_url import database_url
 from flightmode.pki import create_missing_secrets, read_secret
 from flightmode.pki.password_change_log import CHANGES, read_password_changes, record_password_change

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from flightmode.config import Config
 from flightmode.config.database_owner_rules import password_file_name
-from flightmode.config.schema import APP
+from flightmode.model.app_role import APP
 from flightmode.model.extension_catalog import KNOWN, OWN_PACKAGE, look_up_extension
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.sql.connection import HOME

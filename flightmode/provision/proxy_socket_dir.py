@@ -17,7 +17,7 @@ from pathlib import Path
 from shlex import quote
 
 from flightmode.config import Config, locations_of
-from flightmode.config.proxy import SOCKET_DIR, SOCKET_PATH_BYTES, unix_socket_path
+from flightmode.config.proxy_socket import SOCKET_DIR, SOCKET_PATH_BYTES, unix_socket_path
 from flightmode.provision import directory_acl
 from flightmode.provision.desired_state import (
     ETC,

@@ -11,8 +11,8 @@ from typing import Final
 
 from flightmode.config.database_owner_rules import OWNER_SECRET
 from flightmode.config.derive_entry_site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET
-from flightmode.config.schema import APP
 from flightmode.model import cache, floating_address, staging_site, status_page_push_report
+from flightmode.model.app_role import APP
 from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.notify.build_channels import HEARTBEAT_SECRET, addresses_secret_name
 from flightmode.pki.deputy_certificate_allowlist import ADMISSIONS

@@ -1,6 +1,6 @@
 """`flightmode proxy`: the connection pool next to an application."""
 
-import logging
+import sys
 from pathlib import Path
 from typing import Annotated
 
@@ -9,7 +9,8 @@ import typer
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.platform_check import require_binaries
 from flightmode.config import policy_of
-from flightmode.daemon.json_logging import configure_json_logging
+from flightmode.daemon.proxy_config_reader import to_proxy_config
+from flightmode.daemon.proxy_launch import ProxyLaunch, exec_proxy
 from flightmode.model.plural import format_count
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
@@ -50,16 +51,10 @@ def proxy(
     if context.invoked_subcommand is not None:
         return
     require_binaries("proxy")
-    # Imported here, so that the other verbs work without the Rust extension.
-    from flightmode import _native
-    from flightmode.daemon.proxy import run_proxy
-    from flightmode.proxy.fetch_unreadable_referenced_files import use_file_copies
-
     cluster_dir = load_cluster_dir(config)
-    configure_json_logging(logging.DEBUG if debug else logging.INFO)
-    _native.log_to_stderr("debug" if debug else "info")
     places = _proxy_paths(cluster_dir, tls)
-    run_proxy(lambda: use_file_copies(load_cluster_dir(config).config, places.run_dir), places, take_over=take_over)
+    settings = to_proxy_config(cluster_dir.config, places.run_dir)
+    exec_proxy(ProxyLaunch(settings, config, places, debug, take_over, sys.argv, sys.orig_argv))
 
 
 @app.command()
@@ -69,6 +64,7 @@ def check(config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: A
     Exit status: 0 it can start; 66, 77 or 78 a file is missing, unsafe or wrong.
     """
     require_binaries("proxy check")
+    # Imported here, so that the other verbs work without the Rust extension.
     from flightmode.cli.output import out, print_json
     from flightmode.daemon.proxy import check_proxy_can_start
 

@@ -18,10 +18,10 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.config.app_machine_selection import app_machines
 from flightmode.config.database_owner_rules import app_login_roles, database_owner, password_file_name
-from flightmode.config.schema import APP
 from flightmode.errors import FlightmodeError, OldSecretWorks, PasswordChangeOpen, RequestWrong, shell_quote
 from flightmode.hooks import load_all_hooks, load_hooks
 from flightmode.model import cache, staging_site
+from flightmode.model.app_role import APP
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.credentials.new_authority import create_authorities, forget_old_authorities

@@ -17,8 +17,8 @@ from pathlib import Path
 
 from flightmode.config import Config
 from flightmode.config.database_owner_rules import app_login_roles, password_file_name
-from flightmode.config.schema import APP
 from flightmode.errors import PasswordNotChanged, RequestWrong, shell_quote
+from flightmode.model.app_role import APP
 from flightmode.model.member import NodeKind
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.clients.psql import SuperuserPsql

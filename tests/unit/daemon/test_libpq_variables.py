@@ -15,7 +15,7 @@ ANY: Any = SimpleNamespace()
 STARTS: dict[str, Callable[[], None]] = {
     "agent": lambda: agent.run_agent(ANY, "ams", ANY),
     "steward": lambda: steward.run_steward(ANY, "ams"),
-    "proxy": lambda: proxy.run_proxy(ANY, ANY),
+    "proxy": lambda: proxy.run_proxy(ANY, ANY, ANY),
     "import": lambda: import_worker.main("flightmode.toml", "ams"),
     "trial": major_trial.main,
 }

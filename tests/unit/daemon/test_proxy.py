@@ -11,7 +11,7 @@ from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from tests.unit.provision.test_plan import TEXT
 
 
-def test_a_reload_gives_the_data_path_the_passwords_of_that_moment(tmp_path: Path) -> None:
+async def test_a_reload_gives_the_data_path_the_passwords_of_that_moment(tmp_path: Path) -> None:
     def reload(settings: str) -> None:
         given.append(Path(json.loads(settings)["auth"]["users_file"]).read_text())
 
@@ -22,7 +22,7 @@ def test_a_reload_gives_the_data_path_the_passwords_of_that_moment(tmp_path: Pat
     for current, both in (("old", ""), ("old", "old\nnew"), ("new", "old\nnew"), ("new", "")):
         write_private(tmp_path / "app", current)
         write_private(tmp_path / "app.both", both)
-        running.reload()
+        await running.reload()
     assert given == [
         '"app" "old"\n',
         '"app" "old" also "new"\n',
