@@ -18,6 +18,8 @@ from flightmode.proxy.rust_proxy_settings import ProxyPaths
 if TYPE_CHECKING:
     from flightmode.config import Config
 
+BEGINS: Final = b"\0flightmode.toml as read by "
+"""Begins the child's answer.  The environment's `sitecustomize` may print something before it."""
 _READS_WITHIN_S: Final = 120.0
 
 
@@ -34,11 +36,17 @@ class ProxyLaunch:
     argv: list[str]
     orig_argv: list[str]
     """The command's `sys.argv` and `sys.orig_argv`.  A successor is started in the same way."""
+    version: str
 
 
 def _module_argv(module: str, orig_argv: list[str]) -> list[str]:
-    """The working directory may be an application's.  Import from it only if the command did."""
-    return [sys.executable, *(() if "-m" in orig_argv else ("-P",)), "-m", module]
+    """Import from no more places than the command did.  The working directory may be an application's."""
+    flags = {
+        "-E": sys.flags.ignore_environment,
+        "-s": sys.flags.no_user_site,
+        "-P": sys.flags.safe_path or "-m" not in orig_argv,
+    }
+    return [sys.executable, *(flag for flag, is_set in flags.items() if is_set), "-m", module]
 
 
 def exec_proxy(launch: ProxyLaunch) -> NoReturn:
@@ -70,5 +78,9 @@ def read_config_in_child(launch: ProxyLaunch) -> "Config":
     if done.returncode != 0:
         why = done.stderr.decode(errors="replace").strip()
         raise ProxySettingsWrong(why or f"the reader of {launch.toml} ended with status {done.returncode}")
-    config: Config = pickle.loads(done.stdout)
+    version, _, pickled = done.stdout.rpartition(BEGINS)[2].partition(b"\n")
+    # pip may have replaced the package under this process, and another version has other keys.
+    if version != launch.version.encode():
+        raise ProxySettingsWrong("another version of Flightmode is installed now: send SIGUSR2 to start it")
+    config: Config = pickle.loads(pickled)
     return config

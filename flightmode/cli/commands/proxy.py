@@ -15,6 +15,7 @@ from flightmode.model.plural import format_count
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.proxy.socket_dir import check_socket_dir
+from flightmode.version import build_version
 
 app = typer.Typer(
     name="proxy",
@@ -54,7 +55,7 @@ def proxy(
     cluster_dir = load_cluster_dir(config)
     places = _proxy_paths(cluster_dir, tls)
     settings = to_proxy_config(cluster_dir.config, places.run_dir)
-    exec_proxy(ProxyLaunch(settings, config, places, debug, take_over, sys.argv, sys.orig_argv))
+    exec_proxy(ProxyLaunch(settings, config, places, debug, take_over, sys.argv, sys.orig_argv, build_version()))
 
 
 @app.command()

@@ -120,6 +120,26 @@ def test_sockets_that_were_meant_for_another_process_are_left_alone(toml: Path) 
             process.wait()
 
 
+@pytest.mark.slow
+def test_an_isolated_proxy_stays_isolated_and_outlives_a_broken_file(toml: Path) -> None:
+    log = toml.with_name("proxy.log")
+    listening_at(toml, free_port())
+    toml.with_name("pickle.py").write_text("raise SystemExit('shadowed')")
+    argv = [sys.executable, "-P", "-s", "-m", "flightmode.cli.main", "proxy", "--config", str(toml)]
+    with log.open("wb") as file, subprocess.Popen(argv, cwd=toml.parent, stderr=file) as process:
+        try:
+            until_blocking(lambda: "proxy starting" in log.read_text() or process.poll() is not None, "it runs")
+            assert {"-P", "-s"} < set(Path(f"/proc/{process.pid}/cmdline").read_text().split("\0"))
+            toml.write_text(f"{toml.read_text()}\nmisspelt = 1\n")
+            process.send_signal(signal.SIGHUP)
+            until_blocking(lambda: re.search("not reloaded.*misspelt|misspelt.*not reloaded", log.read_text()))
+            process.send_signal(signal.SIGHUP)
+            process.terminate()
+            assert process.wait(WAIT_S) == 0
+        finally:
+            process.kill()
+
+
 def test_the_proxy_reloads_its_settings_and_never_loads_their_parser(toml: Path) -> None:
     port, log = free_port(), toml.with_name("proxy.log")
     listening_at(toml, port)
