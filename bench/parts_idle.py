@@ -11,6 +11,7 @@ import asyncio
 import compileall
 import sys
 import time
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -49,14 +50,14 @@ def main(
 
 
 async def _measure(for_s: float, settle_s: float) -> None:
-    async with web_cluster((*NODES, APP), _JOBS) as web:
+    async with web_cluster((*NODES, APP), _JOBS) as web, AsyncExitStack() as stack:
         cluster, entry = web.cluster, next(iter(web.entries))
         assert entry.controller is not None
         assert entry.haproxy is not None
         assert entry.nginx is not None
         pids = {"proxy": cluster.find_process(APP, "proxy").pid, "job runner": await _start_job_runner(cluster)}
         pids |= {"controller": entry.controller.pid, "HAProxy of the entry": entry.haproxy.pid}
-        pids |= {"nginx": entry.nginx.pid, **await _start_cache(cluster)}
+        pids |= {"nginx": entry.nginx.pid, **await _start_cache(cluster, stack)}
         await asyncio.sleep(settle_s)
         found = {name: [psutil.Process(pid), *psutil.Process(pid).children()] for name, pid in pids.items()}
         found["evictor"] = _find_evictor(_cache_path(cluster, DATABASES[0], cache.DIRECTORY))
@@ -93,7 +94,7 @@ def _write_cache_files(cluster: DemoCluster, config: Config, home: Path, node: s
             Path(_cache_path(cluster, node, file.path)).write_text(_cache_path(cluster, node, file.content.decode()))
 
 
-async def _start_cache(cluster: DemoCluster) -> dict[str, int]:
+async def _start_cache(cluster: DemoCluster, stack: AsyncExitStack) -> dict[str, int]:
     """Start the cache from the files that `provision` writes, and return the first node's pids."""
     lab, home, pids = cluster.lab, cluster.lab.scratch_dir / "cache", {}
     nodes = "".join(f'[nodes.{name}]\nhost = "{lab.hosts[name].address}"\n' for name in NODES)
@@ -105,9 +106,18 @@ async def _start_cache(cluster: DemoCluster) -> dict[str, int]:
         directory = _cache_path(cluster, name, cache.DIRECTORY)
         for what, verb in (("Sentinel", "sentinel"), ("Redis", "server"))[: 2 if name in DATABASES else 1]:
             argv = [sys.executable, "-m", "flightmode.daemon.cache", verb, directory]
-            pids[what] = (await lab.spawn(name, argv, log=home / f"{name}.log")).pid
+            process = await lab.spawn(name, argv, log=home / f"{name}.log")
+            stack.push_async_callback(_kill_redis, process)
+            pids[what] = process.pid
     argv = ["haproxy", "-W", "-f", f"{directory}/{cache.PROXY_CONF}"]
     return pids | {"HAProxy of the cache": (await lab.spawn(APP, argv, log=home / "haproxy.log")).pid}
+
+
+async def _kill_redis(process: asyncio.subprocess.Process) -> None:
+    """Redis writes its title over the mark in its environment, so the lab would not find it."""
+    with suppress(ProcessLookupError):
+        process.kill()
+    await process.wait()
 
 
 def _find_evictor(directory: str) -> list[psutil.Process]:
