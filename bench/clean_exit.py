@@ -4,10 +4,12 @@ import signal
 from collections.abc import Callable
 
 import typer
+from build_label import label_other_build
 
 
 def run(main: Callable[..., None]) -> None:
-    """As `typer.run`."""
+    """As `typer.run`.  It also labels the figures of any build but a release build."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    typer.run(main)
+    with label_other_build():
+        typer.run(main)

@@ -16,6 +16,7 @@ import sys
 import time
 
 import psycopg
+from build_label import label_other_build
 from postgres_servers import BIN
 
 from flightmode.demo.lab.loopback_lab import LoopbackLab
@@ -93,4 +94,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with label_other_build():
+        main()
