@@ -11,6 +11,7 @@ from flightmode.model.extension_catalog import add_preload_libraries
 from flightmode.model.jobs import ScheduledJob
 from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.model.policy import Policy
+from flightmode.model.postgres_tuning import add_tuned_settings
 
 if TYPE_CHECKING:
     from flightmode.config.schema import Config
@@ -167,9 +168,10 @@ def policy_of(config: "Config") -> Policy:
 
 
 def postgres_parameters(config: "Config") -> tuple[tuple[str, str], ...]:
-    """The user's settings of PostgreSQL as text, with the preloads of `postgres.extensions`."""
+    """The user's settings of PostgreSQL as text, with those of `postgres.extensions` and `postgres.tune`."""
     own = {name: _format_setting_value(value) for name, value in config.postgres.parameters.items()}
-    return tuple(add_preload_libraries(own, config.postgres.extensions).items())
+    found = add_preload_libraries(own, config.postgres.extensions)
+    return tuple((add_tuned_settings(found) if config.postgres.tune else found).items())
 
 
 def _format_setting_value(value: str | bool | float) -> str:

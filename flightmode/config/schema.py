@@ -146,6 +146,11 @@ class Postgres(Section):
         description='The extensions whose files every database node gets, like ["vector", '
         '"postgis"]. Those that need it are also preloaded.',
     )
+    tune: bool = Field(
+        default=False,
+        description="Fit `shared_buffers` to each node's memory, plan queries for an SSD, and count them "
+        "with pg_stat_statements. Your `parameters` win. `init` turns it on, except for an adopted server.",
+    )
     parameters: dict[str, Parameter] = Field(
         default={},
         description="Additional PostgreSQL settings, as in postgresql.conf. Settings that "

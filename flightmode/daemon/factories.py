@@ -15,7 +15,7 @@ from flightmode.config.backup_places import with_second_storage
 from flightmode.config.derived_values import client_hba_lines, postgres_parameters
 from flightmode.errors import FlightmodeError, NoBackups
 from flightmode.machine.nat_listen_address import listen_address
-from flightmode.machine.total_memory import memory_mb
+from flightmode.machine.total_memory import memory_mb, unshared_memory_mb
 from flightmode.model.api_and_ssh_address import bracket_ipv6
 from flightmode.model.member import NodeKind
 from flightmode.model.node_users import POSTGRES_TLS
@@ -24,6 +24,7 @@ from flightmode.pki import client_context, read_secret
 from flightmode.pki.private_files import CLIENTS
 from flightmode.pki.signing_keys import read_order_keys
 from flightmode.postgres.datadir.offline_state import read_major_version
+from flightmode.postgres.memory_settings import fit_buffers_mb
 from flightmode.postgres.settings import PostgresConfig, PostgresPeer
 from flightmode.postgres.system.bin_dir import expected_bin_dir, find_bin_dir
 from flightmode.postgres.system.os_user import look_up_system_user
@@ -81,6 +82,7 @@ def postgres_config(config: "Config", node: str, major: int | None = None) -> Po
         copy_mb_per_s=config.postgres.copy_mb_per_s,
         behind_nat=listen_address(me.host) != me.host,
         memory_mb=memory_mb(),
+        buffers_mb=fit_buffers_mb(unshared_memory_mb()),
     )
 
 

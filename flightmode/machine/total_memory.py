@@ -11,3 +11,8 @@ def memory_mb(meminfo: Path = Path("/proc/meminfo")) -> int | None:
     except OSError:
         return None
     return int(found[1]) // 1024 if found else None
+
+
+def unshared_memory_mb(container: Path = Path("/run/systemd/container")) -> int | None:
+    """Like `memory_mb`, but None in a container: a service there sees the memory of the container's host."""
+    return None if container.exists() else memory_mb()

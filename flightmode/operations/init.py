@@ -83,6 +83,8 @@ def create_cluster_dir(
     major = found.get("postgres_major", postgres_major)
     given |= _adoption_settings(found, nodes, ssh)
     given |= {"cluster": {"name": name, "postgres_major": major}, "nodes": nodes}
+    if not found:
+        given["postgres"] = {"tune": True}
     given["api"] = dict(OF_NEW_CLUSTERS)
     if any(each["kind"] == NodeKind.WITNESS for each in nodes.values()):
         given["witness"] = {"wait_in_solo": True}

@@ -16,8 +16,8 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flightmode.config.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.model.postgres_state import NOT_OURS
-from flightmode.postgres import replication_origin_limit
-from flightmode.postgres.memory_settings import settings_for_memory
+from flightmode.model.postgres_tuning import BUFFERS, FITTED
+from flightmode.postgres import memory_settings, replication_origin_limit
 
 CONF: Final = "flightmode.conf"
 HBA: Final = "flightmode_hba.conf"
@@ -101,6 +101,8 @@ class PostgresConfig:
     """Whether clients' packets arrive for another address than `host`."""
     memory_mb: int | None = None
     """The machine's memory, which some defaults follow.  None: PostgreSQL's own defaults."""
+    buffers_mb: int = memory_settings.LEAST_BUFFERS_MB
+    """The value of `shared_buffers` if `parameters` leave it to the node."""
 
     @property
     def passfile(self) -> Path:
@@ -152,8 +154,12 @@ def render_conf(
 
     `floors` are the settings that must be raised to a standby's minimum.
     """
-    settings = {"log_line_prefix": LOG_LINE_PREFIX, **settings_for_memory(config.memory_mb)}
+    settings = {"log_line_prefix": LOG_LINE_PREFIX, **memory_settings.settings_for_memory(config.memory_mb)}
     settings.update(config.parameters)
+    markers = [replication_origin_limit.marker_comment(config.pg_major)]
+    if settings.get(BUFFERS) == FITTED:
+        settings[BUFFERS] = f"{config.buffers_mb}MB"
+        markers.append(memory_settings.render_buffers_marker(config.buffers_mb))
     settings.update(_managed_settings(config, slot_keep_mb))
     settings.update({name: str(value) for name, value in floors.items()})
     settings["synchronous_standby_names"] = render_sync_names(changing.sync_names)
@@ -162,7 +168,7 @@ def render_conf(
     settings["primary_slot_name"] = "" if following is None else member_slot_name(config.name)
     lines = [f"{name} = {quote_conf_value(value)}" for name, value in settings.items()]
     head = "# Written by Flightmode at each change; edit flightmode.toml instead."
-    return "\n".join([head, replication_origin_limit.marker_comment(config.pg_major), *lines, ""])
+    return "\n".join([head, *markers, *lines, ""])
 
 
 def _managed_settings(config: PostgresConfig, slot_keep_mb: int) -> dict[str, str]:
@@ -342,6 +348,8 @@ def parse_user_parameters(conf_text: str, pg_major: int) -> tuple[tuple[str, str
     found = dict(parse_conf_settings(conf_text))
     if replication_origin_limit.marker_comment(pg_major) in conf_text.splitlines():
         found |= replication_origin_limit.restore_origin_limit(found, pg_major)
+    if memory_settings.parse_buffers_marker(conf_text) is not None:
+        found[BUFFERS] = FITTED
     return tuple(found.items())
 
 

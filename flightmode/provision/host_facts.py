@@ -156,6 +156,8 @@ class HostFacts:
     """The last change of a password that the host has got.  Empty if there was none."""
     predates_replay: bool = False
     """Whether the installed release refuses the key `proxy.replay`."""
+    predates_tune: bool = False
+    """Whether the installed release refuses the key `postgres.tune`."""
     predates_access: bool = False
     """Whether the installed release refuses the table `[api]`."""
     predates_node_group: bool = False
@@ -295,9 +297,11 @@ _PROXY_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/proxy.py"
 _API_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/api.py"
 _NODE_USERS = f"{CURRENT}/lib/python3*/site-packages/flightmode/model/node_users.py"
 _EXTENSIONS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/extensions.py"
+_TUNING = f"{CURRENT}/lib/python3*/site-packages/flightmode/model/postgres_tuning.py"
 _UNKNOWN_KEYS = f"""\
 [ ! -e {CURRENT} ] || grep -qs ReplayMode {_PROXY_KEYS} || echo unreplayed
 [ ! -e {CURRENT} ] || ls {_EXTENSIONS} >/dev/null 2>&1 || echo unextended
+[ ! -e {CURRENT} ] || ls {_TUNING} >/dev/null 2>&1 || echo untuned
 [ ! -e {CURRENT} ] || ls {_API_KEYS} >/dev/null 2>&1 || echo unguarded
 [ ! -e {CURRENT} ] || [ -e {CURRENT}/bin/flightmode-wal ] || echo unwitnessed"""
 _USERS = f"""\
@@ -425,6 +429,7 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
         authority=_decode_base64(one("authority", "")),
         password_change="".join(found.get("password", [])),
         predates_replay="unreplayed" in found,
+        predates_tune="untuned" in found,
         predates_access="unguarded" in found,
         predates_node_group="ungrouped" in found,
         predates_wal="unwitnessed" in found,

@@ -10,6 +10,7 @@ from flightmode.config import Config
 from flightmode.config.derived_values import postgres_parameters
 from flightmode.model.extension_catalog import PRELOAD, extension_packages, look_up_extension, parse_library_list
 from flightmode.model.member import NodeKind
+from flightmode.model.postgres_tuning import BUFFERS, FITTED
 from flightmode.postgres import replication_origin_limit
 from flightmode.postgres.conf import dry_run
 from flightmode.postgres.settings import minimum_settings, quote_conf_value
@@ -55,6 +56,9 @@ async def find_rejected_settings(
 def build_dry_run(config: Config, data_dir: str, absent: Collection[str] = ()) -> dry_run.Question:
     """Build the dry run of the configured settings, without preloading the `absent` libraries."""
     major, parameters = config.cluster.postgres_major, dict(postgres_parameters(config))
+    if parameters.get(BUFFERS) == FITTED:
+        # Only the node knows the value, and its agent checks it.
+        del parameters[BUFFERS]
     for name, value in parameters.items():
         if absent and name.lower() == PRELOAD:
             there = (entry for each, entry in parse_library_list(value).items() if each not in absent)

@@ -35,6 +35,8 @@ def list_unknown_settings(config: Config, facts: HostFacts, release: str) -> tup
     names_extensions = "extensions" in config.postgres.model_fields_set
     if names_extensions and facts.predates_extensions and facts.release == release:
         unfit += ("runs a release that knows no postgres.extensions: run `flightmode upgrade`",)
+    if "tune" in config.postgres.model_fields_set and facts.predates_tune and facts.release == release:
+        unfit += ("runs a release that knows no postgres.tune: run `flightmode upgrade` first",)
     if config.backup.second is not None and facts.predates_wal and facts.release == release:
         unfit += ("runs a release that knows no [backup.second]: run `flightmode upgrade` first",)
     guards = list_access_settings(config)

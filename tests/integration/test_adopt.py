@@ -258,6 +258,7 @@ def test_init_takes_a_data_directory_over(data_dir: Path, tmp_path: Path, capsys
     assert ran.status == 0
     config = load_cluster_dir(tmp_path / "c" / "flightmode.toml").config
     assert config.postgres.data_dir == data_dir
+    assert not config.postgres.tune, "it keeps the settings that it has run with"
     assert "10.0.0.0/8" in {rule.address for rule in config.postgres.hba}
     assert any("never start it again" in step for step in ran.json["next"])
 

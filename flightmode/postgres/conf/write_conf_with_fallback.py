@@ -21,8 +21,9 @@ from flightmode.postgres.conf.dry_run import AUTO, logical_slots
 from flightmode.postgres.conf.remove_alter_system_overrides import OverrideRemover
 from flightmode.postgres.datadir import recovery_sync_method
 from flightmode.postgres.datadir.free_space import slot_wal_limit_mb
+from flightmode.postgres.memory_settings import parse_buffers_marker
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
-from flightmode.postgres.system import durable_file_operations
+from flightmode.postgres.system import durable_file_operations, postmaster
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 
 _LAST_BYTES: Final = 64 << 10
@@ -207,7 +208,7 @@ class ConfFile:
     def is_outdated(self) -> bool:
         """Whether the file differs from the configured settings, and those were not rejected."""
         least_mb = settings.SLOT_KEEP_LEAST_MB
-        config = replace(self.config, parameters=self._add_disk_settings(self.config.parameters))
+        config = self._fit_to_machine(self.config)
         wanted = settings.render_conf(config, self.read_replication_settings(), least_mb, self.floors)
         texts = (dict(settings.parse_conf_settings(text)) for text in (wanted, self._read_text()))
         # Ignore this setting: it depends on the free disk space.
@@ -227,9 +228,19 @@ class ConfFile:
         if not self._takes and self.path.exists():
             before = self._read_last_good() if self._failed == config.parameters else None
             config = replace(config, parameters=before or self._read_parameters())
-        config = replace(config, parameters=self._add_disk_settings(config.parameters))
+        config = self._fit_to_machine(config)
         text = settings.render_conf(config, changing, slot_wal_limit_mb(config.data_dir), self.floors)
         durable_file_operations.write_durably(config, self.path, text)
+
+    def _fit_to_machine(self, config: PostgresConfig) -> PostgresConfig:
+        """Add the disk's settings, and let a running server keep its fitted `shared_buffers`.
+
+        Otherwise a machine whose memory changes while it runs would ask for a restart.
+        """
+        written_mb = parse_buffers_marker(self._read_text())
+        if written_mb is not None and written_mb != config.buffers_mb and postmaster.is_running(config):
+            config = replace(config, buffers_mb=written_mb)
+        return replace(config, parameters=self._add_disk_settings(config.parameters))
 
     def _add_disk_settings(self, parameters: tuple[tuple[str, str], ...]) -> tuple[tuple[str, str], ...]:
         """Add the settings that depend on this disk and its data.

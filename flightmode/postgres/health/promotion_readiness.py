@@ -13,6 +13,7 @@ from typing import Final
 
 from flightmode.errors import PostgresError
 from flightmode.model.failover_readiness_results import CHOSEN_PER_MACHINE, NodeReadiness
+from flightmode.model.postgres_tuning import BUFFERS, FITTED
 from flightmode.postgres.health import collation_dependent_indexes, reindex_advisories
 from flightmode.postgres.memory_settings import settings_for_memory
 from flightmode.postgres.settings import LOG_LINE_PREFIX, PostgresConfig, managed_setting_names
@@ -150,6 +151,8 @@ def setting_digests(config: PostgresConfig, files: Iterable[tuple[str, str]]) ->
     A two-byte hash shows a difference without revealing the value, which may contain a password.
     """
     ours = managed_setting_names(config) | _OF_THIS_MACHINE
+    if (BUFFERS, FITTED) in config.parameters:
+        ours |= {BUFFERS}
     told = sorted((name.lower(), value) for name, value in files if name.lower() not in ours)
     # A node of an older release does not have these defaults.
     defaults = {"log_line_prefix": LOG_LINE_PREFIX, **settings_for_memory(config.memory_mb)}

@@ -44,6 +44,11 @@ def test_init_makes_a_file_that_is_right_with_every_setting_in_it(made: Path) ->
     assert len([line for line in live if " = " in line and line[0] != "#"]) > 45
 
 
+def test_init_tunes_postgres_and_leaves_the_parameters_to_the_user(made: Path) -> None:
+    text = (made / "flightmode.toml").read_text() + '\n[postgres.parameters]\nwork_mem = "8MB"\n'
+    assert parse_config(text).postgres.tune
+
+
 def test_init_gives_each_node_what_it_needs_and_no_more(made: Path) -> None:
     for name in ("ams", "fra", "wit"):
         home = made / "nodes" / name

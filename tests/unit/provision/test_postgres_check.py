@@ -209,6 +209,14 @@ def test_a_release_that_would_refuse_the_key_does_not_get_it() -> None:
     assert planned("ams", old).unfit == ()
 
 
+def test_a_release_without_tuning_does_not_get_its_key() -> None:
+    tuned = config("[]\ntune = false")
+    old = replace(edited(tuned), predates_tune=parse_facts("untuned\nend").predates_tune)
+    assert "knows no postgres.tune" in planned("ams", old, tuned).unfit[0]
+    assert planned("ams", replace(old, release="older"), tuned).unfit == ()
+    assert planned("ams", old, config()).unfit == ()
+
+
 async def test_a_preload_that_alter_system_would_undo_stops_the_run() -> None:
     facts = replace(edited(config()), has_data=True)
     node = Node(altered="shared_preload_libraries = 'pgaudit'\n")

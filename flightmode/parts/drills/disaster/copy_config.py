@@ -20,7 +20,7 @@ from flightmode.parts.staging.postgres.settings import is_safe_to_keep
 
 KEPT: Final[Mapping[str, tuple[str, ...]]] = {
     "cluster": ("postgres_major",),
-    "postgres": ("data_dir", "bin_dir", "user", "tls", "copy_mb_per_s", "extensions"),
+    "postgres": ("data_dir", "bin_dir", "user", "tls", "copy_mb_per_s", "extensions", "tune"),
     "provision": ("ssh_user", "ssh_port", "ssh_key", "fsync_max_ms", "tune_kernel", "watchdog", "api_clients"),
 }
 """The keys that the copy takes from production.  They describe machines, and reach nothing."""
