@@ -26,10 +26,12 @@ from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 
 _SESSIONS: Final = (
     "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 "
-    f"-c idle_session_timeout=0 {FOR_OPERATOR} -c role=none -c constraint_exclusion=off"
+    f"-c idle_session_timeout=0 {FOR_OPERATOR} -c role=none -c constraint_exclusion=off "
+    "-c pg_stat_statements.track=none"
 )
 """Overrides what a user has set for a database or a role.  With `constraint_exclusion`, the check
-of a foreign key would call the functions in the tables' checks."""
+of a foreign key would call the functions in the tables' checks.  pg_stat_statements would keep
+the passwords of the roles, user mappings and subscriptions that pg_upgrade creates."""
 _OLD_SERVER: Final = "-c synchronous_standby_names= -c wal_keep_size=1000000 -c shared_buffers=2048"
 """No standby is there to wait for, and no checkpoint may remove WAL that is not archived yet."""
 _HAS_LOGIN_TRIGGERS: Final = 17
