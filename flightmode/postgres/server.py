@@ -483,6 +483,7 @@ class PostgresServer:
     async def rewind(self, member: str) -> None:
         await self._writing.wait_for_pending_write()
         await run_in_thread(password_files.write_pgpass, self._config)
+        await self._conf.refit_buffers()
         await copying.rewind(self._config, member)
 
     async def close(self) -> None:

@@ -263,6 +263,11 @@ class ConfFile:
             before = await run_in_thread(self.read_replication_settings)
             await run_in_thread(self.write, change(before))
 
+    async def refit_buffers(self) -> None:
+        """Fit `shared_buffers` to a machine that was resized, for a program that starts a server itself."""
+        if parse_buffers_marker(await run_in_thread(self._read_text)) not in (None, self.config.buffers_mb):
+            await self.rewrite(lambda as_before: as_before)
+
     def _read_parameters(self) -> tuple[tuple[str, str], ...]:
         """Return the parameters that the file was written with."""
         return settings.parse_user_parameters(self._read_text(), self.config.pg_major)
