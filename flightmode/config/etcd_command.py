@@ -24,6 +24,12 @@ QUOTA_BYTES: Final = 512 << 20
 decide/etcd_upkeep.py keeps etcd below it.
 """
 
+_SNAPSHOT_AFTER_WRITES: Final = 2000
+"""etcd keeps each write in memory until its next snapshot, and the last 5,000 for a member that lags.
+
+The default of etcd 3.4 and 3.5 is 100,000.  An idle cluster reaches that within a day, at 2 kB a write.
+"""
+
 
 def etcd_argv(config: Config, node: str, data: Path, tls: Path) -> list[str]:
     """Build the command line of the member on `node`.  Clients and members need certificates.
@@ -51,6 +57,7 @@ def etcd_argv(config: Config, node: str, data: Path, tls: Path) -> list[str]:
         "election-timeout": "1000",
         "auto-compaction-mode": "revision",
         "auto-compaction-retention": "10000",
+        "snapshot-count": str(_SNAPSHOT_AFTER_WRITES),
         "quota-backend-bytes": str(QUOTA_BYTES),
         "log-level": "warn",
         "logger": "zap",
