@@ -3,9 +3,9 @@
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from typing import Final, Generic, TypeVar
 
-from pydantic import BaseModel
+from pydantic import BaseModel, ConfigDict, RootModel
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -21,6 +21,18 @@ REQUEST_ANSWERS: Final = {
 REPORT_ANSWERS: Final = {204: "Received.", 400: "The report is incomplete."}
 NOT_OBSERVED: Final = "The agent has not observed the cluster yet."
 ETCD_SILENT: Final = "etcd does not answer."
+
+T = TypeVar("T")
+
+
+class RecordBody(RootModel[T], Generic[T]):
+    """A body that is one of the model's dataclasses.
+
+    Its schema is built at its first use.  Most such bodies only describe an answer in OpenAPI, and
+    their schemas would take 2 MB.
+    """
+
+    model_config = ConfigDict(defer_build=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,11 +6,10 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from pydantic import RootModel
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from flightmode.api.endpoint import ETCD_SILENT, GET, POST, Route
+from flightmode.api.endpoint import ETCD_SILENT, GET, POST, RecordBody, Route
 from flightmode.api.routes import bodies
 from flightmode.api.server.auth import OWNER, OWNER_OR_DEPUTY, OWNER_OR_PROXY, PROXIES, WITNESS, CallerKind, caller_of
 from flightmode.api.state.agent_state_interface import AgentStateReader, require_view
@@ -51,39 +50,39 @@ _TEXT: Final = 300
 _RESULT_BYTES: Final = 4096
 
 
-class DrillsNow(RootModel[model.DrillsAnswer]):
+class DrillsNow(RecordBody[model.DrillsAnswer]):
     """The running drill, its writers, and the last result of each kind."""
 
 
-class DrillPlans(RootModel[model.DrillPlanList]):
+class DrillPlans(RecordBody[model.DrillPlanList]):
     """What each drill would do now, or why it may not."""
 
 
-class DrillHistory(RootModel[model.DrillResultHistory]):
+class DrillHistory(RecordBody[model.DrillResultHistory]):
     """The last results of each kind."""
 
 
-class DrillStart(RootModel[model.DrillStartRequest]):
+class DrillStart(RecordBody[model.DrillStartRequest]):
     """The drills to run, and the cluster's name as the confirmation."""
 
 
-class DrillStarted(RootModel[model.DrillStartReply]):
+class DrillStarted(RecordBody[model.DrillStartReply]):
     """The id of the request."""
 
 
-class DrillResult(RootModel[DrillResultRecord]):
+class DrillResult(RecordBody[DrillResultRecord]):
     """The result of a disaster drill."""
 
 
-class HoldBody(RootModel[model.DrillHoldRequest]):
+class HoldBody(RecordBody[model.DrillHoldRequest]):
     """A command that runs, or has ended."""
 
 
-class WriterBody(RootModel[model.WriterReport]):
+class WriterBody(RecordBody[model.WriterReport]):
     """What a proxy's writer has measured."""
 
 
-class WriterAnswer(RootModel[WriterOrders]):
+class WriterAnswer(RecordBody[WriterOrders]):
     """What a proxy's writer has to do."""
 
 

@@ -3,11 +3,11 @@
 from functools import partial
 from typing import Final
 
-from pydantic import BaseModel, ConfigDict, Field, RootModel
+from pydantic import BaseModel, ConfigDict, Field
 from starlette.requests import Request
 from starlette.responses import Response
 
-from flightmode.api.endpoint import GET, POST, Endpoint, Route
+from flightmode.api.endpoint import GET, POST, Endpoint, RecordBody, Route
 from flightmode.api.routes import bodies
 from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import ENTRIES, OWNER_OR_DEPUTY, WITNESS
@@ -39,7 +39,7 @@ class OrdersAnswer(ApiAnswer):
     orders: EntryOrders | None = Field(description="null: this node has no fresh copy from etcd.")
 
 
-class EntryAnswer(RootModel[EntryOverview]):
+class EntryAnswer(RecordBody[EntryOverview]):
     """All that this node knows of the web entry."""
 
 

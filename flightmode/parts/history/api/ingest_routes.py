@@ -3,11 +3,11 @@
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from pydantic import BaseModel, Field, RootModel
+from pydantic import BaseModel, Field
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from flightmode.api.endpoint import POST, Route
+from flightmode.api.endpoint import POST, RecordBody, Route
 from flightmode.api.routes import bodies
 from flightmode.api.server.auth import OWNER, WITNESS, caller_of
 from flightmode.api.state.agent_state_interface import AgentStateReader
@@ -19,11 +19,11 @@ from flightmode.parts.history.api.state_change_buffer import ChangeTracker
 from flightmode.store import codec
 
 
-class AskedBody(RootModel[RecordNewsRequest]):
+class AskedBody(RecordBody[RecordNewsRequest]):
     """A steward's request for news."""
 
 
-class NewsAnswer(RootModel[RecordNews]):
+class NewsAnswer(RecordBody[RecordNews]):
     """What a steward records."""
 
 
@@ -33,7 +33,10 @@ class DeployBody(BaseModel):
     id: str = Field(pattern=r"^[0-9a-f]{1,32}$", description="The same for all steps of one run.")
     kind: Literal["deploy", "rollback"]
     step: Literal["began", "done", "failed"]
-    release: str = Field(default="", pattern=r"^[\w.+-]{0,80}$", description="Empty for a command of your own.")
+    # With the length in the pattern, its automaton would take 7 MB.
+    release: str = Field(
+        default="", pattern=r"^[\w.+-]*$", max_length=80, description="Empty for a command of your own."
+    )
 
 
 _COLLECT_CHANGES: Final = POST(

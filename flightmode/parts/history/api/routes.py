@@ -7,11 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import Final, TypeVar
 
-from pydantic import BaseModel, RootModel
+from pydantic import BaseModel
 from starlette.requests import Request
 from starlette.responses import Response
 
-from flightmode.api.endpoint import GET, Endpoint, Route
+from flightmode.api.endpoint import GET, Endpoint, RecordBody, Route
 from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS
 from flightmode.errors import RecordUnavailable, RequestWrong
 from flightmode.model import history_record
@@ -28,23 +28,23 @@ LAST_S: Final = 1e11
 """Later than any real time, and earlier than a time in milliseconds."""
 
 
-class RecordAnswer(RootModel[HistoryPage]):
+class RecordAnswer(RecordBody[HistoryPage]):
     """The answer of GET /record."""
 
 
-class SamplesAnswer(RootModel[SamplesPage]):
+class SamplesAnswer(RecordBody[SamplesPage]):
     """The answer of GET /record/samples."""
 
 
-class SeriesAnswer(RootModel[HistorySeries]):
+class SeriesAnswer(RecordBody[HistorySeries]):
     """The answer of GET /record/series."""
 
 
-class UptimeAnswer(RootModel[UptimePage]):
+class UptimeAnswer(RecordBody[UptimePage]):
     """The answer of GET /record/uptime."""
 
 
-class LatestAnswer(RootModel[RecorderStatus]):
+class LatestAnswer(RecordBody[RecorderStatus]):
     """The answer of GET /record/latest."""
 
 
