@@ -8,8 +8,9 @@ import uuid
 from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import replace
 from functools import partial
+from importlib import import_module
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar, cast
 
 import structlog
 
@@ -27,11 +28,11 @@ from flightmode.api.server.socket import bind
 from flightmode.config import Config, etcd_endpoints, locations_of, policy_of
 from flightmode.config.derived_values import NodePaths, nodes_of
 from flightmode.config.etcd_command import QUOTA_BYTES
-from flightmode.daemon.adapters_by_major_version import CurrentDirectories, CurrentMajor
 from flightmode.daemon.agent_lock import AgentLock
-from flightmode.daemon.api_supervisor import ApiSetup, ApiSupervisor, ForwardingJournal
+from flightmode.daemon.api_supervisor import PROGRAM, ApiSetup, ApiSupervisor, ForwardingJournal
 from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import ConfigReloader, build_key_reader, open_store, postgres_bin_dir
+from flightmode.daemon.forked_module import ForkedModule, fork_module
 from flightmode.daemon.json_logging import log_uncaught_error
 from flightmode.daemon.stand_in_handover import take_over_as_agent, take_over_as_stand_in
 from flightmode.errors import FileMissing
@@ -52,6 +53,9 @@ from flightmode.store.etcd_maintenance import EtcdUpkeep
 from flightmode.store.signed_request_guard import RequestGuard
 from flightmode.witness_wal.order_files import WalSenderFiles, WitnessAddress
 
+if TYPE_CHECKING:
+    from flightmode.daemon.adapters_by_major_version import CurrentMajor
+
 _log = structlog.get_logger("daemon")
 T = TypeVar("T")
 
@@ -64,29 +68,41 @@ Read = Callable[[], Config]
 """Reads the current flightmode.toml."""
 
 
-def run_agent(config: Config, node: str, read: Read, *, stands_in: bool = False) -> None:
+def fork_api(config: Config, node: str) -> ForkedModule | None:
+    """Import all that this node's agent needs, and then fork the process for its API."""
+    drop_libpq_variables()
+    if config.nodes[node].kind is NodeKind.DATABASE:
+        import_module("flightmode.daemon.adapters_by_major_version")
+    return fork_module(PROGRAM)
+
+
+def run_agent(
+    config: Config, node: str, read: Read, api: ForkedModule | None = None, *, stands_in: bool = False
+) -> None:
     """Run the node's agent until SIGTERM or SIGINT.  Raises FlightmodeError if it can't start.
 
     `read` lets PostgreSQL pick up later edits of the file.  With `stands_in`, it runs only while
-    the regular agent restarts.
+    the regular agent restarts.  `api` comes from `fork_api`.
     """
     drop_libpq_variables()
     with contextlib.suppress(asyncio.CancelledError):
-        asyncio.run(_run_until_signal(config, node, read, stands_in=stands_in))
+        asyncio.run(_run_until_signal(config, node, read, api, stands_in=stands_in))
     # Skip Python's last garbage collection: the next agent starts only when this one has exited.
     gc.freeze()
 
 
-async def _run_until_signal(config: Config, node: str, read: Read, *, stands_in: bool) -> None:
+async def _run_until_signal(
+    config: Config, node: str, read: Read, api: ForkedModule | None, *, stands_in: bool
+) -> None:
     loop, ends = asyncio.get_running_loop(), asyncio.Event()
     loop.set_exception_handler(log_uncaught_error)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, ends.set)
-    await run_agent_and_api(config, node, read, ends, stands_in=stands_in)
+    await run_agent_and_api(config, node, read, ends, api, stands_in=stands_in)
 
 
 async def run_agent_and_api(
-    config: Config, node: str, read: Read, ends: asyncio.Event, *, stands_in: bool = False
+    config: Config, node: str, read: Read, ends: asyncio.Event, forked: ForkedModule | None, *, stands_in: bool = False
 ) -> None:
     """Run the agent, and its API in a child process.
 
@@ -99,7 +115,7 @@ async def run_agent_and_api(
     ends_s = (mine.expires_wall_s, mine.authority_expires_wall_s)
     identity = NodeIdentity(me, machine_id(places.state_dir), __version__, *ends_s)
     notice = StopNotice()
-    answering = ApiSupervisor(ApiSetup(config, node), notice.update_proxy_roster)
+    answering = ApiSupervisor(ApiSetup(config, node), notice.update_proxy_roster, forked)
     reread = ConfigReloader(read, config, node)
     async with _open_adapters(config, me, places, clock, reread, notice) as hands, contextlib.aclosing(answering):
         with AgentLock(places.state_dir) as turn:
@@ -112,8 +128,8 @@ async def run_agent_and_api(
             journal = FileJournal(places.state_dir)
             telling = ForwardingJournal(journal)
             agent = Agent(identity, policy, hands, telling)
-            if isinstance(hands.postgres, CurrentMajor):
-                hands.postgres.state = lambda: agent.tracker.state
+            if hands.postgres is not None:
+                cast("CurrentMajor", hands.postgres).state = lambda: agent.tracker.state
             _log.info("agent starting", node=node, version=__version__, stands_in=stands_in)
             try:
                 async with asyncio.TaskGroup() as tasks:
@@ -180,6 +196,9 @@ async def _open_adapters(
     guard = RequestGuard(store, name, build_key_reader(config, me.name), me.name, clock.wall_s)
     postgres = fence = major = wal_orders = None
     if me.kind is NodeKind.DATABASE:
+        # A witness has little memory, and does not need these modules.
+        from flightmode.daemon.adapters_by_major_version import CurrentDirectories, CurrentMajor
+
         postgres = CurrentMajor(config, me.name, reread)
         major = CurrentDirectories(postgres.config, reread, partial(postgres_bin_dir, config))
         fence = FenceClient(places.fence_socket)

@@ -1,6 +1,8 @@
 """Starts the agent's API process, and sends it snapshots of the agent's state.
 
 The API has its own process, so that no number of requests can slow down the agent's loop.
+The first one is a fork from before the agent began, and shares its libraries.  One that replaces it is a
+new Python, because a fork of the running agent would have its locks, sockets and threads.
 """
 
 import asyncio
@@ -20,6 +22,7 @@ from flightmode.agent.journal import FileJournal
 from flightmode.api.state.agent_snapshot import TALES, AgentSnapshot, encode_frame, read_frame
 from flightmode.api.state.agent_state_interface import DecisionSummary, append_decision, summarize_decision
 from flightmode.config import Config
+from flightmode.daemon.forked_module import ForkedModule
 from flightmode.model.decision import Decision
 from flightmode.model.proxy_stop_confirmations import ProxyRoster
 from flightmode.model.view import View
@@ -115,8 +118,9 @@ Hear = Callable[[ProxyRoster], None]
 class ApiSupervisor:
     """Runs the API process, and replaces it when it dies or hangs."""
 
-    def __init__(self, setup: ApiSetup, hear: Hear = lambda _: None) -> None:
-        self._setup, self._hear = setup, hear
+    def __init__(self, setup: ApiSetup, hear: Hear = lambda _: None, forked: ForkedModule | None = None) -> None:
+        """`forked` is a fork for `PROGRAM` that has not begun.  It becomes the first process."""
+        self._setup, self._hear, self._forked = setup, hear, forked
         self._loaded: _ApiProcess | None = None
 
     async def prestart_process(self) -> None:
@@ -126,7 +130,7 @@ class ApiSupervisor:
         few seconds before the fence's deadline, and can't spare them on a busy machine.
         """
         if self._loaded is None:
-            self._loaded = await _ApiProcess.start()
+            self._loaded = await self._start_process()
             await self._loaded.wait_until_loaded()
 
     async def serve(self, listening: socket.socket, telling: ForwardingJournal, *, after: asyncio.Event) -> None:
@@ -137,7 +141,7 @@ class ApiSupervisor:
         try:
             await after.wait()
             while True:
-                process, self._loaded = self._loaded or await _ApiProcess.start(), None
+                process, self._loaded = self._loaded or await self._start_process(), None
                 try:
                     status = await process.serve_until_exit(listening, self._setup, telling, self._hear)
                 finally:
@@ -152,13 +156,22 @@ class ApiSupervisor:
         """End a process that has not served.  May be repeated."""
         if self._loaded is not None:
             await self._loaded.stop()
+        if self._forked is not None:
+            await _ApiProcess(self._forked, self._forked.link).stop()
+
+    async def _start_process(self) -> "_ApiProcess":
+        forked, self._forked = self._forked, None
+        if forked is None:
+            return await _ApiProcess.start()
+        forked.begin()
+        return _ApiProcess(forked, forked.link)
 
 
 @dataclass(frozen=True, slots=True)
 class _ApiProcess:
     """One `flightmode.daemon.api` process, and our end of its socket pair."""
 
-    process: asyncio.subprocess.Process
+    process: asyncio.subprocess.Process | ForkedModule
     link: socket.socket
     loaded: asyncio.Event = field(default_factory=asyncio.Event)
 

@@ -12,8 +12,6 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
-from psycopg.conninfo import conninfo_to_dict, make_conninfo
-
 from flightmode.config.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.model.postgres_state import NOT_OURS
 from flightmode.model.postgres_tuning import BUFFERS, FITTED
@@ -275,6 +273,9 @@ def managed_setting_names(config: PostgresConfig) -> frozenset[str]:
 
 def peer_conninfo(config: PostgresConfig, member: str, user: str = REPLICATION, **more: str) -> str:
     """Return the connection string for a peer.  The password comes from the password file."""
+    # Imported here, because a witness does without psycopg.  A database node has loaded it at its start.
+    from psycopg.conninfo import make_conninfo
+
     peer = config.find_peer(member)
     tls = config.tls_dir
     encryption = (
@@ -322,6 +323,8 @@ def parse_sync_names(text: str) -> tuple[str, ...]:
 
 def parse_replication_settings(conf_text: str, config: PostgresConfig) -> ReplicationSettings:
     """Parse the upstream and the sync names from the text of flightmode.conf."""
+    from psycopg.conninfo import conninfo_to_dict
+
     values = {
         name.strip(): value.strip().strip("'").replace("''", "'")
         for name, equals, value in (line.partition("=") for line in conf_text.splitlines())

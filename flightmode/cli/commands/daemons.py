@@ -27,12 +27,13 @@ def agent(
     """
     require_linux("agent")
     # Imported here, so that the other verbs work without the libraries for etcd and PostgreSQL.
-    from flightmode.daemon.agent import run_agent
+    from flightmode.daemon.agent import fork_api, run_agent
 
     cluster_dir = load_cluster_dir(config)
     name = cluster_dir.resolve_node(node)
+    api = fork_api(cluster_dir.config, name)
     configure_json_logging()
-    run_agent(cluster_dir.config, name, lambda: load_cluster_dir(config).config, stands_in=stand_in)
+    run_agent(cluster_dir.config, name, lambda: load_cluster_dir(config).config, api, stands_in=stand_in)
 
 
 def steward(config: ConfigPath = DEFAULT_CONFIG, node: NodeName = None) -> None:

@@ -3,8 +3,6 @@
 from collections.abc import Mapping
 from pathlib import Path
 
-from psycopg.conninfo import make_conninfo
-
 from flightmode.postgres.settings import REWIND, SUPERUSER, PostgresConfig, member_slot_name, peer_conninfo
 
 
@@ -71,6 +69,9 @@ def _clone_conninfo(config: PostgresConfig, member: str) -> str:
 
     The timeouts are long: nobody waits for a clone, and a short stall must not cost hours.
     """
+    # Imported here, as in `peer_conninfo`.
+    from psycopg.conninfo import make_conninfo
+
     return make_conninfo(
         peer_conninfo(config, member),
         application_name=f"copy of {config.name}",

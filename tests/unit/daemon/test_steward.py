@@ -89,7 +89,7 @@ def test_it_begins_with_all_duties_and_little_memory(config: Config) -> None:
     assert (ran.returncode, ran.stderr) == (0, b"")
     found = json.loads(ran.stdout)
     assert {"alerts", "week", "websites", "dependencies", "readings"} <= set(found["duties"])
-    heavy = {"apprise", "cryptography", "pydantic", "rich", "typer"}
+    heavy = {"apprise", "cryptography", "psycopg", "pydantic", "rich", "typer"}
     assert heavy & set(found["modules"]) == set(), "which nobody needs for months"
     assert "flightmode.postgres.restore" not in found["modules"], "a witness restores nothing"
     assert "flightmode.daemon.database_duties" not in found["modules"]
@@ -105,6 +105,14 @@ def test_steward_and_agent_load_no_part_that_the_cluster_does_not_use(config: Co
     assert (ran.returncode, ran.stderr) == (0, b"")
     parts = {each.split(".")[2] for each in json.loads(ran.stdout)["modules"] if each.startswith("flightmode.parts.")}
     assert parts == {"dashboard", "drills", "history", "staging"}, "every cluster has these"
+
+
+def test_a_database_node_s_steward_has_psycopg_from_its_start(config: Config, tmp_path: Path) -> None:
+    for name in of_archive.required_secret_names(BackupStorageKind.S3):
+        write_private(tmp_path / "secrets" / name, "x\n")
+    told = pickle.dumps((to_plain_config(config), "ams"))
+    ran = subprocess.run([sys.executable, "-c", BEGINS], input=told, capture_output=True, check=True)
+    assert "psycopg.conninfo" in json.loads(ran.stdout)["modules"]
 
 
 def test_keep_full_reaches_the_plan_of_the_backups(

@@ -22,7 +22,6 @@ from flightmode.parts.history.steward.collector import CollectorSources, Databas
 from flightmode.parts.history.steward.etcd_events import EtcdEventReader
 from flightmode.parts.history.steward.node_client import HttpsRecordClient
 from flightmode.pki.tls_contexts import fast_client_context
-from flightmode.postgres.health.commit_count import count_commits_and_clients
 from flightmode.postgres.health.log_errors import LogErrorReader
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.steward.duty import Duty, DutyReports
@@ -53,6 +52,9 @@ async def _build_and_run_recorder(setup: StewardSetup, clocks: StewardClocks) ->
     config, node, store = setup.config, setup.node, setup.store
     places, database = locations_of(config, node), None
     if setup.has_database:
+        # A witness has little memory, and does not need psycopg.
+        from flightmode.postgres.health.commit_count import count_commits_and_clients
+
         counts = partial(count_commits_and_clients, setup.postgres_config())
         database = DatabaseSources(LogErrorReader(places.postgres_log), counts, partial(_disk_usage, places.data_dir))
     urls = {name: api_url(config, name) for name in config.nodes}
