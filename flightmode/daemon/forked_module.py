@@ -12,11 +12,12 @@ import runpy
 import signal
 import socket
 import sys
-import threading
 import traceback
 from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
+
+import psutil
 
 _ARGUMENTS = slice(45, 47)
 """`arg_start` and `arg_end` among the fields of /proc/PID/stat that follow the name (proc(5))."""
@@ -65,8 +66,9 @@ def fork_module(module: str) -> ForkedModule | None:
 
     None: that is not possible here, and the caller must start a new Python.
     """
-    if threading.active_count() > 1:
-        # Another thread may hold a lock, which nobody would release in the child.
+    if psutil.Process().num_threads() > 1:
+        # Another thread may hold a lock, which nobody would release in the child.  `threading`
+        # does not know the threads of a library in C.
         return None
     ours, theirs = socket.socketpair()
     with theirs:

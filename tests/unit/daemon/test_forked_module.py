@@ -73,7 +73,7 @@ def test_telling_a_dead_one_to_begin_is_no_error(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("before", "module"),
     [
-        ("threading.Thread(target=threading.Event().wait, daemon=True).start()", "'child'"),
+        ("import _thread; _thread.start_new_thread(threading.Event().wait, ())", "'child'"),
         ("del os.pidfd_open", "'child'"),
         ("", "'longer than the command line' * 100"),
     ],
