@@ -88,7 +88,7 @@ def stanza_at_time(ancestry: Ancestry, wall_s: float | None) -> str:
 def find_stanza_identifier(ancestry: Ancestry, stanza: str, newest: str | None) -> str | None:
     """Return the system identifier that a stanza must have, if the last of `ancestry` has `newest`.
 
-    A name alone proves nothing: a cluster that was installed anew takes the same one.  None: the
+    A name alone proves nothing: a cluster that was installed again takes the same one.  None: the
     stanza is no ancestor's, or nobody recorded it.
     """
     for birth in reversed(ancestry):

@@ -28,7 +28,7 @@ MUTANTS: Final = (
     _bug(
         "B1: a later DROP DATABASE stays half replayed",
         "steward/backups/restore_and_replay.py",
-        "replay = await self._restore_to_before_drop(recovery, backup, replay)",
+        "backup, replay = await self._restore_to_before_drop(recovery, backup, replay)",
         "pass",
     ),
     _bug(

@@ -31,9 +31,9 @@ class ChosenBackups:
     """The backups that a restore reads."""
 
     archive: BackupArchive | None
-    """None: those that this node's data writes to."""
+    """The opened stanza.  None: the one that this node's data writes to."""
     system_identifier: str | None
-    """No storage may serve that has another.  None: no storage has a backup of that stanza."""
+    """What a storage must have to serve.  None: no storage has a backup of that stanza."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +104,7 @@ class StanzaChooser:
             return recorded
         identifier = await self._agree_on_identifier(stanza, found)
         if not is_named and not can_be_ancestor(ancestry, stanza, newest, identifier):
-            text = f"{OTHER_CLUSTER}: by its clock, {stanza} was installed anew after this cluster had left it"
+            text = f"{OTHER_CLUSTER}: by its clock, {stanza} was installed again after this cluster had left it"
             raise ArchiveTaken(f"{text}. If that clock was wrong, add: --backups-of {shell_quote(stanza)}")
         return identifier
 

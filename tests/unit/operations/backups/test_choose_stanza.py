@@ -203,7 +203,7 @@ async def test_another_cluster_s_new_passphrase_does_not_end_our_stanza(site: Si
 
 
 async def test_a_cluster_that_is_younger_than_its_child_is_no_ancestor(site: Site) -> None:
-    with pytest.raises(ArchiveTaken, match="installed anew"):
+    with pytest.raises(ArchiveTaken, match="installed again"):
         await site.build_chooser("data", UNRECORDED, "parent is later", "empty").choose_backups(BORN_S - 1)
     chosen = await site.build_chooser("data", UNRECORDED, "sound", "away").choose_backups(BORN_S - 1)
     assert chosen.system_identifier == PARENT
