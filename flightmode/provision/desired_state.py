@@ -26,6 +26,7 @@ from flightmode.pki.passwords import API_TOKEN, BOTH
 from flightmode.pki.private_files import APPS, CLIENTS
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision.distribute_node_secrets import OF_THE_ENTRY, list_withheld_secrets
+from flightmode.provision.kept_memory import SYSTEM_SLICE_DROP_IN
 from flightmode.provision.logrotate import render_logrotate_config
 from flightmode.provision.nftables import render_node_firewall
 from flightmode.provision.systemd_units import (
@@ -72,6 +73,8 @@ CONGESTION = "net.ipv4.tcp_congestion_control"
 LOGROTATE = "/etc/logrotate.d/flightmode"
 LOGROTATE_TIMES = f"{UNITS}/logrotate.timer.d/flightmode.conf"
 ETCD_DROP_INS = f"{UNITS}/{ETCD}.d"
+KEPT_MEMORY = f"{UNITS}/system.slice.d/10-flightmode.conf"
+"""Its name sorts early, so that a setting of the machine's owner wins."""
 
 
 _FITS = (
@@ -229,6 +232,7 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
     files = [
         *unit_files({**units, STAND_IN: stand_in_unit(config, name, user)}),
         DesiredFile(f"{ETCD_DROP_INS}/neighbours.conf", render_etcd_peers_drop_in(config).encode(), PUBLIC),
+        DesiredFile(KEPT_MEMORY, SYSTEM_SLICE_DROP_IN.encode(), PUBLIC),
         DesiredFile(f"{ETC}/firewall.nft", rules, PUBLIC, (FIREWALL,), judge="nft -c -f -"),
         *(file for file in brought if file.path not in unwanted),
         *_copies_for_etcd(bundle),
@@ -285,6 +289,7 @@ def _node_directories(user: str) -> dict[str, Ownership]:
         STATE: Ownership(0o755, f"{user}:{user}"),
         f"{STATE}-etcd": Ownership(0o700, f"{OWN_USER}:{OWN_USER}"),
         ETCD_DROP_INS: ROOT_OWNED,
+        os.path.dirname(KEPT_MEMORY): ROOT_OWNED,
     }
 
 

@@ -12,6 +12,7 @@ from flightmode.model.api_and_ssh_address import bracket_ipv6
 from flightmode.model.drill_fault import NODE_RUNNER, SOCKET_VARIABLE, fault_runner_socket
 from flightmode.model.member import NodeKind
 from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
+from flightmode.provision.kept_memory import AGENT_KEEPS_MB, ETCD_KEEPS_MB
 from flightmode.witness_wal.commands import send_arguments, serve_arguments
 
 PROXY_HOME = "/etc/flightmode/pooler"
@@ -109,6 +110,7 @@ OOMScoreAdjust=-900
 LimitNOFILE=65536
 Nice=-5
 CPUWeight=1000
+MemoryLow={AGENT_KEEPS_MB}M
 {render_node_sandbox(config, node)}"""
 
 
@@ -166,6 +168,7 @@ LimitNOFILE=65536
 OOMScoreAdjust=-900
 Nice=-5
 CPUWeight=1000
+MemoryLow={ETCD_KEEPS_MB}M
 {render_sandbox_options()}{NO_PRIVILEGES}ProtectProc=invisible
 
 [Install]

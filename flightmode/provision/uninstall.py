@@ -22,6 +22,7 @@ from flightmode.provision.desired_state import (
     ETC,
     ETCD_DROP_INS,
     FENCE,
+    KEPT_MEMORY,
     KERNEL,
     LOGROTATE,
     LOGROTATE_TIMES,
@@ -62,7 +63,7 @@ def plan_uninstall(wanted: DesiredHost, found: Collection[str] = ()) -> HostPlan
         # flightmode.toml may have lost its witness since.
         units += tuple(each for each in WAL_UNITS if each not in units)
     files = [f"{UNITS}/{name}" for name in sorted(units)]
-    ours = [*files, ETCD_DROP_INS, KERNEL, LOGROTATE, LOGROTATE_TIMES, ETC, f"{STATE}-etcd"]
+    ours = [*files, ETCD_DROP_INS, KEPT_MEMORY, KERNEL, LOGROTATE, LOGROTATE_TIMES, ETC, f"{STATE}-etcd"]
     ours += [f"{STATE}/backup", RELEASES, "/run/flightmode", "/usr/local/bin/flightmode"]
     # A later agent on this machine could not open these if it runs as another user.
     ours += [AGENT_S, f"{STATE}/steward"]

@@ -1,5 +1,6 @@
 """Tests the systemd units: their order at boot and at shutdown, their hardening, and quoting."""
 
+import re
 import shlex
 from dataclasses import replace
 from pathlib import Path
@@ -39,6 +40,17 @@ UNITS = {
 @pytest.mark.parametrize("name", UNITS)
 def test_the_network_goes_after_everything_that_still_has_to_say_something(name: str) -> None:
     assert "network.target" in after(UNITS[name])
+
+
+@pytest.mark.parametrize("node", ["ams", "wit"])
+def test_the_slice_keeps_as_much_memory_as_the_agent_and_etcd_need_of_it(node: str) -> None:
+    kept_mb = {
+        file.path.removeprefix("/etc/systemd/system/"): int(found[1])
+        for file in want(node).files
+        if (found := re.search(rb"^MemoryLow=(\d+)M$", file.content, re.MULTILINE))
+    }
+    services_mb = kept_mb["flightmode-agent.service"] + kept_mb["flightmode-etcd.service"]
+    assert kept_mb["system.slice.d/10-flightmode.conf"] >= services_mb > 0
 
 
 @pytest.mark.parametrize("name", UNITS)
