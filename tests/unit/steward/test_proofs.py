@@ -24,6 +24,7 @@ from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReport
 from flightmode.model.backup_archive import BackupReport, RepositoryContents
 from flightmode.model.external_service_probes import InconclusiveProof, NodeProofs, ServiceProof
 from flightmode.model.second_storage import SecondStorageReport
+from flightmode.model.stanza import ClusterOrigin
 from flightmode.model.status import Status, StatusFinding
 from flightmode.notify.apprise_channel import AppriseChannel
 from flightmode.steward.loop import StewardClocks
@@ -153,7 +154,8 @@ async def test_the_proofs_reach_the_api() -> None:
 
 async def test_the_storage_is_written_each_hour_and_after_a_failure() -> None:
     archive, context, clock = AsyncMock(), AsyncMock(), Mock(return_value=0.0)
-    backups: Any = ("one",)
+    backups: Any = (Mock(ended_wall_s=1.0),)
+    archive.read_contents.return_value = RepositoryContents("1", backups)
     context.reports.read_report.return_value = BackupReport("ams", 0.0, backups)
     proof = StorageProof(archive, clock)
     for clock.return_value in (0.0, 3599.0, 3600.0):
@@ -180,13 +182,24 @@ async def test_a_storage_without_the_newest_backup_is_another_one() -> None:
             await proof.prove(context)
     # The report is older than an expiry, or than a major upgrade.
     context.reports.read_report.return_value = BackupReport("ams", 0.0, (old,))
-    births: Any = ("first", "second")
+    births = (ClusterOrigin("first"), ClusterOrigin("second"))
     for archive.read_contents.return_value in (
         RepositoryContents("1", (new,)),
         RepositoryContents("2", ancestry=births),
     ):
         await StorageProof(archive, lambda: 0.0).prove(context)
     assert archive.write_test_file.await_count == 2
+
+
+async def test_a_report_of_an_older_release_is_compared_though_it_lacks_the_parent_s_identifier() -> None:
+    backups: Any = (Mock(label="new", ended_wall_s=2.0),)
+    archive, context = AsyncMock(), AsyncMock()
+    context.reports.read_report.return_value = BackupReport("ams", 0.0, backups, ancestry=(ClusterOrigin("child"),))
+    archive.read_contents.return_value = RepositoryContents(
+        "2", ancestry=(ClusterOrigin("child", parent_identifier="1"),)
+    )
+    with pytest.raises(ArchiveError, match="lacks the backup new"):
+        await StorageProof(archive, lambda: 0.0).prove(context)
 
 
 async def test_the_second_storage_is_compared_with_its_own_report() -> None:

@@ -17,7 +17,8 @@ from flightmode.postgres.major_upgrade.workspace import MajorUpgradeNotes, Upgra
 from tests.unit.postgres.major.made_up import config_in, fill
 
 BEFORE, END = "0/3000028", "0/3000100"
-CONTROL = f"""Database cluster state: shut down
+CONTROL = f"""Database system identifier: 7
+Database cluster state: shut down
 Latest checkpoint location: {END}
 Latest checkpoint's TimeLineID: 2
 Bytes per WAL segment: 16777216"""
