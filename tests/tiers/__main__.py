@@ -13,7 +13,8 @@ from functools import partial
 from pathlib import Path
 
 from flightmode.signals import reset_signals
-from tests.tiers import durations, rotation
+from tests.tiers import durations, resumable, rotation
+from tests.tiers.checkout import git
 from tests.tiers.marks import EXTENDED, PARALLEL, STORY, unit_of
 
 ROOT = Path(__file__).parents[2]
@@ -56,25 +57,30 @@ def main(argv: Sequence[str]) -> int:
         allow_abbrev=False,
     )
     tier = parser.add_mutually_exclusive_group()
-    for flag, parts, text in (
+    for flag, its_parts, text in (
         ("--extended", EXTENDED_PARTS, "clusters, drivers, other versions and timing"),
         ("--stories", STORY_PARTS, "commands on hosts with systemd and ssh"),
-        ("--all", CORE_PARTS + EXTENDED_PARTS + STORY_PARTS, "every test"),
     ):
-        tier.add_argument(flag, dest="parts", action="store_const", const=parts, help=text)
+        tier.add_argument(flag, dest="parts", action="store_const", const=its_parts, help=text)
+    tier.add_argument("--all", action="store_true", help="every test that has no result yet for this commit")
     tier.add_argument("--slice", metavar="COMMIT", help="the longer tests that CI runs for it")
     parser.add_argument("--record", action="store_true", help="write the durations of this run")
     wanted, for_pytest = parser.parse_known_args(argv)
+    if wanted.all:
+        if for_pytest:
+            parser.error(f"--all judges a commit by every test, and takes no options for pytest: {for_pytest[0]}")
+        every = {part.name: part.arguments for part in CORE_PARTS + EXTENDED_PARTS + STORY_PARTS}
+        return resumable.run_all(every, ROOT, REPORTS, record=wanted.record)
     parts = slice_of(wanted.slice) if wanted.slice else wanted.parts or CORE_PARTS
     return run(parts, for_pytest, record=wanted.record)
 
 
 def slice_of(commit: str) -> tuple[Part, ...]:
     """Print what the slice of this commit holds, and return it."""
-    full = _git("rev-parse", "--verify", f"{commit}^{{commit}}")[0]
+    full = git(ROOT, "rev-parse", "--verify", f"{commit}^{{commit}}")[0]
     # The oldest commit of a shallow clone would seem to add every file.
     recent = ("-c", "log.showRoot=false", "log", f"-{_RECENT_COMMITS}")
-    changed = _git(*recent, "--name-only", "--format=", full)
+    changed = git(ROOT, *recent, "--name-only", "--format=", full)
     known, number = durations.recorded(), int(full[:8], 16)
     known_s = {**known[EXTENDED], **known[STORY]}
     seconds = {unit: known_s.get(unit, rotation.UNMEASURED_S) for unit in _units_beyond_core()}
@@ -100,13 +106,6 @@ def _units_beyond_core() -> set[str]:
     if listed.returncode != 0:
         sys.exit(f"pytest can't collect the tests:\n{listed.stdout[-3000:]}{listed.stderr}")
     return {unit_of(line) for line in listed.stdout.splitlines() if "::" in line}
-
-
-def _git(*words: str) -> list[str]:
-    done = subprocess.run(["git", *words], cwd=ROOT, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        sys.exit(f"git {' '.join(words)}: {done.stderr.strip()}")
-    return [line for line in done.stdout.splitlines() if line]
 
 
 def run(

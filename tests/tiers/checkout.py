@@ -1,0 +1,32 @@
+"""Tells whether the checkout holds exactly one commit, and whether it has been touched since."""
+
+import subprocess
+import sys
+from hashlib import sha256
+from pathlib import Path
+
+
+def git(root: Path, *words: str) -> list[str]:
+    """Return the lines that git prints. Exit if it fails."""
+    # Without that option, `git status` as root would take the index from its owner.
+    argv = ["git", "--no-optional-locks", "-c", "core.quotePath=false", *words]
+    done = subprocess.run(argv, cwd=root, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        sys.exit(f"git {' '.join(words)}: {done.stderr.strip()}")
+    return [line for line in done.stdout.splitlines() if line]
+
+
+def head(root: Path) -> str:
+    return git(root, "rev-parse", "HEAD")[0]
+
+
+def uncommitted(root: Path) -> list[str]:
+    """The changed files, and the new ones that git does not ignore."""
+    return git(root, "status", "--porcelain", "--untracked-files=normal")
+
+
+def fingerprint(root: Path) -> str:
+    """A text that changes with the commit and with any edit, even one that was taken back."""
+    changes = uncommitted(root)
+    written = [] if changes else [(root / name).lstat().st_mtime_ns for name in git(root, "ls-files")]
+    return sha256(repr((head(root), changes, written)).encode()).hexdigest()

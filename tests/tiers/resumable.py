@@ -1,0 +1,121 @@
+"""`./dev test --all`: runs the tests that have no result yet for this commit, and gives the verdict."""
+
+import fcntl
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.tiers import checkout, durations, journal, rotation, verdict
+from tests.tiers.journal import FAILED, PASSED, Progress
+from tests.tiers.marks import file_of
+
+_STOPPED = (pytest.ExitCode.INTERRUPTED, -signal.SIGINT, -signal.SIGTERM, -signal.SIGHUP, -signal.SIGKILL)
+"""Somebody stopped pytest, or the machine shuts down. Any other sudden end is the running test's fault."""
+_SELECTING = ("PYTEST_ADDOPTS", rotation.VARIABLE)
+"""These variables would change which tests run."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Run:
+    root: Path
+    folder: Path
+    fingerprint: str
+    lock: int
+
+    def journal_of(self, part: str) -> Path:
+        return self.folder / f"{part}.jsonl"
+
+    def is_untouched(self) -> bool:
+        return checkout.fingerprint(self.root) == self.fingerprint
+
+
+def run_all(parts: Mapping[str, Sequence[str]], root: Path, reports: Path, *, record: bool = False) -> int:
+    """`parts` has pytest's arguments by name. Return 0 only if the verdict is PASSED."""
+    fingerprint, commit = checkout.fingerprint(root), checkout.head(root)
+    if changes := checkout.uncommitted(root):
+        sys.exit("\n".join(["--all judges a commit. Commit or remove these changes:", *changes]))
+    folder = reports / commit
+    folder.mkdir(parents=True, exist_ok=True)
+    with (reports / "all.lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            sys.exit(f"Another run, or the pytest of a killed one, still holds {lock.name}. Stop it, or wait.")
+        run = _Run(root, folder, fingerprint, lock.fileno())
+        for name in parts:
+            run.journal_of(name).touch()
+        os.sync()  # A failure must not vanish with the name of its journal.
+        print(f"The results are kept in {folder}", flush=True)
+        try:
+            all(_finish(run, name, arguments) for name, arguments in parts.items())
+        except KeyboardInterrupt:
+            print("\nStopped. The same command continues.")
+        if not run.is_untouched():
+            changes = checkout.uncommitted(root)
+            sys.exit("\n".join([f"The checkout has changed. Return to {commit[:12]}, and run this again.", *changes]))
+        found = {name: journal.read(run.journal_of(name)) for name in parts}
+    if record:
+        durations.record(durations.updated(durations.recorded(), _outcomes(found), root))
+    _write_failures(folder / "failures.txt", found)
+    print("", *verdict.describe(commit, found), sep="\n")
+    return int(verdict.judge(found) != "PASSED")
+
+
+def _finish(run: _Run, name: str, arguments: Sequence[str]) -> bool:
+    """Run what is left of a part. Return whether the next part may start."""
+    path = run.journal_of(name)
+    while not verdict.is_complete(before := journal.read(path)):
+        status = _run_pytest(run, name, arguments, before)
+        if status in _STOPPED or not run.is_untouched():
+            return False
+        after = journal.read(path)
+        crashed = [["result", test, FAILED, f"pytest died in it, with status {status}"] for test in after.running]
+        journal.append(path, *crashed, ["checked"])
+        if crashed and journal.read(path).having(FAILED) != before.having(FAILED):
+            continue
+        is_explained = status == pytest.ExitCode.TESTS_FAILED and journal.read(path).having(FAILED)
+        if status not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED) and not is_explained:
+            journal.append(path, ["result", "pytest itself", FAILED, f"it ended with status {status}"], ["checked"])
+        journal.append(path, ["ended"])
+        break
+    return True
+
+
+def _run_pytest(run: _Run, name: str, arguments: Sequence[str], before: Progress) -> int:
+    done = run.folder / f"{name}.done.json"
+    done.write_text(json.dumps([*before.having(PASSED), *before.having(FAILED)]))
+    journal.append(run.journal_of(name), ["session"])
+    argv = [sys.executable, "-m", "pytest", "-p", "tests.tiers.journal_plugin", "--continue-on-collection-errors"]
+    argv += [f"--journal={run.journal_of(name)}", f"--leave-out={done}", f"--fingerprint={run.fingerprint}"]
+    environment = {key: value for key, value in os.environ.items() if key not in _SELECTING}
+    # pytest holds the lock too, because it outlives a `kill -9` of this process.
+    with subprocess.Popen([*argv, *arguments], cwd=run.root, env=environment, pass_fds=[run.lock]) as session:
+        try:
+            return session.wait()
+        except KeyboardInterrupt:
+            session.wait()  # It got the Ctrl-C too, and stops its servers.
+            raise
+
+
+def _outcomes(parts: Mapping[str, Progress]) -> list[durations.Outcome]:
+    return [
+        durations.Outcome(file_of(test), test.partition("::")[2], entry.tier, entry.seconds, entry.result)
+        for part in parts.values()
+        for test, entry in part.results.items()
+        if entry.tier
+    ]
+
+
+def _write_failures(file: Path, parts: Mapping[str, Progress]) -> None:
+    """Keep the tracebacks, because the output of an earlier session may be gone."""
+    texts = [f"==== {test}\n{part.results[test].why}\n" for part in parts.values() for test in part.having(FAILED)]
+    if texts:
+        file.write_text("\n".join(texts), errors="backslashreplace")
+        print(f"\nThe failures are in {file}")
