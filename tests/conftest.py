@@ -47,6 +47,23 @@ def no_drill_holds(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPat
         monkeypatch.setattr("flightmode.parts.drills.operations.hold_off_drills.send_hold", lambda *_: None)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    """Let each worker begin at another place of a folder, so that it finds the bytecode that the others wrote.
+
+    In the same order, all of them would compile each file at the same moment. The tests are sorted afterwards.
+    """
+    report = yield
+    worker = getattr(collector.config, "workerinput", None)
+    if worker and isinstance(collector, pytest.Directory):
+        count = worker["workercount"]
+        first = len(report.result) * (int(worker["workerid"].removeprefix("gw")) % count) // count
+        report.result = report.result[first:] + report.result[:first]
+    return report
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark each test with its tier, before `-m` selects.
@@ -55,6 +72,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """
     for item in items:
         file = file_of(item.nodeid)
+        if item.get_closest_marker("slow_but_first") and any(item.callspec.indices.values()):  # type: ignore[attr-defined]
+            item.add_marker("slow")
         marks = {mark.name for mark in item.iter_markers()}
         tier = tier_of(file, marks)
         item.add_marker(tier)
@@ -72,11 +91,20 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
         return (yield)
 
 
-def pytest_collection_finish() -> None:
-    """Keep the imported modules and the collected tests out of later garbage collections.
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keep the imported modules and the collected tests out of all garbage collections.
 
     A full collection of them stops all threads of a test for a third of a second, and much longer
     on a busy machine. Some deadlines in the code under test are only one second.
     """
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
+def pytest_collection_finish() -> None:
     gc.collect()
     gc.freeze()

@@ -11,7 +11,7 @@ import pytest
 
 from tests.tiers import __main__ as runner
 from tests.tiers import journal, verdict
-from tests.tiers.checkout import git, head
+from tests.tiers.checkout import git, head, imports_from
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 ROOT = Path(__file__).parents[2]
@@ -94,6 +94,7 @@ def test_it_continues_after_a_power_cut_and_a_failure_stays(suite: Suite) -> Non
     assert "assert not is_first" in (kept / "failures.txt").read_text()
 
 
+@pytest.mark.slow
 def test_results_count_only_for_their_commit(suite: Suite) -> None:
     suite.commit(a="pass")
     assert suite.run(PYTEST_ADDOPTS="-k nothing").endswith("PASSED: 1 passed, 0 failed, 0 skipped, 0 not run\n")
@@ -114,6 +115,32 @@ def test_an_edit_during_the_run_voids_what_ran_with_it(suite: Suite, arguments: 
     assert "The checkout has changed" in suite.run(*arguments)
     assert "PASSED: 2 passed" in suite.run(*arguments)
     assert suite.ran.count("a") == 2
+
+
+@pytest.mark.parametrize("option", ["--assume-unchanged", "--skip-worktree"])
+def test_an_edit_that_git_overlooks_is_refused(suite: Suite, option: str) -> None:
+    suite.commit(a="assert False")
+    git(suite.root, "update-index", option, "test_a.py")
+    (suite.root / "test_a.py").write_text("def test_it(): pass\n")
+    assert suite.run().endswith("hidden by git update-index: test_a.py\n")
+
+
+def test_a_package_of_another_checkout_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A copied checkout's virtual environment still points to the original."""
+    for name in ("original", "copy"):
+        (tmp_path / name / "flightmode").mkdir(parents=True)
+        (tmp_path / name / "flightmode" / "__init__.py").touch()
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "original"))
+    assert imports_from(tmp_path / "original", "flightmode")
+    monkeypatch.setattr(runner, "ROOT", tmp_path / "copy")
+    with pytest.raises(SystemExit, match="does not find flightmode"):
+        runner.main(["--all"])
+
+
+@pytest.mark.slow
+def test_the_environment_does_not_switch_off_assertions(suite: Suite) -> None:
+    suite.commit(a="exec('assert False')")
+    assert "FAILED: 0 passed, 1 failed" in suite.run(PYTHONOPTIMIZE="1")
 
 
 def test_a_skipped_test_leaves_the_verdict_open_until_it_has_run(suite: Suite) -> None:

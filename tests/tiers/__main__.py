@@ -4,6 +4,7 @@ import argparse
 import os
 import subprocess
 import sys
+import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -12,9 +13,10 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from bench.scratch import in_memory
 from flightmode.signals import reset_signals
 from tests.tiers import durations, resumable, rotation
-from tests.tiers.checkout import git
+from tests.tiers.checkout import git, imports_from
 from tests.tiers.marks import EXTENDED, PARALLEL, STORY, unit_of
 
 ROOT = Path(__file__).parents[2]
@@ -35,11 +37,13 @@ class Part:
     """It fails if all tests of a file are skipped."""
     is_filler: bool = False
     """It runs at the lowest priority beside the part before it, which leaves a core unused."""
+    is_in_memory: bool = False
+    """Its temporary files are in memory, if there is room."""
 
 
 _SIDE_BY_SIDE = (f"--numprocesses={_WORKERS}", "--dist=loadfile", "--no-loadscope-reorder")
 CORE_PARTS = (
-    Part("core", ("-m", "core and not alone", "--ignore=tests/house", *_SIDE_BY_SIDE)),
+    Part("core", ("-m", "core and not alone", "--ignore=tests/house", *_SIDE_BY_SIDE), is_in_memory=True),
     Part("cluster", ("-m", "core and alone", "tests/integration/test_end_to_end.py")),
     Part("house", ("-m", "core", "tests/house"), is_filler=True),
 )
@@ -69,6 +73,8 @@ def main(argv: Sequence[str]) -> int:
     if wanted.all:
         if for_pytest:
             parser.error(f"--all judges a commit by every test, and takes no options for pytest: {for_pytest[0]}")
+        if not imports_from(ROOT, "flightmode"):
+            sys.exit(f"Python does not find flightmode in {ROOT}. Unset PYTHONPATH, or run ./dev clean --all.")
         every = {part.name: part.arguments for part in CORE_PARTS + EXTENDED_PARTS + STORY_PARTS}
         return resumable.run_all(every, ROOT, REPORTS, record=wanted.record)
     parts = slice_of(wanted.slice) if wanted.slice else wanted.parts or CORE_PARTS
@@ -153,13 +159,24 @@ def _runs(parts: Sequence[Part], for_pytest: Sequence[str], reports: Path) -> It
         with ThreadPoolExecutor() as pool:
             quiet = partial(subprocess.run, cwd=ROOT, capture_output=True, text=True)
             beside = None if filler is None else pool.submit(quiet, command(filler))
-            ended = subprocess.run(command(part), cwd=ROOT, check=False).returncode
+            ended = _run_in_memory(command(part)) if part.is_in_memory else subprocess.call(command(part), cwd=ROOT)
             yield part, ended, time.monotonic() - began_s
         if filler is not None and beside is not None:
             print(beside.result().stdout + beside.result().stderr, end="")
             yield filler, beside.result().returncode, time.monotonic() - began_s
         if ended == _INTERRUPTED:
             return
+
+
+def _run_in_memory(argv: Sequence[str]) -> int:
+    """Run pytest with its temporary files in memory, where `fsync` is free. Tests also start programs there."""
+    memory = in_memory()
+    if memory is None or os.statvfs(memory).f_flag & os.ST_NOEXEC:
+        return subprocess.call(argv, cwd=ROOT)
+    with tempfile.TemporaryDirectory(prefix="fm-", dir=memory, ignore_cleanup_errors=True) as room:
+        Path(room).chmod(0o1777)
+        # pytest's own choice would make the paths too long for Unix sockets.
+        return subprocess.call([*argv, f"--basetemp={room}/pytest"], cwd=ROOT, env=os.environ | {"TMPDIR": room})
 
 
 def _skipped_files(found: Sequence[durations.Outcome]) -> list[str]:

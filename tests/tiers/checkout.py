@@ -21,8 +21,16 @@ def head(root: Path) -> str:
 
 
 def uncommitted(root: Path) -> list[str]:
-    """The changed files, and the new ones that git does not ignore."""
-    return git(root, "status", "--porcelain", "--untracked-files=normal")
+    """The changed files, the new ones that git does not ignore, and those whose changes git was told to overlook."""
+    overlooked = [f"hidden by git update-index: {line[2:]}" for line in git(root, "ls-files", "-v") if line[0] != "H"]
+    return git(root, "status", "--porcelain", "--untracked-files=normal") + overlooked
+
+
+def imports_from(root: Path, package: str) -> bool:
+    """Whether a program that a test starts finds the package in this checkout. pytest itself always does."""
+    argv = [sys.executable, "-P", "-c", f"import {package}; print({package}.__file__)"]
+    found = subprocess.run(argv, cwd=root, capture_output=True, text=True, check=False).stdout.strip()
+    return Path(found).resolve() == (root / package / "__init__.py").resolve()
 
 
 def fingerprint(root: Path) -> str:

@@ -18,8 +18,8 @@ from tests.tiers.marks import file_of
 
 _STOPPED = (pytest.ExitCode.INTERRUPTED, -signal.SIGINT, -signal.SIGTERM, -signal.SIGHUP, -signal.SIGKILL)
 """Somebody stopped pytest, or the machine shuts down. Any other sudden end is the running test's fault."""
-_SELECTING = ("PYTEST_ADDOPTS", rotation.VARIABLE)
-"""These variables would change which tests run."""
+_SELECTING = ("PYTEST_ADDOPTS", "PYTEST_PLUGINS", "PYTHONOPTIMIZE", rotation.VARIABLE)
+"""These variables would change which tests run, or drop the assertions in their helpers."""
 
 
 @dataclass(frozen=True, slots=True)

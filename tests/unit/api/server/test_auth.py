@@ -1,10 +1,12 @@
 """The callers that each endpoint admits, and what it does with a malformed body."""
 
 from dataclasses import replace
+from functools import cache, partial
 
 import pytest
 from starlette.types import ASGIApp
 
+from flightmode.api.openapi import build_openapi_document
 from flightmode.api.server.auth import AccessControl
 from flightmode.pki.metrics_token import derive_metrics_token
 from flightmode.store import keys
@@ -53,6 +55,13 @@ WITNESS = {
 VERDICTS = ("/primary", "/replica", "/health")
 BALANCER = {f"GET {each}" for each in (*VERDICTS, "/acknowledge/{link}")}
 BALANCER |= {"POST /acknowledge/{link}"}
+_openapi_document = cache(partial(build_openapi_document, ENDPOINTS))
+
+
+@pytest.fixture(autouse=True)
+def _openapi_is_built_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It takes longer than all other answers of an app together."""
+    monkeypatch.setattr("flightmode.api.app.build_openapi_document", lambda _, version: _openapi_document(version))
 
 
 def node(*, has_public_status: bool = True) -> ASGIApp:
