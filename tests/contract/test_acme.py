@@ -105,6 +105,7 @@ def call(pebble: Pebble, domains: tuple[str, ...], verb: str, *arguments: str) -
 # ------------------------------------------------------------------------- pebble
 
 
+@pytest.mark.slow
 async def test_another_process_fetches_the_same_certificate_again(pebble: Pebble) -> None:
     url, key, wall_s = call(pebble, (SHOP, WWW), "place", KEY)["result"]
     assert pebble.issued() == 0

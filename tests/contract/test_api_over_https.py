@@ -162,6 +162,7 @@ async def is_answered(url: str, tls: Path) -> bool:
         return False
 
 
+@pytest.mark.slow
 async def test_a_crowd_that_asks_nothing_keeps_nobody_out(url: str, tls: Path) -> None:
     port = int(url.rpartition(":")[2])
     # Connect all at once, so that an evicted connection is still open when the next ones arrive.

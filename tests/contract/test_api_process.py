@@ -109,6 +109,7 @@ def frozen(process: psutil.Process) -> Iterator[None]:
         process.resume()
 
 
+@pytest.mark.slow
 async def test_it_shows_the_last_look_and_every_decision_of_weight(tmp_path: Path) -> None:
     async with agent(tmp_path) as node:
         node.look("one")
@@ -120,6 +121,7 @@ async def test_it_shows_the_last_look_and_every_decision_of_weight(tmp_path: Pat
         assert [tale["rule"] for tale in tales] == ["one", "two", "three"]
 
 
+@pytest.mark.slow
 async def test_one_that_dies_is_started_again_and_knows_what_was_told_before(
     tmp_path: Path,
 ) -> None:
@@ -154,6 +156,7 @@ async def test_one_that_was_loaded_before_answers_at_once(tmp_path: Path) -> Non
         assert [each.pid for each in children()] == [process.pid]
 
 
+@pytest.mark.slow
 async def test_one_that_was_loaded_and_is_not_needed_ends(tmp_path: Path) -> None:
     config = parse_config(render_sample_config({"cluster": {"name": "main"}, "nodes": nodes_at(8008)}))
     answering = ApiSupervisor(ApiSetup(config, "ams"))

@@ -341,6 +341,7 @@ def test_what_is_asked_for_goes_past_a_first_node_whose_host_is_off(
     assert "requested (" in ran.out
 
 
+@pytest.mark.slow
 def test_where_nobody_answers_the_hint_leads_to_the_machine(shell: Shell, deaf: int) -> None:
     let_be_off(shell.nodes, "fra", deaf)
     ran = shell("status", "--node", "fra", "--json")
@@ -437,6 +438,7 @@ def test_a_pause_says_until_when(shell: Shell, nodes: Nodes) -> None:
     assert re.fullmatch(r"no failover and no fencing until [\d: -]+\n", ran.out)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("words", "kind", "node"),
     [

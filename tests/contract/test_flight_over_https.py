@@ -49,6 +49,7 @@ RISKY = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.slow_but_first
 @RISKY
 def test_nothing_risky_begins_while_the_owner_flies(
     nodes: Nodes, capsys: pytest.CaptureFixture[str], words: list[str]
@@ -74,6 +75,7 @@ def silence_etcd(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nodes.memory, "snapshot", no_answer)
 
 
+@pytest.mark.slow_but_first
 @RISKY
 def test_nothing_risky_begins_while_nobody_can_say_whether_the_owner_flies(
     nodes: Nodes,
@@ -237,6 +239,7 @@ def test_the_certificate_of_a_proxy_has_to_last_beyond_the_landing(
         assert ("web's proxy expires in" in str(told)) is not lasts
 
 
+@pytest.mark.slow
 def test_status_names_the_stewards_that_could_call_nobody(nodes: Nodes, capsys: pytest.CaptureFixture[str]) -> None:
     shell = Shell(nodes, capsys)
     assert "mute" not in shell("status", "--json").json, "without people nobody is called"

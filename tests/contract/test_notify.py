@@ -142,6 +142,7 @@ async def test_telegram_reads_all_pages_and_only_its_own_chat() -> None:
         await telegram.close()
 
 
+@pytest.mark.slow
 async def test_apprise_delivers_to_any_other_address() -> None:
     provider = NtfyServer()
     got: list[dict[str, str]] = []

@@ -189,6 +189,7 @@ async def test_a_node_proves_the_storage_with_its_own_secrets(scene: Scene) -> N
             await prove(scene.config)
 
 
+@pytest.mark.slow
 async def test_an_empty_repository_has_nothing_and_says_so(scene: Scene) -> None:
     assert (await scene.archive.read_contents()).usable_backups == ()
     assert await scene.archive.list_segments() == {}
@@ -204,6 +205,7 @@ async def test_pgbackrest_reads_what_was_written_without_it(scene: Scene) -> Non
     assert await scene.archive.read_lineage() == lineage
 
 
+@pytest.mark.slow
 async def test_the_storage_is_tried_out_and_nothing_is_left_there(scene: Scene) -> None:
     assert (await scene.archive.check_read_write()).deletes
     if scene.config.place.kind is BackupStorageKind.DIRECTORY:
@@ -228,6 +230,7 @@ async def test_whether_a_bucket_keeps_versions_is_asked(scene: Scene) -> None:
             storage.keep_versions(False)
 
 
+@pytest.mark.slow
 async def test_a_segment_that_was_pushed_is_listed(scene: Scene) -> None:
     assert not scene.archive.prepared
     await scene.archive.prepare()
@@ -243,6 +246,7 @@ async def test_a_segment_that_was_pushed_is_listed(scene: Scene) -> None:
     assert name not in await scene.archive.list_segments("00000009" + name[8:16])
 
 
+@pytest.mark.slow
 async def test_a_stored_segment_can_be_fetched_also_while_the_server_is_down(scene: Scene) -> None:
     await scene.archive.prepare()
     name = await scene.switched()
@@ -279,6 +283,7 @@ async def test_another_content_under_a_known_name_is_refused(scene: Scene) -> No
     assert await scene.archive.list_segments() == before
 
 
+@pytest.mark.slow
 async def test_histories_and_the_newest_lineage_are_read_back(scene: Scene) -> None:
     await scene.archive.prepare()
     await scene.archive.push_segment(scene.primary.config.data_dir / "pg_wal" / await scene.switched())
@@ -438,6 +443,7 @@ async def test_a_storage_that_hangs_and_one_that_refuses_are_told_apart(scene: S
         await PgBackRest(replace(scene.config, place=no_bucket)).prepare()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(knows_sftp(), reason="this pgBackRest knows SFTP")
 @pytest.mark.parametrize("scene", ["directory"], indirect=True)
 async def test_a_pgbackrest_without_sftp_is_told_apart_from_a_server_that_is_away(

@@ -50,6 +50,13 @@ def test_each_collected_test_is_in_exactly_one_tier(request: pytest.FixtureReque
         assert len({mark.name for mark in item.iter_markers()} & set(TIERS)) == 1, item.nodeid
 
 
+@pytest.mark.slow_but_first
+@pytest.mark.parametrize("outer", [0, 1])
+@pytest.mark.parametrize("inner", [0, 1])
+def test_of_costly_cases_only_the_first_is_core(request: pytest.FixtureRequest, outer: int, inner: int) -> None:
+    assert request.node.get_closest_marker(EXTENDED if outer or inner else CORE)
+
+
 def test_only_the_end_to_end_test_is_marked_alone() -> None:
     """The runner names that file, so another test with the mark would never run."""
     files = (ROOT / "tests").rglob("*.py")

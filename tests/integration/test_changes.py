@@ -38,6 +38,7 @@ def lines(answer: ChangesResult) -> list[list[str]]:
     ]
 
 
+@pytest.mark.slow
 async def test_rows_are_counted_and_tables_are_named_also_after_they_are_gone(
     machine: Machine,
 ) -> None:

@@ -42,6 +42,7 @@ def test_both_pages_show_the_same_settings() -> None:
     assert read_settings("cache.md").removeprefix("import os\n") in read_settings("django.md")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hangs", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_a_cached_view_answers_whatever_happens_to_the_cache(hangs: bool) -> None:
     with (

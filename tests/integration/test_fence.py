@@ -518,6 +518,7 @@ async def test_at_the_deadline_orphans_of_a_dead_postmaster_are_killed_too(node:
     assert deadline_s <= gone_s < deadline_s + 0.3
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("linked", [False, True])
 async def test_a_postgres_of_nobody_in_the_same_directory_blocks_a_start(node: Node, linked: bool) -> None:
     if linked:

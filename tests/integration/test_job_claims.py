@@ -137,6 +137,7 @@ async def _upkeep(database: JobsDatabase) -> None:
     assert (again.since_wall_s > first.since_wall_s, again.runs) == (True, first.runs)
 
 
+@pytest.mark.slow
 async def test_no_job_is_missed_before_the_first_release(machine: Machine) -> None:
     job = replace(JOB, schedule="* * * * *")
     _, database = await with_jobs(machine, job)

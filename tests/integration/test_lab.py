@@ -239,6 +239,7 @@ def abandon(make: type[LoopbackLab], how: str) -> tuple[Path, int]:
     return Path(scratch), int(pid)
 
 
+@pytest.mark.slow
 @labs
 def test_a_sweep_removes_what_a_killed_run_left(make: type[LoopbackLab]) -> None:
     scratch, pid = abandon(make, "left")

@@ -14,6 +14,7 @@ from tests.wait import until
 pytestmark = pytest.mark.integration
 
 
+@pytest.mark.slow
 async def test_the_connection_of_who_takes_over_lasts(machine: Machine) -> None:
     ams = await machine.primary()
     fra = await machine.standby("fra", of=ams)

@@ -62,6 +62,7 @@ async def until_kept(node: Node, leader: str = "ams") -> None:
     await until(lambda: kept(node, leader), "the slot is kept")
 
 
+@pytest.mark.slow
 async def test_a_consumer_goes_on_where_it_was_after_a_failover(machine: Machine) -> None:
     ams, fra = await pair(machine)
     await until_kept(fra)
@@ -163,6 +164,7 @@ async def test_a_copy_that_is_ahead_of_its_consumer_does_not_survive(machine: Ma
     assert await fra.sql(everything) == [(slot.name,) for slot in left]
 
 
+@pytest.mark.slow
 async def test_a_forced_promotion_drops_a_copy_beyond_the_end_of_its_wal(machine: Machine) -> None:
     """Otherwise the consumer would miss the new leader's first commits."""
     ams, fra = await pair(machine)

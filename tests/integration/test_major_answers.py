@@ -70,6 +70,7 @@ async def open_shop(machine: Machine, schema: str) -> Node:
     return ams
 
 
+@pytest.mark.slow
 async def test_only_marked_indexes_are_rebuilt_and_with_their_owners_settings() -> None:
     async with Machine("15") as machine:
         ams = await open_shop(machine, STREETS)

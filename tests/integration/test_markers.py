@@ -171,6 +171,7 @@ CREATE OR REPLACE FUNCTION shift(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
 """
 
 
+@pytest.mark.slow
 async def test_the_owners_login_finds_an_index_that_lacks_rows(machine: Machine) -> None:
     node = await machine.primary(parameters=ALONE)
     await node.sql(STALE)
@@ -207,6 +208,7 @@ SET ROLE NONE; REVOKE CREATE ON SCHEMA shared FROM app
 """
 
 
+@pytest.mark.slow
 async def test_code_of_a_role_that_may_no_longer_create_stops_an_update(machine: Machine) -> None:
     node = await machine.primary()
     await node.sql(LEFT_BEHIND)
@@ -326,6 +328,7 @@ CREATE TABLE keyed (m mood CONSTRAINT converted REFERENCES plain, small int2 REF
 """
 
 
+@pytest.mark.slow
 async def test_what_pg_upgrade_could_reach_by_a_detour_is_refused(machine: Machine) -> None:
     node = await machine.primary()
     async with open_short_session(node.config) as link:
@@ -364,6 +367,7 @@ async def test_the_application_holds_up_neither_the_stand_in_nor_its_password(
     await (await psycopg.AsyncConnection.connect(node.client(), password="new")).close()
 
 
+@pytest.mark.slow
 async def test_code_that_is_not_committed_yet_stops_an_extension(machine: Machine) -> None:
     node = await machine.primary()
     await node.sql("GRANT CREATE ON SCHEMA public TO app")

@@ -48,6 +48,7 @@ async def restart(node: Node, of: Node | None = None) -> None:
     await node.start(PostgresRole.PRIMARY if of is None else PostgresRole.STANDBY, of)
 
 
+@pytest.mark.slow
 async def test_origins_wait_until_every_reader_of_the_wal_runs_with_room(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -90,6 +91,7 @@ async def test_origins_wait_until_every_reader_of_the_wal_runs_with_room(
     assert await keeper(fra, "ams").ensure_origins() == ("this node's PostgreSQL is not promoted yet",)
 
 
+@pytest.mark.slow
 async def test_every_database_but_the_templates_gets_the_functions_once(machine: Machine) -> None:
     ams = await machine.primary(peers=())
     keep, shop = keeper(ams), shop_on(ams)
@@ -120,6 +122,7 @@ async def test_every_database_but_the_templates_gets_the_functions_once(machine:
     await shop.psql(*uses, database="later")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_older", [False, pytest.param(True, marks=pytest.mark.slow)])
 async def test_default_privileges_leave_no_trace_of_the_functions_in_a_dump(machine: Machine, is_older: bool) -> None:
     ams = await machine.primary(peers=())
@@ -146,6 +149,7 @@ async def test_default_privileges_leave_no_trace_of_the_functions_in_a_dump(mach
     )
 
 
+@pytest.mark.slow
 async def test_the_room_does_not_grow_while_new_settings_are_rejected(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.server.close()

@@ -88,6 +88,7 @@ async def test_a_segment_with_a_change_is_padded_and_the_next_one_rests(flavour:
         assert await ending_after(1) is None
 
 
+@pytest.mark.slow
 async def test_nothing_is_padded_while_the_database_postgres_takes_no_logins() -> None:
     """A connection that stays in template1 would make CREATE DATABASE fail."""
     need("15")

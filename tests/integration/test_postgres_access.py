@@ -41,6 +41,7 @@ async def test_a_rule_that_postgres_does_not_take_is_told_and_shuts_nobody_out(
     await again.close()
 
 
+@pytest.mark.slow
 async def test_it_starts_again_with_the_rules_of_before(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.stop()
@@ -53,6 +54,7 @@ async def test_it_starts_again_with_the_rules_of_before(machine: Machine) -> Non
     await _enters(ams)
 
 
+@pytest.mark.slow
 async def test_rules_that_were_edited_while_it_was_down_are_taken_up(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.stop()
@@ -75,6 +77,7 @@ async def test_behind_a_rule_that_can_not_be_heeded_nobody_is_let_in(machine: Ma
         await _enters(ams)
 
 
+@pytest.mark.slow
 async def test_a_new_node_is_let_in_also_while_clients_are_not(machine: Machine) -> None:
     """Clients may be kept out until the new node has every acknowledged commit."""
     ams = await machine.primary()

@@ -59,6 +59,7 @@ async def test_a_standby_whose_wal_is_gone_tells_that_it_starves(machine: Machin
     await anew.close()
 
 
+@pytest.mark.slow
 async def test_a_copy_that_would_not_fit_is_not_begun(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     """The old data stays beside the copy, and a copy that fills the disk is retried endlessly."""
     ams = await machine.primary()

@@ -87,6 +87,7 @@ async def test_a_copy_streams_from_its_primary(machine: Machine) -> None:
     assert (slot.active, slot.wal_status) == (True, "reserved")
 
 
+@pytest.mark.slow
 async def test_connections_between_the_nodes_are_encrypted(machine: Machine) -> None:
     if not machine.flavour.tls:
         pytest.skip("the tests run this version without TLS")
@@ -95,6 +96,7 @@ async def test_connections_between_the_nodes_are_encrypted(machine: Machine) -> 
     assert await ams.sql("SELECT DISTINCT ssl FROM pg_stat_ssl JOIN pg_stat_replication USING (pid)") == [(True,)]
 
 
+@pytest.mark.slow
 async def test_a_cut_off_copy_can_be_begun_again(machine: Machine) -> None:
     ams = await machine.primary()
     # At this rate the copy takes over twenty seconds, so it can't finish before it is cancelled.
@@ -129,6 +131,7 @@ async def test_a_copy_keeps_what_stood_there(machine: Machine) -> None:
     await follows_again(fra, ams)
 
 
+@pytest.mark.slow
 async def test_a_copy_of_nobody_fails_and_leaves_what_was_there(machine: Machine) -> None:
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
@@ -196,6 +199,7 @@ async def test_the_proof_is_of_these_names_only(machine: Machine) -> None:
     assert seen.sync_since is None
 
 
+@pytest.mark.slow
 async def test_an_old_proof_says_nothing_when_the_same_names_are_set_again(
     machine: Machine,
 ) -> None:
@@ -262,6 +266,7 @@ async def test_detach_leaves_no_receiver(machine: Machine) -> None:
     await caught_up(fra, ams)
 
 
+@pytest.mark.slow
 async def test_a_promoted_standby_tells_its_new_timeline_at_once(machine: Machine) -> None:
     ams = await machine.primary()
     await table(ams)
@@ -350,6 +355,7 @@ async def test_a_killed_primary_that_went_its_own_way_is_rewound(machine: Machin
     assert await rows(ams) == [1, 2]
 
 
+@pytest.mark.slow
 async def test_a_rewind_waits_for_the_source_to_tell_its_timeline(machine: Machine) -> None:
     ams = await machine.primary()
     await table(ams)
@@ -444,6 +450,7 @@ async def test_a_planned_stop_leaves_less_than_the_standby_received(machine: Mac
     assert seen.position <= after.history.ancestors[0].end
 
 
+@pytest.mark.slow
 async def test_a_standby_that_missed_the_end_is_not_beyond_it(machine: Machine) -> None:
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
@@ -453,6 +460,7 @@ async def test_a_standby_that_missed_the_end_is_not_beyond_it(machine: Machine) 
     assert (await fra.observe()).position <= stopped.position
 
 
+@pytest.mark.slow
 async def test_after_a_clean_switchover_the_old_primary_needs_no_rewind(machine: Machine) -> None:
     ams = await machine.primary()
     await table(ams)
@@ -470,6 +478,7 @@ async def test_after_a_clean_switchover_the_old_primary_needs_no_rewind(machine:
     assert seen.data.timeline == 2
 
 
+@pytest.mark.slow
 async def test_a_stopped_standby_tells_how_far_it_was_and_goes_on(machine: Machine) -> None:
     ams = await machine.primary()
     await table(ams)

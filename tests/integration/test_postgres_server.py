@@ -50,6 +50,7 @@ async def test_a_new_server_is_made_started_and_prepared(machine: Machine) -> No
     assert await ams.sql("SHOW max_wal_size") == [("1GB",)]
 
 
+@pytest.mark.slow
 async def test_a_second_initdb_touches_nothing(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.stop()
@@ -58,6 +59,7 @@ async def test_a_second_initdb_touches_nothing(machine: Machine) -> None:
     assert (await ams.start(PostgresRole.PRIMARY)).run is PostgresRunState.PRIMARY
 
 
+@pytest.mark.slow
 async def test_prepare_can_be_repeated_and_drops_slots_of_former_members(machine: Machine) -> None:
     """Other people's slots stay, because a host that streams a backup may be away for a while."""
     ams = await machine.primary()
@@ -85,6 +87,7 @@ async def test_prepare_does_not_wait_for_a_users_open_transaction(machine: Machi
     assert (await ams.observe()).prepared
 
 
+@pytest.mark.slow
 async def test_a_planned_stop_waits_for_transactions_that_are_under_way(machine: Machine) -> None:
     ams = await machine.primary()
     # Without clients, it returns at once.
@@ -122,6 +125,7 @@ async def test_a_transaction_that_does_not_end_is_not_waited_for_longer(machine:
     await user.close()
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("autocommit", [False, True])
 async def test_a_commit_that_waits_for_the_standby_is_waited_for_longer(
     machine: Machine, autocommit: bool, monkeypatch: pytest.MonkeyPatch
@@ -260,6 +264,7 @@ async def test_a_role_app_that_was_there_keeps_its_password(machine: Machine) ->
     assert await ams.sql(query) == before
 
 
+@pytest.mark.slow
 async def test_a_new_password_is_in_force_after_prepare(machine: Machine) -> None:
     ams = await machine.primary()
     for name in ("app", "replication"):
@@ -276,6 +281,7 @@ async def test_a_new_password_is_in_force_after_prepare(machine: Machine) -> Non
 # ------------------------------------------------------------------------- settings
 
 
+@pytest.mark.slow
 async def test_alter_system_does_not_outlive_a_start(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.sql("ALTER SYSTEM SET synchronous_standby_names = '*'")
@@ -309,6 +315,7 @@ async def test_a_standby_can_be_detached_and_promoted_whatever_alter_system_has_
     assert await fra.sql("SHOW work_mem") == [("9MB",)], "the user's other settings stay"
 
 
+@pytest.mark.slow
 async def test_alter_system_can_not_lead_a_standby_elsewhere(machine: Machine) -> None:
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
@@ -320,6 +327,7 @@ async def test_alter_system_can_not_lead_a_standby_elsewhere(machine: Machine) -
     await fra.until("it follows again", lambda seen: seen.following == "ams")
 
 
+@pytest.mark.slow
 async def test_what_waits_for_a_restart_is_told(machine: Machine) -> None:
     ams = await machine.primary()
     assert (await ams.observe()).pending_restart == ()
@@ -341,6 +349,7 @@ async def test_what_waits_for_a_restart_grows_or_shrinks(machine: Machine) -> No
     assert found == {"max_connections": -1, "max_worker_processes": 1}
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("admit", [False, True])
 async def test_new_rules_of_access_are_read_and_let_in_nobody_too_early(machine: Machine, admit: bool) -> None:
     ams = await machine.primary()
@@ -355,6 +364,7 @@ async def test_new_rules_of_access_are_read_and_let_in_nobody_too_early(machine:
     assert (rule in text) is admit
 
 
+@pytest.mark.slow
 async def test_a_role_that_lowers_synchronous_commit_is_told(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.sql("ALTER ROLE app SET synchronous_commit = off")
@@ -379,6 +389,7 @@ async def test_alter_system_that_lowers_synchronous_commit_is_told_then_undone(
     assert await ams.sql("SHOW synchronous_commit") == [("on",)]
 
 
+@pytest.mark.slow
 async def test_alter_system_against_what_safety_rests_on_is_told_then_undone(
     machine: Machine,
 ) -> None:
@@ -407,6 +418,7 @@ async def test_alter_system_against_what_safety_rests_on_is_told_then_undone(
     assert (await ams.start(PostgresRole.PRIMARY)).stray_settings == ()
 
 
+@pytest.mark.slow
 async def test_locales_that_are_other_than_the_databases_are_told(machine: Machine) -> None:
     """This happens on a standby whose machine lacks a locale, or runs another OS release."""
     ams = await machine.primary()
@@ -484,6 +496,7 @@ def with_parameters(node: Node, *more: tuple[str, str]) -> PostgresServer:
     return PostgresServer(replace(node.config, parameters=(*node.config.parameters, *more)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("wrong", "word"), [(MISSPELT, "work_mems"), (UNREADABLE, "9XB")])
 async def test_a_setting_that_postgres_does_not_take_is_told_and_keeps_nothing_else_from_it(
     machine: Machine, wrong: tuple[tuple[str, str], ...], word: str
@@ -542,6 +555,7 @@ async def test_a_setting_that_was_taken_out_and_waits_for_a_restart_is_no_error(
     assert (seen.refused_settings, seen.pending_restart) == ((), ("max_files_per_process",))
 
 
+@pytest.mark.slow
 async def test_a_server_starts_with_the_settings_of_before_rather_than_not_at_all(
     machine: Machine,
 ) -> None:

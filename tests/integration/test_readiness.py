@@ -15,6 +15,7 @@ from tests.integration.postgres_server import HOST, Machine
 pytestmark = pytest.mark.integration
 
 
+@pytest.mark.slow
 async def test_a_standby_tells_what_it_lacks_and_what_it_has_otherwise(machine: Machine) -> None:
     ams = await machine.primary()
     ((libdir,),) = await ams.sql("SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'")

@@ -92,6 +92,7 @@ async def fifteen() -> AsyncIterator[Machine]:
         yield made
 
 
+@pytest.mark.slow
 async def test_it_goes_on_with_its_own_data(fifteen: Machine) -> None:
     ams, fra = await left_behind(fifteen)
     (fra.config.data_dir / "mark").write_text("its own")

@@ -109,6 +109,7 @@ async def _check_policies(case: Case) -> None:
     assert await case.sql("SELECT count(*) FROM pg_class WHERE relrowsecurity") == ["2"]
 
 
+@pytest.mark.slow
 async def test_users_code_has_its_owners_settings_and_rights(machine: Machine) -> None:
     case = await _open_owners(machine)
     await _check_inlined_functions(case)

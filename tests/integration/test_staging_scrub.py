@@ -40,6 +40,7 @@ ACCEPTED = (
 )
 
 
+@pytest.mark.slow
 async def test_a_file_is_refused_unless_all_of_it_is_committed(machine: Machine) -> None:
     alone = (("autovacuum", "off"), ("max_prepared_transactions", "1"))
     node = await machine.primary(parameters=(*SMALL, *alone))
@@ -105,6 +106,7 @@ SET password_encryption = md5; ALTER USER Bank VALID UNTIL 'infinity' PASSWORD '
 """
 
 
+@pytest.mark.slow
 async def test_a_trigger_gives_no_role_a_right(machine: Machine) -> None:
     node = await machine.primary(parameters=(*SMALL, ("autovacuum", "off")))
     await node.sql(f"ALTER DATABASE template0 ALLOW_CONNECTIONS true; {STAMPED}")

@@ -33,6 +33,7 @@ BODIES = {
 EXPOSED = ["built", "counted", "domain", "named", "nested", "viewed"]
 
 
+@pytest.mark.slow
 async def test_a_call_in_a_string_counts_before_and_after_the_upgrade(machine: Machine) -> None:
     config = (await machine.primary()).config
     async with open_short_session(config) as link:

@@ -129,6 +129,7 @@ ALTER DATABASE postgres SET extra_float_digits = -3;
 """
 
 
+@pytest.mark.slow
 async def test_the_database_is_the_same_again_after_each_kind_of_drop(pair: Pair) -> None:
     await pair.had(SHOP)
     before = await pair.dump()
@@ -173,6 +174,7 @@ GRANT SELECT ON of_temp TO clerk; CREATE VIEW above AS TABLE of_temp;
 """
 
 
+@pytest.mark.slow
 async def test_what_does_not_fit_is_left_out_and_its_sql_adds_it(pair: Pair) -> None:
     await pair.had(LEFT_OUT)
     await pair.sql(f"""
@@ -222,6 +224,7 @@ INSERT INTO orders SELECT FROM generate_series(1, 3);
 """
 
 
+@pytest.mark.slow
 async def test_a_sequence_never_hands_out_an_id_that_is_still_in_use(pair: Pair) -> None:
     await pair.had(IDS)
     await pair.sql("""

@@ -80,6 +80,7 @@ class Case:
         assert [await self.rows(each.images.table.from_clause_name) for each in tables.changed] == before
 
 
+@pytest.mark.slow
 async def test_rows_go_back_exactly_or_nothing_changes(machine: Machine) -> None:
     case = Case(UndoDatabase((await machine.primary()).config, "postgres"))
     await _later_changes(case)

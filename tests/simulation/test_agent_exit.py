@@ -18,10 +18,12 @@ def fenced(kind: str, at_s: float) -> bool:
     return bool(ended)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("late_s", AFTER_A_RENEWAL_S)
 def test_the_next_agent_finds_a_permission_that_holds(late_s: float) -> None:
     assert not fenced("end agent", AT_S + late_s)
 
 
+@pytest.mark.slow
 def test_one_that_is_killed_leaves_what_is_left_of_it() -> None:
     assert any(fenced("kill agent", AT_S + late_s) for late_s in AFTER_A_RENEWAL_S)

@@ -52,6 +52,7 @@ def test_a_store_that_answers_no_commit_in_time_and_carries_each_out_fences_nobo
     assert gap_s(result, AT_S) < 1.0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("node", ["ams", "fra"])
 def test_a_restart_in_a_pause_ends_before_it(node: str) -> None:
     result = play(
@@ -63,6 +64,7 @@ def test_a_restart_in_a_pause_ends_before_it(node: str) -> None:
     assert gap_s(result, AT_S) < 2.0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("later_s", [0.1, 0.3, 0.5])
 def test_a_pause_in_the_middle_of_a_switchover_keeps_nobody_down(later_s: float) -> None:
     result = play(
@@ -73,6 +75,7 @@ def test_a_pause_in_the_middle_of_a_switchover_keeps_nobody_down(later_s: float)
     assert gap_s(result, AT_S) < 2.0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("later_s", [0.0, 0.01, 0.04])
 def test_a_pause_in_the_middle_of_a_failover_lets_it_end(later_s: float) -> None:
     result = play(
@@ -84,6 +87,7 @@ def test_a_pause_in_the_middle_of_a_failover_lets_it_end(later_s: float) -> None
     assert gap_s(result, AT_S) < 2.0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("later_s", [0.05, 0.6])
 def test_a_disk_that_stalls_in_a_restart_leaves_the_lead_to_the_standby(later_s: float) -> None:
     result = play(
@@ -111,6 +115,7 @@ def test_who_is_forced_to_lead_and_would_lose_nothing_does_so_at_once() -> None:
     assert gap_s(result, AT_S) < 20.0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("harm", ["hang fence", "kill agent"])
 def test_of_two_standbys_the_one_that_can_take_over_is_counted_on(harm: str) -> None:
     result = play(
@@ -123,6 +128,7 @@ def test_of_two_standbys_the_one_that_can_take_over_is_counted_on(harm: str) -> 
     assert gap_s(result, AT_S) < 6.0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("harm", ["hang agent", "kill agent"])
 def test_no_switchover_begins_to_a_node_whose_agent_is_dead(harm: str) -> None:
     result = play(Fault(AT_S, harm, "fra", 40.0), Fault(AT_S + 5.0, "ask", other="switchover"), lasts_s=60.0)
@@ -130,6 +136,7 @@ def test_no_switchover_begins_to_a_node_whose_agent_is_dead(harm: str) -> None:
     assert gap_s(result, AT_S) < 1.0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("lasts_s", [0.3, 0.45])
 @pytest.mark.parametrize("apart_s", [0.55, 0.75])
 def test_a_leader_that_stands_still_again_and_again_renews_and_is_not_fenced(lasts_s: float, apart_s: float) -> None:

@@ -8,6 +8,7 @@ from simulator.run import Plan, run
 from tests.simulation.stories import AT_S, story
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("seed", [3, 4, 5, 6])
 def test_what_only_a_restarted_primary_has_is_shown_to_nobody(seed: int) -> None:
     """After the third crash the primary restarts in place, while the link to the standby is slow.

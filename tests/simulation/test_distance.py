@@ -34,6 +34,7 @@ def test_the_longest_distance_and_lost_packets_are_no_failure() -> None:
     assert [state.mode for at_s, state in states(result) if at_s > 10.0] in ([], [CommitMode.SYNC])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "round_trips"),
     [

@@ -10,6 +10,7 @@ from simulator.history import BecamePrimary
 from tests.simulation.stories import AT_S, began_s, gap_s, leaders, play
 
 
+@pytest.mark.slow
 def test_a_postmaster_that_hangs_after_two_crashes_is_restarted_in_place() -> None:
     hangs_s = AT_S + 30.0
     result = play(
@@ -24,6 +25,7 @@ def test_a_postmaster_that_hangs_after_two_crashes_is_restarted_in_place() -> No
     assert again.at_s - hangs_s < 8.0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("after_s", [0.2, 2.6])
 def test_a_primary_that_hangs_and_has_lost_its_standby_is_restarted_in_place(
     after_s: float,
@@ -38,6 +40,7 @@ def test_a_primary_that_hangs_and_has_lost_its_standby_is_restarted_in_place(
     assert 15.0 < gap_s(result, AT_S) < 25.0
 
 
+@pytest.mark.slow
 def test_a_new_agent_finds_that_the_primary_hangs() -> None:
     """The agent has no open session, so it can't tell a hung postmaster from a starting one."""
     result = play(
@@ -50,6 +53,7 @@ def test_a_new_agent_finds_that_the_primary_hangs() -> None:
     assert 60.0 < gap_s(result, AT_S) < 75.0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("seed", range(4))
 def test_a_postmaster_that_its_disk_keeps_from_dying_is_replaced_all_the_same(seed: int) -> None:
     """A process blocked in a write, to its log for example, dies only when the disk responds."""
@@ -60,6 +64,7 @@ def test_a_postmaster_that_its_disk_keeps_from_dying_is_replaced_all_the_same(se
     assert began_s(result, 2) - stall.at_s < 8.0
 
 
+@pytest.mark.slow
 def test_a_recovery_that_takes_long_is_not_cut_short_for_nothing() -> None:
     """This holds after several crashes too.
 

@@ -9,6 +9,7 @@ from simulator.history import BecamePrimary, StateChanged
 from tests.simulation.stories import AT_S, began_s, fenced, gap_s, leaders, play, rules, states
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("member", ["wit", "fra"])
 def test_row_01_a_leader_of_etcd_whose_disk_stalls_holds_up_no_primary(member: str) -> None:
     """A stalled etcd member does not stay etcd's leader, so the primary's renewals continue."""
@@ -78,6 +79,7 @@ def test_row_20_writes_do_not_wait_for_the_primary_that_was_lost() -> None:
     assert gap_s(result, AT_S) < 4.0
 
 
+@pytest.mark.slow
 def test_row_25_a_primary_whose_disk_is_full_hands_over() -> None:
     """It must not crash and restart for as long as the disk is full."""
     result = play(Fault(AT_S, "fill disk", "ams", 30.0), lasts_s=80.0)
@@ -87,6 +89,7 @@ def test_row_25_a_primary_whose_disk_is_full_hands_over() -> None:
     assert len(died) == 1, "only the start of the cluster"
 
 
+@pytest.mark.slow
 def test_row_28_a_long_recovery_is_waited_for() -> None:
     """No other node could lead, so restarting the recovery would gain nothing."""
     result = play(
@@ -101,6 +104,7 @@ def test_row_28_a_long_recovery_is_waited_for() -> None:
     assert len(began) == 2
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("how", ["freeze", "suspend"])
 @pytest.mark.parametrize(("node", "within_s"), [("fra", 4.0), ("wit", 1.5)])
 def test_row_59_a_machine_beside_the_primary_that_stands_still_costs_a_moment(
@@ -112,6 +116,7 @@ def test_row_59_a_machine_beside_the_primary_that_stands_still_costs_a_moment(
     assert gap_s(result, AT_S) < within_s
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("node", ["ams", "fra", "wit"])
 def test_row_60_a_network_that_fails_by_and_by_promotes_nobody_falsely(node: str) -> None:
     result = play(Fault(AT_S, "slower link", node, 20.0, amount=1.0), lasts_s=60.0)

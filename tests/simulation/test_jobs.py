@@ -52,6 +52,7 @@ def test_reading_a_claim_back_would_not_be_enough(monkeypatch: pytest.MonkeyPatc
     assert any("a due time ran twice" in failover(seed)[1] for seed in range(300))
 
 
+@pytest.mark.slow
 def test_a_longer_lease_would_overlap_with_the_repeat(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(single_run_supervisor, "LEASE_S", 2 * LEASE_S)
     assert any("two runs overlap" in lost_machine(seed)[1] for seed in range(0, 60, 2))

@@ -17,6 +17,7 @@ def test_a_primary_renews_while_its_postgres_does_not_answer_an_act() -> None:
     assert fenced(result) == []
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("later_s", [0.0, 3.0, -1.0])
 @pytest.mark.parametrize("act", ["detach", "role", "lift", "promote"])
 def test_a_failover_outlives_a_lost_answer(act: str, later_s: float) -> None:
@@ -26,6 +27,7 @@ def test_a_failover_outlives_a_lost_answer(act: str, later_s: float) -> None:
     assert gap_s(result, AT_S) < 7.0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("act", ["stop", "start", "kill", "void"])
 def test_a_restart_outlives_a_lost_answer_of_the_fence(act: str) -> None:
     result = play(lost("ams", act), Fault(AT_S, "ask", "ams", other="restart"))
@@ -60,6 +62,7 @@ def test_nobody_is_promoted_under_a_fence_that_does_not_know_of_it() -> None:
     assert [each.node for each in fenced(result)] == ["fra"]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("later_s", [0.005, 0.01, 0.015])
 def test_a_new_agent_that_lost_to_the_one_before_does_not_believe_that_it_is_alone(
     later_s: float,

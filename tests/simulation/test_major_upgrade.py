@@ -87,6 +87,7 @@ def test_a_failed_check_changes_nothing(node: str, step: str) -> None:
     assert gap_s(result, ASKED_S) < 1.0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("how", "node", "step"),
     [
@@ -128,6 +129,7 @@ STRANDED = (
 )
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("three", [False, True])
 def test_a_person_can_restore_the_backups_if_pg_upgrade_and_the_standby_fail(three: bool) -> None:
     """The standby returns after that, and keeps its directory with the later commits (I10)."""
@@ -234,6 +236,7 @@ def survives(fault: Fault, *, three: bool = False, serves_meanwhile: bool = Fals
         assert any(40.0 < at_s < 45.0 for at_s in told), story(result)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("node", ["ams", "fra"])
 @pytest.mark.parametrize("phase", [UpgradePhase.STOPPING, UpgradePhase.UPGRADING, UpgradePhase.COPYING])
 def test_a_power_cut_in_each_phase(node: str, phase: UpgradePhase) -> None:

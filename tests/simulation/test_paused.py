@@ -29,6 +29,7 @@ def test_a_clock_that_is_set_by_more_than_a_pause_costs_a_restart_and_not_the_pa
     assert leaders(result) == ["ams"]
 
 
+@pytest.mark.slow
 def test_what_was_ended_in_a_pause_by_others_stays_down_although_a_clock_is_set() -> None:
     """A person may have paused the cluster and stopped PostgreSQL in order to work on it."""
     result = play(
@@ -40,6 +41,7 @@ def test_what_was_ended_in_a_pause_by_others_stays_down_although_a_clock_is_set(
     assert all(each.at_s > AT_S + 50.0 for each in again)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("expires_s", [0.05, 0.1, 0.15])
 def test_a_restart_that_expires_while_it_is_under_way_is_carried_through(expires_s: float) -> None:
     """PostgreSQL is down by then, and only the request says that it must start again."""

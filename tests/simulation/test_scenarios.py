@@ -35,6 +35,7 @@ def test_a_switchover_takes_less_than_a_second() -> None:
     assert waited == [], "a look before the stop was over made the one that matters late"
 
 
+@pytest.mark.slow
 def test_a_primary_stops_only_after_a_slow_etcd_has_the_news_for_the_proxies() -> None:
     faults = Fault(AT_S, "ask", other="switchover"), Fault(AT_S, "store slow", "", 12.0, amount=0.8)
     results = [run(Plan(seed, fair(), faults, lasts_s=AT_S + 20.0)) for seed in range(1, 9)]
@@ -44,6 +45,7 @@ def test_a_primary_stops_only_after_a_slow_etcd_has_the_news_for_the_proxies() -
     assert all(said)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("later_s", [0.72, 0.8, 0.9, 1.0])
 def test_who_leads_since_a_moment_is_not_restarted_for_the_standby_that_it_was(
     later_s: float,
@@ -122,6 +124,7 @@ def test_a_standby_takes_over_beside_the_last_processes_of_the_dead_primary(seed
     assert began_s(result, 2) < AT_S + 0.2
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("etcd_slow_s", [0.0, 0.3])
 @pytest.mark.parametrize("seed", _seeds(10, in_core=3))
 def test_a_postmaster_that_dies_under_a_look_is_handed_over_too(seed: int, etcd_slow_s: float) -> None:
@@ -138,6 +141,7 @@ def test_a_postmaster_that_dies_under_a_look_is_handed_over_too(seed: int, etcd_
     assert began_s(result, 2) < at_s + (1.0 if etcd_slow_s == 0 else 3.0)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("lives_s", [0.01, 0.03, 0.06, 0.5])
 @pytest.mark.parametrize("seed", _seeds(3, in_core=1))
 def test_a_standby_that_comes_and_goes_and_takes_nothing_is_lost(seed: int, lives_s: float) -> None:
@@ -353,6 +357,7 @@ def test_a_lost_host_is_replaced_as_soon_as_two_nodes_miss_it() -> None:
     assert states(result)[-1][1].sync == ("ams",)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("later_s", [0.0, 0.18, 0.36, 0.54, 0.72, 0.9])
 def test_a_last_renewal_is_not_taken_for_a_later_one(later_s: float) -> None:
     """If the witness read the last renewal 0.5 s late, it would report the loss 0.5 s late."""

@@ -18,6 +18,7 @@ OTHER_SEEDS = range(_FIRST_OTHER, _FIRST_OTHER + 30)
 """Each CI slice runs different seeds."""
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("seed", [*CORE_SEEDS, *(pytest.param(seed, marks=pytest.mark.slow) for seed in OTHER_SEEDS)])
 def test_no_promise_is_broken(seed: int) -> None:
     result = run(plan_of(seed))
@@ -37,6 +38,7 @@ def test_the_same_seed_tells_the_same_story() -> None:
     assert once.history.facts == again.history.facts
 
 
+@pytest.mark.slow
 def test_the_command_line_tells_the_same_story(capsys: pytest.CaptureFixture[str]) -> None:
     """The command line unfreezes the dataclasses for speed.  In this process they stay frozen."""
     tell(run(plan_of(64)))
@@ -45,6 +47,7 @@ def test_the_command_line_tells_the_same_story(capsys: pytest.CaptureFixture[str
     assert told == capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_other_seeds_tell_other_stories() -> None:
     assert run(plan_of(1)).history.story != run(plan_of(2)).history.story
 
@@ -78,6 +81,7 @@ def test_nothing_goes_wrong_once_everything_is_healed() -> None:
     assert not [fault for plan in plans for fault in plan.faults if fault.at_s >= plan.lasts_s]
 
 
+@pytest.mark.slow
 def test_the_same_plan_gives_the_same_story_whatever_ran_before() -> None:
     """Healing resets the run's `Weather`.  It must not change the plan, which other runs reuse."""
     plan = plan_of(5)

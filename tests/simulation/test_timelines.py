@@ -14,6 +14,7 @@ from tests.simulation.stories import story
 from tests.simulation.test_checkers_of_takeovers import OLD, changed, found
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("plan", "expected"),
     [("two-promoted-apart", [2, 4, 5]), ("a-forced-leader-that-publishes-no-timeline", [3, 5])],

@@ -26,6 +26,7 @@ with contextlib.suppress(SystemExit), contextlib.redirect_stdout(io.StringIO()):
 """
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("start", "ignored"),
     [(COMMAND, {signal.SIGHUP}), ("import tests.conftest", set())],

@@ -52,6 +52,7 @@ def by_password(base: Path) -> dict[str, object]:
     return {"rules": [SCRAM], "users_file": str(users)}
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("signed", SIGNED)
 def test_a_client_binds_to_a_certificate_of_any_hash(signed: str):
     with staged(client_tls=lambda base: certificate(base / "door.crt", SIGNED[signed]), auth=by_password) as stage:
@@ -69,6 +70,7 @@ def test_a_certificate_without_a_hash_of_its_own_is_not_offered_to_bind_to():
             stage.connect(channel_binding="require", **wanted)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("signed", SIGNED)
 def test_we_bind_to_a_servers_certificate_of_any_hash(signed: str):
     with room("fm-binding-") as base, ExitStack() as stack:
@@ -89,6 +91,7 @@ def test_we_bind_to_a_servers_certificate_of_any_hash(signed: str):
             assert row.fetchone() == (True,)
 
 
+@pytest.mark.slow
 def test_a_login_over_tls_pays_for_nothing_that_no_client_uses():
     """The proxy issues no session tickets, and prefers SHA-256, which processors accelerate."""
     with (

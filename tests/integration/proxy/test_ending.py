@@ -54,6 +54,7 @@ def in_thread(client: psycopg.Connection[Any], sql: str) -> tuple[threading.Thre
     return thread, told
 
 
+@pytest.mark.slow
 def test_who_waits_for_a_primary_gets_one_that_comes_before_the_end():
     """An operator restarts the proxy because the application hangs during a failover."""
     with hall() as here:

@@ -195,6 +195,7 @@ def test_only_a_key_that_nobody_has_seen_may_be_drawn_later(
     assert find_kind(judge, history, events=f"a2,{key},null b1,5,null") == kind
 
 
+@pytest.mark.slow
 def test_a_few_generated_rounds_leave_no_fault(capsys: pytest.CaptureFixture[str]) -> None:
     """The bench exits with an error on a fault, and if nothing was replayed."""
     replay_histories.main(crashes=3, calm=3, seed=1)

@@ -330,6 +330,7 @@ def is_held(made: Stage, fault: str) -> bool:
     return made.waiting() >= len({"idle", "new", "waiting"})
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("fault", FAULTS)
 async def test_a_failover_is_as_the_table_says_for_every_client(fault: str):
     with stage() as made:
@@ -350,6 +351,7 @@ async def test_a_failover_is_as_the_table_says_for_every_client(fault: str):
         assert {made.counted(who) for who in ("transaction", "afterwards", "write")} == {0}
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("how", ["fast", "immediate"])
 async def test_a_read_in_flight_runs_again_when_its_server_says_goodbye(how: str):
     """The proxy is not told of the shutdown.
@@ -471,6 +473,7 @@ def test_what_was_sent_behind_a_begin_that_nobody_took_is_not_carried_out_alone(
         assert wire.ask(query("SELECT count(*) FROM told"))[1] == "0"
 
 
+@pytest.mark.slow
 async def test_a_statement_that_is_held_can_be_cancelled():
     with stage() as made:
         async with await made.connect() as connection:
@@ -485,6 +488,7 @@ async def test_a_statement_that_is_held_can_be_cancelled():
         assert (made.counted("held"), made.counted("after")) == (0, 1)
 
 
+@pytest.mark.slow
 async def test_a_write_that_meets_a_standby_under_promotion_waits_for_its_end():
     """The proxy may learn of a primary that is still in recovery. No client gets 25006."""
     with stage() as made:

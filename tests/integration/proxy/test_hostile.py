@@ -110,6 +110,7 @@ GREETINGS = {
 }
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("greeting", GREETINGS)
 @also_timed(4)
 def test_pitfall_34_whoever_does_not_log_in_is_closed_in_time(greeting: str, real: Flightmode, limit_s: float):
@@ -165,6 +166,7 @@ def test_pitfall_47_a_message_that_cannot_be_ends_its_client_and_nobody_else(mes
         assert resident_kb(real) - before_kb < 5000, "nothing is set aside for a length alone"
 
 
+@pytest.mark.slow
 def test_pitfall_39_a_client_that_does_not_read_costs_no_memory(real: Flightmode):
     before_kb = resident_kb(real)
     with client(real.port) as wire:
@@ -198,6 +200,7 @@ def test_pitfall_39_answers_of_our_own_that_nobody_reads_cost_no_memory(real: Fl
             answers -= len(wire.socket.recv(min(answers, 1 << 20)))
 
 
+@pytest.mark.slow
 def test_pitfall_40_both_sides_full_is_no_deadlock(real: Flightmode):
     """The client sends megabytes before it reads any of the megabytes of answers."""
     count = 3000
@@ -287,6 +290,7 @@ def test_thousands_of_logins_leave_nothing_behind(real: Flightmode):
     until_blocking(lambda: len(list(files.iterdir())) < 40, "their sockets are closed")
 
 
+@pytest.mark.slow
 def test_garbage_in_place_of_a_handshake_is_closed_in_time():
     with room("fm-hostile-") as base, ExitStack() as stack:
         tls = certificate(base)

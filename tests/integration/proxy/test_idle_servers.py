@@ -57,6 +57,7 @@ def test_a_statement_that_wants_a_database_for_itself_gets_it():
                 client.execute("DROP DATABASE shop")
 
 
+@pytest.mark.slow
 def test_tenants_are_served_who_are_more_than_the_server_takes():
     """Each tenant has its own database, and the proxy keeps an idle server for each."""
     tenants = 20

@@ -140,6 +140,7 @@ def test_who_comes_before_the_first_news_waits_for_them():
             assert client.is_asked() == "SCRAM"
 
 
+@pytest.mark.slow
 def test_who_has_waited_in_vain_for_somebody_to_ask_is_told_so():
     # The deadline counts from the connect. The startup packet must be in time despite a stall.
     with asking(preauth_s=4.0) as here:

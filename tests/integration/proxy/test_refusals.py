@@ -123,6 +123,7 @@ def test_who_idles_in_a_transaction_for_too_long_is_not_told_of_a_failover(stage
         client.execute("RESET idle_in_transaction_session_timeout")
 
 
+@pytest.mark.slow
 def test_a_server_that_is_restarted_is_a_lost_server_as_before(stage: Stage):
     """A shutdown sends the same error as `pg_terminate_backend`."""
     stage.server.sql("CREATE TABLE gate AS SELECT 1 AS one")
@@ -148,6 +149,7 @@ def test_a_server_that_is_restarted_is_a_lost_server_as_before(stage: Stage):
             writer.execute("SELECT 1")
 
 
+@pytest.mark.slow
 def test_a_client_that_waits_in_vain_at_a_limit_does_not_blame_the_primary():
     times = {"hold_for_s": 2.0, "query_wait_s": 2.0}
     with staged(databases={"*": {"max_db_connections": 1}}) as stage:

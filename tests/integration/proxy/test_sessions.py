@@ -191,6 +191,7 @@ def test_who_asks_by_a_flush_is_answered_by_the_server_after_the_one_that_was_lo
         assert [wire.next()[0] for _ in range(3)] == ["1", "t", "n"]
 
 
+@pytest.mark.slow
 def test_answers_that_wait_for_their_turn_do_not_pile_up():
     """The proxy's own replies use memory too, so it stops reading from such a client."""
     ends = threading.Event()

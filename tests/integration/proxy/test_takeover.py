@@ -121,6 +121,7 @@ def hand_over(here: Hall, old: _native.Proxy, before: Handing | None = None) -> 
     return Handing(new, giver, heir, threads)
 
 
+@pytest.mark.slow
 def test_who_stays_at_the_oldest_goes_over_through_the_one_between():
     """The middle proxy must stay until the oldest is done.
 
@@ -157,6 +158,7 @@ def servers_of(proxy: _native.Proxy) -> int:
     return sum(int(pool["servers_idle"]) for pool in json.loads(proxy.stats())["pools"])
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("shards", [1, 3])
 def test_clients_go_over_with_all_that_they_have(shards: int):
     with hall(shards) as here:
@@ -196,6 +198,7 @@ def test_who_is_in_a_transaction_ends_it_where_it_began_and_follows():
         until_clients({handing.new: 2})
 
 
+@pytest.mark.slow
 def test_a_statement_can_be_cancelled_on_both_sides_of_it():
     with hall() as here:
         old = here.proxy()
@@ -229,6 +232,7 @@ def count(here: Hall, sql: str) -> int:
     return int(str(row[0]))
 
 
+@pytest.mark.slow
 def test_a_client_of_tls_keeps_its_connection_through_the_process_that_has_it():
     with hall() as here:
         old = here.proxy()
@@ -247,6 +251,7 @@ def test_a_client_of_tls_keeps_its_connection_through_the_process_that_has_it():
         until_blocking(handing.done, "it is done")
 
 
+@pytest.mark.slow
 def test_a_stop_of_both_lets_a_client_of_tls_end_its_transaction():
     """systemd stops both proxies. The old one has no client left, but relays this one's bytes."""
     with hall() as here:
@@ -268,6 +273,7 @@ def test_a_stop_of_both_lets_a_client_of_tls_end_its_transaction():
         assert not stopping.is_alive()
 
 
+@pytest.mark.slow
 def test_who_has_something_at_its_server_stays_until_it_leaves():
     with hall() as here:
         old = here.proxy()
@@ -314,6 +320,7 @@ def test_a_heir_that_dies_leaves_every_client_where_it_was():
         until_blocking(lambda: clients_of(old), "it has them", equals=11)
 
 
+@pytest.mark.slow
 def test_a_client_that_the_heir_cannot_read_stays():
     with hall() as here:
         old = here.proxy()
@@ -343,6 +350,7 @@ def test_a_client_that_the_heir_cannot_read_stays():
         assert not taking.is_alive()
 
 
+@pytest.mark.slow
 def test_nobody_takes_over_while_a_database_is_paused():
     with hall() as here:
         old = here.proxy()

@@ -62,6 +62,7 @@ def test_a_warning_that_somebody_raises_in_the_same_words_is_passed_on():
         assert "".join(tag for tag, _ in wire.until_ready()) == "NCZ"
 
 
+@pytest.mark.slow
 def test_a_server_that_is_busy_gets_the_time_that_it_needs_for_a_login():
     """With a fixed timeout no login would succeed, and the retries would keep the server busy."""
 

@@ -27,6 +27,7 @@ CORE_PLANS = {
 """Together they have the faults that matter most, which a few drawn seeds would not."""
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", CORE_PLANS)
 def test_no_rule_is_broken_by_a_kind_of_fault(name: str) -> None:
     steps = tuple(Step(kind, at, 50.0) for at, kind in enumerate(CORE_PLANS[name].split()))
@@ -38,6 +39,7 @@ def test_no_rule_is_broken_by_a_kind_of_fault(name: str) -> None:
     assert any(each.commits is None for each in result.restores)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("path", plan.kept(), ids=lambda path: path.stem)
 def test_what_has_failed_once_does_not_fail_again(path: Path) -> None:
     assert run(plan.load(path)).violations == [], f"python -m simulator.backups --plan {path}"

@@ -4,6 +4,8 @@ import os
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from flightmode.agent.journal import FileJournal, JournalRecord
 from flightmode.agent.journal_replay import read_journal_records
 from flightmode.decide import decide
@@ -78,6 +80,7 @@ def test_a_restarted_agent_does_not_append_to_a_torn_line(tmp_path: Path) -> Non
     assert list(read_journal_records(journal.path)) == [(1, old), (3, new)]
 
 
+@pytest.mark.slow
 def test_where_300_timelines_began_is_told_once_in_each_file(tmp_path: Path) -> None:
     """Otherwise each line would hold the timeline history several times, and little else."""
     history = TimelineHistory(301, tuple(TimelineSwitch(each, Lsn(each << 24)) for each in range(1, 301)))

@@ -199,6 +199,7 @@ def test_logs_of_postgres_never_shows_another_program_s(made: Path, capsys: Caps
         assert ran.error["hint"] == f"ls -l {state / 'postgres.log'}"
 
 
+@pytest.mark.slow
 def test_logs_that_are_followed_can_be_read_by_a_program(made: Path) -> None:
     state = made / "nodes/ams/state"
     state.mkdir(parents=True)

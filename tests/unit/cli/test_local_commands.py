@@ -237,6 +237,7 @@ def test_check_finds_data_that_others_may_enter(made: Path, capsys: Capsys) -> N
     assert not any("is accessible to" in e for e in findings(capsys, path)["error"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ["agent", "fence", "steward"])
 def test_what_needs_a_user_of_the_system_says_that_there_is_none(made: Path, verb: str) -> None:
     if verb == "fence" and os.geteuid() != 0:

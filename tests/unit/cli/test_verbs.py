@@ -20,6 +20,7 @@ def test_a_verb_is_called_by_the_name_that_it_is_found_by(name: str) -> None:
     assert VERBS[name].load_command().name == name
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("verb", "not_needed"),
     [

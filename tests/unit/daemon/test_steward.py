@@ -83,6 +83,7 @@ def config(tmp_path: Path) -> Config:
     return parse_config(TEXT, base=tmp_path)
 
 
+@pytest.mark.slow
 def test_it_begins_with_all_duties_and_little_memory(config: Config) -> None:
     told = pickle.dumps((to_plain_config(config), "wit"))
     ran = subprocess.run([sys.executable, "-c", BEGINS], input=told, capture_output=True)

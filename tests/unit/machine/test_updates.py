@@ -80,6 +80,7 @@ def offer_kernel(apt: Apt, kernel: str, version: str) -> None:
     apt.publish(package(name, version), package(META, version, f"{name} (= {version})"))
 
 
+@pytest.mark.slow
 async def test_a_new_kernel_is_seen_installed_and_booted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Apt(tmp_path) as apt:
         monkeypatch.setenv("APT_CONFIG", str(apt.config))

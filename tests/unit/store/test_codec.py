@@ -37,6 +37,7 @@ WORDS = (
 )
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("word", WORDS, ids=lambda word: word.__name__)
 @few
 @given(data=st.data())

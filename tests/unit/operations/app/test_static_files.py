@@ -60,6 +60,7 @@ class StaticBed:
         return {str(e.relative_to(top)): e.read_text() for e in top.rglob("*") if e.is_file()}
 
 
+@pytest.mark.slow
 async def test_all_machines_serve_all_releases_and_the_current_one_wins(tmp_path: Path) -> None:
     bed = StaticBed({name: Scratch(tmp_path / name) for name in ("ams", "fra")})
     static = StaticFiles(bed.machines)
@@ -83,6 +84,7 @@ async def test_all_machines_serve_all_releases_and_the_current_one_wins(tmp_path
     assert (bed.read_served("ams"), len(read_times())) == (bed.read_served("fra"), 1)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("other", ["ams", "web2"])
 async def test_no_machine_serves_a_file_of_an_application_s_machine(tmp_path: Path, other: str) -> None:
     bed = StaticBed({name: Scratch(tmp_path / name) for name in ("web", other)})

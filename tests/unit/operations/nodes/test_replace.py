@@ -87,6 +87,7 @@ async def test_an_etcd_that_can_t_join_is_found_out_before_a_member_is_struck_of
     assert (read_config_text(toml), world.members.known, world.told) == (*before, [])
 
 
+@pytest.mark.slow
 async def test_a_database_node_needs_the_locales_of_the_databases(toml: Path) -> None:
     world, before = World(locales={"fra": "C\nxx_XX.UTF-8\nC.UTF-8\n"}), read_config_text(toml)
     with pytest.raises(HostUnfit, match=r"par lacks the locale xx_XX\.UTF-8, which"):
@@ -125,6 +126,7 @@ async def test_each_database_node_gets_a_missing_locale_before_it_starts(toml: P
     assert "ams lacks the locale x; reboot" in str(news)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("used", "killed", "is_known"),
     [("C\nC.UTF-8\n", set(), True), (None, set(), False), ("C\n", {"par"}, False)],
@@ -138,6 +140,7 @@ async def test_unknown_locales_are_reported_and_stop_nothing(
     assert any("locales" in each for each in cautions) != is_known
 
 
+@pytest.mark.slow
 async def test_a_corrected_address_comes_with_a_certificate_for_it(toml: Path) -> None:
     world, before = World(debian={"10.0.0.4": "11"}), read_config_text(toml)
     with pytest.raises(HostUnfit):
@@ -149,6 +152,7 @@ async def test_a_corrected_address_comes_with_a_certificate_for_it(toml: Path) -
     assert "10.0.0.4" not in hosts
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("host", ["db.example.com", "b c", "10.0.0", "localhost"])
 def test_what_is_no_address_is_refused_before_anything_is_made(
     toml: Path, capsys: pytest.CaptureFixture[str], host: str
@@ -188,6 +192,7 @@ async def test_a_certificate_that_could_not_be_brought_in_the_end_stops_it_at_on
 # ---------------------------------------------------------- the leader changes meanwhile
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("event", ["etcd is asked", FOLLOW])
 async def test_who_goes_hands_over_again_when_it_has_taken_over_since(toml: Path, event: str) -> None:
     """The new file lacks the old node, so the others would neither follow it nor take over."""
@@ -241,6 +246,7 @@ async def test_what_had_not_begun_takes_nothing_off_a_machine_that_stays(toml: P
     require_nothing_pending(load_cluster_dir(toml))
 
 
+@pytest.mark.slow
 async def test_an_exchange_that_has_begun_is_not_forgotten_for_an_old_file(toml: Path) -> None:
     """Somebody has put back the previous flightmode.toml."""
     world, before = World(), read_config_text(toml)
@@ -264,6 +270,7 @@ def test_flightmode_toml_keeps_its_mode(toml: Path) -> None:
 # ------------------------------------------------------------- the new machine is lost too
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("event", ["etcd is asked", FOLLOW, "fra hears of it", "provision par fra wit"])
 async def test_another_one_comes_in_the_place_of_one_that_is_lost_before_it_was_there(toml: Path, event: str) -> None:
     world = World()
@@ -283,6 +290,7 @@ async def test_another_one_comes_in_the_place_of_one_that_is_lost_before_it_was_
     assert not (toml.parent / "nodes" / "par").exists()
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("event", ["fra leads", FOLLOW, "provision osl fra wit"])
 async def test_the_second_exchange_too_goes_on_where_it_stopped(toml: Path, event: str) -> None:
     """If the node that is being removed leads by then, it hands over."""
@@ -343,6 +351,7 @@ def test_a_newcomer_that_was_installed_anew_is_taken_with_its_new_key(
     require_nothing_pending(load_cluster_dir(toml))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trouble", ["away", "none"])
 async def test_an_application_s_machine_that_is_off_keeps_no_database_from_coming(toml: Path, trouble: str) -> None:
     replace_file_text(toml, f'{read_config_text(toml)}\n[provision.apps.web]\nhost = "10.0.0.9"\n')
@@ -358,6 +367,7 @@ async def test_an_application_s_machine_that_is_off_keeps_no_database_from_comin
     require_nothing_pending(load_cluster_dir(toml))
 
 
+@pytest.mark.slow
 async def test_an_old_machine_that_is_half_dead_keeps_no_new_one_from_coming(toml: Path) -> None:
     world = World(broken={"ams"})
     await exchanging(toml, world).replace_node(by("10.0.0.4"))

@@ -32,6 +32,7 @@ def one_left(away: set[str]) -> World:
     return world
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("first", "second"), [("fra", "wit"), ("wit", "fra")])
 @pytest.mark.parametrize("answers", [False, True])
 async def test_two_lost_machines_come_back_one_after_the_other(

@@ -50,6 +50,7 @@ def own_wheel(directory: Path, archive: bytes) -> Path:
     return directory / name
 
 
+@pytest.mark.slow
 def test_pip_installs_the_wheel_and_hosts_get_the_same_from_that_install(tmp_path: Path) -> None:
     kind = INTEL if os.uname().machine == "x86_64" else ARM
     mine = source("print('up')", compiled=binaries(62 if kind == INTEL else 183))
