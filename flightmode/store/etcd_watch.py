@@ -1,8 +1,8 @@
 """A watch that moves to another member when one fails, and reports when it may have missed events.
 
 A frozen member's stream looks exactly like a quiet one.  So the client sends a progress request
-every third of `silence_s`, and leaves a member that sends nothing for `silence_s`.  etcd's own
-progress messages come only every 10 minutes, which is configurable only from 3.5 on.  A member that
+after each third of `silence_s` without a message, and leaves a member that sends nothing for `silence_s`.
+etcd's own progress messages come only every 10 minutes, which is configurable only from 3.5 on.  A member that
 ignores progress requests causes a reconnect every `silence_s`, but no gap.
 
 The watch resumes at the last *event's* revision + 1.  The revision in the header of `created` and
@@ -47,6 +47,8 @@ class EtcdWatch:
         self._floor = floor
         self._silence_s = silence_s
         self._failures = 0
+        self._heard_s = 0.0
+        """When the last message came, by the event loop's clock."""
 
     async def run(self, prefix: str, from_revision: int) -> AsyncGenerator[tuple[StoreChange, ...], None]:
         """Yield changes until the gateway is closed.  See `Store.watch`."""
@@ -83,6 +85,7 @@ class EtcdWatch:
         try:
             while True:
                 news = parse_watch_message(await self._await_with_timeout(stream.read_message()))
+                self._heard_s = asyncio.get_running_loop().time()
                 FreshnessFloor(self._floor().cluster_id).check(news.header)
                 yield news
         except MalformedEtcdAnswer as error:
@@ -99,8 +102,13 @@ class EtcdWatch:
             raise EtcdRequestFailed(f"no sign of life for {self._silence_s} s") from error
 
     async def _generate_requests(self, prefix: str, from_revision: int) -> AsyncIterator[bytes]:
-        """Yield the watch request, and then regular progress requests."""
+        """Yield the watch request, and then progress requests while the stream is quiet."""
         yield json.dumps(build_watch_request(prefix, from_revision)).encode() + b"\n"
+        loop = asyncio.get_running_loop()
         while True:
+            since_s = loop.time()
             await asyncio.sleep(self._silence_s / 3)
+            while self._heard_s > since_s:
+                since_s = self._heard_s
+                await asyncio.sleep(since_s + self._silence_s / 3 - loop.time())
             yield b'{"progress_request":{}}\n'
