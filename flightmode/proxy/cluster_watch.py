@@ -6,18 +6,25 @@ server's own socket.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field, replace
 
 import structlog
 
 from flightmode.errors import StoreError
+from flightmode.model.member import MemberRecord
 from flightmode.model.policy import Policy
 from flightmode.model.view import StoreView
 from flightmode.proxy.detect_new_cluster import AFTER_S, NewClusterProbe
-from flightmode.proxy.topology import ProxyOutlook, TopologyUpdate, build_topology_update, update_caught_up_times
-from flightmode.store import keys
-from flightmode.store.port import Store
+from flightmode.proxy.topology import (
+    ProxyOutlook,
+    TopologyUpdate,
+    build_topology_update,
+    can_change_topology,
+    update_caught_up_times,
+)
+from flightmode.store import codec, keys
+from flightmode.store.port import Store, StoreChange
 from flightmode.store.read_freshness_tracker import StoreViewTracker
 
 _log = structlog.get_logger("proxy.watching")
@@ -180,9 +187,27 @@ class ClusterWatcher:
         while True:
             try:
                 if self._tracker.revision:
-                    async for _ in self.store.watch(prefix, self._tracker.revision + 1):
-                        self._heard_s = self.now_s()
-                        self._woken.set()
+                    await self._wake_on_news(self.store.watch(prefix, self._tracker.revision + 1))
             except StoreError as failure:
                 _log.info("watch ended", why=str(failure))
             await asyncio.sleep(_RELISTEN_S)
+
+    async def _wake_on_news(self, watch: AsyncIterator[tuple[StoreChange, ...]]) -> None:
+        """Wake the loop for each change, except a routine record that can't change the topology."""
+        records: dict[str, MemberRecord | None] = {}
+        async for changes in watch:
+            self._heard_s = self.now_s()
+            if not changes:
+                # The watch has missed changes.
+                records.clear()
+                self._woken.set()
+            for change in changes:
+                before = records.get(change.key)
+                records[change.key] = self._decode_member(change)
+                if can_change_topology(before, records[change.key]):
+                    self._woken.set()
+
+    def _decode_member(self, change: StoreChange) -> MemberRecord | None:
+        if change.value is None or keys.parse_member_node(self.cluster, change.key) is None:
+            return None
+        return codec.load_if_readable(MemberRecord, change.value)

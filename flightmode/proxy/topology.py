@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 
 from flightmode.decide.client_routing import obstacle_to_writes
+from flightmode.decide.member_record import differs_materially
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.member import MemberRecord
 from flightmode.model.policy import Policy
@@ -90,6 +91,18 @@ def build_topology_update(
         obstacle or about_to or state.reason,
         parting,
     )
+
+
+def can_change_topology(before: MemberRecord | None, now: MemberRecord | None) -> bool:
+    """Whether a write is worth a read.  None: the value is unknown, or no member's record.
+
+    Every record of a standby counts, and every new position, because they bound the lag.  So does
+    every announcement of a stop, which holds only while it is fresh.
+    """
+    if before is None or now is None:
+        return True
+    bounds_lag = now.run is PostgresRunState.STANDBY or now.position != before.position
+    return bounds_lag or now.parting or differs_materially(before, now)
 
 
 def _is_leader_stopping(outlook: ProxyOutlook, leader: str) -> bool:

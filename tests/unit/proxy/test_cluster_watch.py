@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.errors import StoreError, StoreUnknown
+from flightmode.model.lsn import Lsn
 from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.proxy import cluster_watch
 from flightmode.proxy.cluster_watch import ClusterWatcher
@@ -169,3 +170,58 @@ async def test_a_store_in_which_nobody_takes_writes_is_no_other_cluster() -> Non
     """The store came from an old backup, and the previous primary may still serve its clients."""
     news = await told_after(lambda cluster, _: put(cluster, "fra"))
     assert {(each.life, each.term, each.primary) for each in news} == {(0, 7, "fra")}
+
+
+class Scripted(MemoryStore):
+    """A store whose watch delivers each change only after the reads for the one before."""
+
+    def __init__(self, cluster: MemoryCluster, writes: list[Put]) -> None:
+        super().__init__(cluster)
+        self._script = cluster, writes
+        self.reads = 0
+        self.ended = asyncio.Event()
+
+    async def read(self, prefix: str) -> StoreSnapshot:
+        self.reads += 1
+        return await super().read(prefix)
+
+    async def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[StoreChange, ...]]:
+        cluster, writes = self._script
+        self.reads = 0
+        for write in writes:
+            yield (StoreChange(write.key, write.value, cluster.commit((), (write,)).revision),)
+            # A read of this store waits for nothing but turns of the event loop.
+            for _ in range(20):
+                await asyncio.sleep(0)
+        self.ended.set()
+        await asyncio.Event().wait()
+
+
+def record(name: str, **changes: object) -> Put:
+    return Put(keys.member(CLUSTER, name), codec.dump(member(name, **changes)))
+
+
+@pytest.mark.parametrize(
+    ("writes", "reads"),
+    [
+        pytest.param([record("wit", wall_s=float(at)) for at in range(5)], 1, id="the witness lives"),
+        pytest.param([record("ams", wall_s=float(at)) for at in range(5)], 1, id="the primary lives"),
+        pytest.param([record("ams", position=Lsn(at)) for at in range(5)], 5, id="the primary writes"),
+        pytest.param([record("fra", wall_s=float(at)) for at in range(5)], 5, id="a standby's lag"),
+        pytest.param([record("ams", parting=True)] * 5, 5, id="a stop stays announced"),
+        pytest.param([record("ams"), record("ams", admits_clients=False), record("ams")], 3, id="news"),
+        pytest.param([Put(keys.state(CLUSTER), codec.dump(STATE))] * 5, 5, id="renewals"),
+    ],
+)
+@pytest.mark.asyncio
+async def test_only_a_write_that_can_change_the_topology_costs_a_read(
+    monkeypatch: pytest.MonkeyPatch, writes: list[Put], reads: int
+) -> None:
+    monkeypatch.setattr(cluster_watch, "LOOK_EVERY_S", NEVER_S)
+    monkeypatch.setattr(cluster_watch, "_LATE_S", NEVER_S)
+    cluster = MemoryCluster()
+    cluster.commit((), (Put(keys.state(CLUSTER), codec.dump(STATE)),))
+    store = Scripted(cluster, writes)
+    async with watching(store, Listener()), asyncio.timeout(WAIT_S):
+        await store.ended.wait()
+    assert store.reads == reads
