@@ -1,12 +1,14 @@
 """The API process's copy of the agent's state: the last snapshot that the agent sent."""
 
 import asyncio
+import io
 import pickle
 import struct
 import time
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, fields, is_dataclass
+from functools import cache
 from typing import Any, Final
 
 from flightmode.api.state.agent_state_interface import DecisionSummary, append_decision
@@ -36,8 +38,30 @@ def encode_frame(value: object) -> bytes:
 
     Pickle is safe here: they are parent and child, of the same version and the same user.
     """
-    data = pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
-    return _LENGTH.pack(len(data)) + data
+    data = io.BytesIO()
+    _ValuePickler(data, pickle.HIGHEST_PROTOCOL).dump(value)
+    return _LENGTH.pack(data.tell()) + data.getvalue()
+
+
+class _ValuePickler(pickle.Pickler):
+    """Writes a value of the model as a call of its class.
+
+    Python's own way lists the fields of the class again for each object, in both processes.
+    """
+
+    def reducer_override(self, value: Any) -> Any:
+        kind: type = type(value)
+        names = _list_constructor_fields(kind)
+        return NotImplemented if names is None else (kind, tuple([getattr(value, name) for name in names]))
+
+
+@cache
+def _list_constructor_fields(kind: type) -> tuple[str, ...] | None:
+    """Return the fields of a dataclass with slots, if its constructor only stores them all, in order."""
+    if not is_dataclass(kind) or "__slots__" not in vars(kind) or hasattr(kind, "__post_init__"):
+        return None
+    own = fields(kind)
+    return tuple(each.name for each in own) if all(each.init and not each.kw_only for each in own) else None
 
 
 async def read_frame(reader: asyncio.StreamReader) -> Any:
