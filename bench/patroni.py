@@ -1,0 +1,105 @@
+"""Compares Flightmode with Patroni, etcd, PgBouncer and HAProxy.
+
+    sudo ./dev bench patroni [--times 5] [--only memory,cpu,switchover,kill,power,standby,lost]
+
+Each round starts a new cluster of each kind, one at a time.  Each round reverses the order, so a drift hits both alike.
+The hosts are network namespaces on one disk: two database nodes, a witness, and the application's with the pooler.
+Clients, pooler, replication, etcd and the APIs use TLS.
+
+memory   the PSS of all hosts without PostgreSQL, before the first client.  What processes share counts once.
+cpu      all hosts with PostgreSQL, without the clients.  It counts only if they reach their rate without an error.
+faults   the longest time in which no commit is acknowledged.  In a power loss the host's network falls silent,
+         and then its processes are killed.  It is powered on at the new primary's first commit.
+standby  the time from then until etcd names the host as the synchronous standby.
+lost     the acknowledged rows that are missing at the end.
+
+It exits with 1 if a figure is missing, or a ledger is wrong.
+"""
+
+import asyncio
+import compileall
+import sys
+import time
+from collections import defaultdict
+from contextlib import aclosing
+from pathlib import Path
+from statistics import median
+from typing import Annotated
+
+import clean_exit
+import typer
+from patroni_clusters import ComparedCluster, FlightmodeCluster, PatroniCluster
+from patroni_install import VERSION, install_patroni
+from patroni_round import COMMITS_PER_S, FAULTS, measure_cluster
+from rich.console import Console
+from rich.table import Table
+
+import flightmode
+from flightmode.demo.lab.namespace_lab import NamespaceLab
+from flightmode.errors import RehearsalFailed
+
+SIDES = (FlightmodeCluster, PatroniCluster)
+ROWS = {
+    "memory": ("idle memory without PostgreSQL, MB", ".0f"),
+    "cpu": (f"CPU at {COMMITS_PER_S} commits a second, % of one core", ".1f"),
+    "switchover": ("writes stop: switchover, s", ".2f"),
+    "kill": ("writes stop: kill -9 of PostgreSQL, s", ".2f"),
+    "power": ("writes stop: power loss, s", ".2f"),
+    "standby": ("a synchronous standby after power-on, s", ".1f"),
+    "lost": ("acknowledged rows lost", "g"),
+}
+_NEEDED_FAULTS = {"standby": ("power",), "lost": FAULTS}
+
+Figures = defaultdict[tuple[str, str], list[float]]
+"""The figure of each round, by side and row."""
+
+
+def main(
+    times: Annotated[int, typer.Option(min=1, max=50)] = 5,
+    only: Annotated[str, typer.Option(help="Comma-separated rows.")] = ",".join(ROWS),
+) -> None:
+    """CPU, memory and write gaps beside Patroni."""
+    rows = {name.strip() for name in only.split(",")}
+    if unknown := sorted(rows - ROWS.keys()):
+        raise typer.BadParameter(f"no row is named {unknown[0]!r}: use {', '.join(ROWS)}")
+    rows |= {"lost", *(fault for row in rows for fault in _NEEDED_FAULTS.get(row, ()))}
+    if reason := NamespaceLab.unavailable_reason():
+        sys.exit(f"this bench can't run here: {reason}")
+    install_patroni()
+    # pip has compiled Patroni's modules.  The nodes' user can't write ours, and would compile them at each start.
+    compileall.compile_dir(Path(flightmode.__file__).parent, quiet=1)
+    figures, has_failed = Figures(list), False
+    for turn in range(times):
+        for side in reversed(SIDES) if turn % 2 else SIDES:
+            print(f"round {turn + 1} of {times}: {side.name}", file=sys.stderr)
+            began_s = time.monotonic()
+            try:
+                asyncio.run(_record_figures(side, rows, figures))
+            except RehearsalFailed as error:
+                print(f"{side.name} has failed: {error}", file=sys.stderr)
+                has_failed = True
+            print(f"  took {time.monotonic() - began_s:.0f} s", file=sys.stderr)
+    table = Table("", *(side.name for side in SIDES), title=f"Patroni {VERSION}; median (range) of {times}")
+    for row in (each for each in ROWS if each in rows):
+        heading, form = ROWS[row]
+        table.add_row(heading, *(_describe(figures[side.name, row], form, times) for side in SIDES))
+    Console(width=120).print(table)
+    sys.exit(has_failed or any(len(figures[side.name, row]) < times for side in SIDES for row in rows))
+
+
+async def _record_figures(side: type[ComparedCluster], rows: set[str], figures: Figures) -> None:
+    async with aclosing(measure_cluster(side, rows)) as measured:
+        async for row, figure in measured:
+            print(f"  {row} {figure:{ROWS[row][1]}}", file=sys.stderr)
+            figures[side.name, row].append(figure)
+
+
+def _describe(seen: list[float], form: str, times: int) -> str:
+    if not seen:
+        return "not measured"
+    missing = f", only {len(seen)} of {times}" if len(seen) < times else ""
+    return f"{median(seen):{form}} ({min(seen):{form}} to {max(seen):{form}}){missing}"
+
+
+if __name__ == "__main__":
+    clean_exit.run(main)
