@@ -14,6 +14,7 @@ from typing import Final
 from flightmode.backup.time_parsing import format_full_time
 from flightmode.backup.timeline_lineage import SKEW_S
 from flightmode.errors import ClusterUnclear, MomentUnreachable
+from flightmode.model.backup_archive import WalSegment
 from flightmode.model.stanza import Ancestry, ClusterOrigin, StanzaUpgrade, StoredCluster
 
 _STAMP: Final = "%Y%m%dT%H%M%SZ"
@@ -142,10 +143,13 @@ def _continues(later: StoredCluster, earlier: StoredCluster) -> bool:
     if not can_be_ancestor(later.ancestry, stanza, later.system_identifier, earlier.system_identifier):
         return False
     # A node that still has the old passphrase may have become the leader, and stored more.
-    is_rekeyed = stanza in find_rekeyed_clusters([later]) and _last_write_time(earlier) <= _last_write_time(later)
-    upgrade = stanzas_ended_by_upgrade(later.ancestry).get(stanza)
-    # The old version stores its last WAL after the upgrade, but begins no backup.
-    return is_rekeyed or (upgrade is not None and earlier.last_backup_wall_s <= upgrade.wall_s + SKEW_S)
+    is_older = _last_write_time(earlier) <= _last_write_time(later)
+    if (upgrade := stanzas_ended_by_upgrade(later.ancestry).get(stanza)) is None:
+        return is_older and stanza in find_rekeyed_clusters([later])
+    # The old version stores its last WAL after the upgrade.  If it has stored more, it ran again.
+    last = WalSegment(upgrade.timeline, upgrade.end // upgrade.segment_bytes).file_name(upgrade.segment_bytes)
+    has_no_later_wal = is_older or earlier.newest_file[: len(last)] <= last
+    return has_no_later_wal and earlier.last_backup_wall_s <= upgrade.wall_s + SKEW_S
 
 
 def _disowns(child: StoredCluster, other: StoredCluster) -> bool:

@@ -198,5 +198,5 @@ class StanzaChooser:
 
 def _list_stanzas_in_use(clusters: Sequence[StoredCluster], identifier: str | None) -> list[StoredCluster]:
     """Return those of one cluster.  One from before a new passphrase has its identifier too, but not its later data."""
-    ours = [each for each in clusters if each.system_identifier == identifier]
-    return [each for each in ours if each.birth.stanza not in find_rekeyed_clusters(ours)]
+    ended = find_rekeyed_clusters([each for each in clusters if each.system_identifier in (identifier, None)])
+    return [each for each in clusters if each.system_identifier == identifier and each.birth.stanza not in ended]

@@ -4,6 +4,7 @@ import os
 from dataclasses import dataclass, replace
 from itertools import product
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -16,9 +17,9 @@ from flightmode.backup.stanza_naming import (
 )
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
-from flightmode.errors import ArchiveError, ArchiveTaken, ArchiveUnreachable, ClusterUnclear
+from flightmode.errors import ArchiveError, ArchiveTaken, ArchiveUnreachable, ClusterUnclear, RequestWrong
 from flightmode.model.backup_archive import RepositoryContents, StoredFile
-from flightmode.model.stanza import Ancestry, ClusterOrigin, StanzaUpgrade
+from flightmode.model.stanza import Ancestry, ClusterOrigin, StanzaUpgrade, StoredCluster
 from flightmode.operations.backups.choose_stanza import ChosenBackups, StanzaChooser
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.find_stanzas import StanzaFinder
@@ -200,6 +201,14 @@ async def test_another_cluster_s_new_passphrase_does_not_end_our_stanza(site: Si
     rekeyed = (*RECORDED[:1], ClusterOrigin(CHILD, BORN_S, sealed_passphrase="sealed"))
     choosing = site.build_chooser("no data", rekeyed, "parent is foreign", "empty")
     assert await choosing.choose_for_known_cluster(STRANGER, None) == "main"
+
+
+async def test_a_new_passphrase_ends_our_stanza_though_the_new_one_shows_no_identifier(site: Site) -> None:
+    rekeyed = (*RECORDED[:1], ClusterOrigin(CHILD, BORN_S, sealed_passphrase="sealed"))
+    found = [StoredCluster(rekeyed[:1], BORN_S, OURS), StoredCluster(rekeyed, None)]
+    site.monkeypatch.setattr(PairedStanzaFinder, "list_stored_clusters", AsyncMock(return_value=found))
+    with pytest.raises(RequestWrong, match="none that fit"):
+        await site.build_chooser("no data", rekeyed, "sound", "empty").choose_for_known_cluster(OURS, None)
 
 
 async def test_a_cluster_that_is_younger_than_its_child_is_no_ancestor(site: Site) -> None:

@@ -163,6 +163,13 @@ def test_an_older_cluster_that_took_the_name_after_the_upgrade_has_not_been_ende
     assert choose_cluster_to_restore((older, stale), None, DAY) != stale
 
 
+@pytest.mark.parametrize(("segment", "needs_name"), [(3, False), (4, True)])
+def test_an_old_version_that_has_run_again_after_the_upgrade_needs_a_name(segment: int, needs_name: bool) -> None:
+    new = StoredCluster(add_upgrades_to_ancestry(MAIN, [upgraded(1e9)]), 1e9 + 30, "8")
+    old = StoredCluster(MAIN, 1e9 + DAY / 2, "7", WalSegment(1, segment).file_name(SIZE))
+    assert choose_cluster_to_restore((old, new), None, DAY) == (None if needs_name else new)
+
+
 def test_an_early_moment_needs_a_name_if_a_child_has_another_parent() -> None:
     child = StoredCluster(add_upgrades_to_ancestry(MAIN, [replace(upgraded(1e9), old_identifier="7")]), 1e9 + 30, "8")
     parent, stranger = (StoredCluster(MAIN, 1e9 - 5, each) for each in "75")
