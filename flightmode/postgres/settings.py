@@ -43,6 +43,7 @@ SUPERUSER: Final = "postgres"
 SLOT_KEEP_LEAST_MB: Final = 256
 
 OPEN: Final = "# clients are let in"
+_PEER_CONNECT_S: Final = 2
 _CLOSED: Final = "# only our own roles are let in"
 _TAKEN: Final = "# PostgreSQL took these last:"
 _LAST_OF_OURS: Final = f"host all {REPLICATION},{REWIND}"
@@ -295,7 +296,7 @@ def peer_conninfo(config: PostgresConfig, member: str, user: str = REPLICATION, 
         user=user,
         passfile=str(config.passfile),
         application_name=member_slot_name(config.name),
-        connect_timeout="2",
+        connect_timeout=_PEER_CONNECT_S,
         keepalives_idle="2",
         keepalives_interval="1",
         keepalives_count="3",

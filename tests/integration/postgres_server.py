@@ -35,7 +35,6 @@ from chaos.programs import bin_dir
 from flightmode.demo.lab.kill_processes import kill_until_none, remove_dir_and_shm
 from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView
 from flightmode.pki import CertificateAuthority, create_missing_secrets
-from flightmode.postgres import settings
 from flightmode.postgres.port import StartCommand
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.settings import PostgresConfig, PostgresPeer
@@ -82,6 +81,7 @@ def need(flavour: str) -> None:
 
 
 _SHORT_TIMEOUTS = (
+    "settings._PEER_CONNECT_S",
     "server._LOOK_S",
     "server.AT_ONCE_S",
     "roles._ACT_S",
@@ -110,8 +110,6 @@ def _lengthen_timeouts(patch: pytest.MonkeyPatch) -> None:
         "write_with_timeout",
         lambda self, what, work, *_: write(self, what, work, WAIT_S),
     )
-    patient = {"connect_timeout": WAIT_S}
-    patch.setattr(settings, "make_conninfo", lambda **words: make_conninfo(**(words | patient)))
 
 
 class Machine:
