@@ -120,7 +120,7 @@ def find_stored_end(catalog: BackupCatalog, branch: LineageBranch) -> Lsn:
 def _backups_before_target(
     catalog: BackupCatalog, branch: LineageBranch, wall_s: float | None, end: Lsn
 ) -> tuple[BaseBackup, ...]:
-    """Return the backups that end before `wall_s` and `end`, the newest first."""
+    """Return the backups that end before `wall_s` and `end`, the best first."""
     ours = backups_on_timeline(branch.history, reversed(catalog.contents.usable_backups))
     whole = tuple(each for each in ours if each.stop <= end)
     if wall_s is None:
@@ -128,7 +128,13 @@ def _backups_before_target(
     sure = tuple(each for each in whole if earliest_restore_time(each) <= wall_s)
     # A backup that ended within the same second may be too new.  Recovery then fails.
     maybe = tuple(each for each in whole if each.ended_wall_s < wall_s and each not in sure)
-    return sure + maybe
+    # If nothing was committed in a gap before the moment, an older backup reaches it without that WAL.
+    return tuple(sorted(sure + maybe, key=lambda each: _lies_in_gap(each, branch)))
+
+
+def _lies_in_gap(backup: BaseBackup, branch: LineageBranch) -> bool:
+    """Whether some of the WAL is missing that makes a backup consistent."""
+    return any(gap.begin < backup.stop and backup.start < gap.end for gap in branch.gaps)
 
 
 def required_end_lsn(recovery: RestorePlan, last_commit_wall_s: float | None) -> Lsn | None:
