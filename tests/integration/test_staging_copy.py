@@ -68,6 +68,7 @@ CREATE TABLE notes AS SELECT '{SECRET}' AS words;
 SHOP = f"""
 CREATE EXTENSION pg_stat_statements;
 GRANT EXECUTE ON FUNCTION pg_read_file(text) TO app;
+CREATE FUNCTION "run it"(sql text) RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS 'BEGIN EXECUTE sql; END';
 CREATE SUBSCRIPTION news CONNECTION 'password={SECRET}' PUBLICATION news WITH (connect = false);
 SET ROLE app;
 CREATE TABLE people AS SELECT i AS id, i % 5 || '@{SECRET}' AS email FROM generate_series(1, 200) i;
@@ -214,7 +215,7 @@ async def test_nothing_of_production_is_left_in_a_scrubbed_copy(
         closed = "SELECT datname::text FROM pg_database WHERE NOT datallowconn ORDER BY 1"
         assert await asked(url, closed) == [("template0",), ("wiki",)]
         notes = "\n".join(made["notes"])
-        for each in ("'app.jwt', 'app.key', 'app.token'", "left out: 'postgres'", r"'new\nline'"):
+        for each in ("'app.jwt', 'app.key', 'app.token'", "left out: 'postgres'", r"'new\nline'", "superuser: 'run it'"):
             assert each in notes
         await check_roles(url, machine.flavour.major)
         if os.geteuid() == 0:
@@ -240,9 +241,12 @@ async def check_roles(url: str, major: int) -> None:
         ("ada", "GRANT pg_execute_server_program TO ada"),
         ("app", "COPY keys FROM PROGRAM 'true'"),
         ("app", "SELECT pg_read_file('PG_VERSION')"),
+        ("app", "SELECT \"run it\"('ALTER ROLE app SUPERUSER')"),
+        ("app", "SELECT \"run it\"('UPDATE pg_authid SET rolsuper = true')"),
     ):
         with pytest.raises(psycopg.errors.InsufficientPrivilege):
             await asked(url, query, user=user)
+    assert await asked(url, "SELECT \"run it\"('DELETE FROM public.keys')") == [("",)]
     creates = "SELECT rolcreaterole FROM pg_roles WHERE rolname = 'ada'"
     assert await asked(url, creates) == [(major >= 16,)]
 

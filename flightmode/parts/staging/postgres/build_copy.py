@@ -168,9 +168,12 @@ class StagingCopyBuilder:
         notes = _format_note("these settings may be secret, and were removed", sorted(lost))
         if requests.scrub is not None:
             notes += await self._scrub(requests.scrub, scrub.choose_database(theirs, requests.database))
+        demoted = set[str]()
         for database in await list_databases(config, templates=True):
+            demoted.update(await roles.demote_definer_functions(config, database))
             last = roles.NO_FILE_FUNCTIONS + remove_production_secrets.OLD_ROWS
             await remove_production_secrets.run_psql_script(config, database, last)
+        notes += _format_note("these SECURITY DEFINER functions no longer run as a superuser", sorted(demoted))
         async with local_connection(config, within_s=_ANSWER_S) as link:
             await fetch_rows(link, _CLOSE, (closed,), within_s=None)
             told = "these roles lost their membership in a superuser, or their access to files"

@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.errors import RequestWrong
-from flightmode.postgres.settings import APPLICATION
+from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
+from flightmode.postgres.settings import APPLICATION, PostgresConfig
 from flightmode.postgres.sql.connection import Connection, fetch_rows
 
 NO_FILE_FUNCTIONS: Final = """
@@ -23,6 +24,18 @@ DO $$ DECLARE one record; BEGIN
 END $$;
 """
 """Revokes, in one database, the functions that act as the server's system user."""
+
+_DEFINER: Final = "flightmode_definer"
+_DEFINED_BY_SUPERUSER: Final = """
+FROM pg_proc AS p JOIN pg_authid AS a ON a.oid = proowner
+WHERE prosecdef AND rolsuper AND pronamespace <> 'pg_catalog'::regnamespace AND NOT EXISTS (
+  SELECT FROM pg_depend WHERE (classid, objid, deptype) = (p.tableoid, p.oid, 'e'))"""
+_DEMOTE_FUNCTIONS: Final = rf"""
+SELECT encode(namesend(proname), 'hex') {_DEFINED_BY_SUPERUSER};
+SELECT 'CREATE ROLE {_DEFINER} BYPASSRLS IN ROLE pg_read_all_data, pg_write_all_data'
+WHERE to_regrole('{_DEFINER}') IS NULL AND EXISTS (SELECT {_DEFINED_BY_SUPERUSER}) \gexec
+SELECT format('ALTER ROUTINE %s OWNER TO {_DEFINER}', p.oid::regprocedure) {_DEFINED_BY_SUPERUSER} \gexec
+"""
 
 FILE_ROLES: Final = "('pg_execute_server_program', 'pg_read_server_files', 'pg_write_server_files')"
 _MIGHTY: Final = f"(SELECT oid FROM pg_authid WHERE rolsuper OR rolname IN {FILE_ROLES})"
@@ -74,6 +87,15 @@ async def revoke_superuser_access(link: Connection) -> list[str]:
     losers = [name for (name,) in await fetch_rows(link, _LOSERS, within_s=None)]
     await fetch_rows(link, _DEMOTE, within_s=None)
     return losers
+
+
+async def demote_definer_functions(config: PostgresConfig, database: str) -> list[str]:
+    """Give a superuser's SECURITY DEFINER functions to a role that only reads and writes rows.
+
+    Return their names.  Those of extensions stay, because they are written for strangers to call.
+    """
+    names = await run_psql_script(config, database, _DEMOTE_FUNCTIONS)
+    return [os.fsdecode(bytes.fromhex(each)) for each in names.split()]
 
 
 async def check_logins(link: Connection, roles: Collection[str]) -> None:
