@@ -8,7 +8,7 @@ import re
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, tzinfo
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Final
 
 from flightmode.backup.time_parsing import format_full_time
@@ -98,6 +98,12 @@ def find_stanza_identifier(ancestry: Ancestry, stanza: str, newest: str | None) 
         if birth.sealed_passphrase is None:
             newest = birth.parent_identifier
     return None
+
+
+def shares_newest_identifier(ancestry: Ancestry, stanza: str) -> bool:
+    """Whether only new passphrases lie between a stanza and the last of `ancestry`."""
+    later = takewhile(lambda birth: birth.stanza != stanza, reversed(ancestry))
+    return all(birth.sealed_passphrase is not None for birth in later)
 
 
 def can_be_ancestor(ancestry: Ancestry, stanza: str, newest: str | None, found: str | None) -> bool:

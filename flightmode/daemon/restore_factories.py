@@ -120,12 +120,7 @@ def build_backup_chooser(
     (first, second), into = _load_storages(cluster_dir, name, ignore_progress), scratch.data_dir
 
     async def ask_etcd() -> str | None:
-        try:
-            known = await _read_known_cluster(cluster_dir, name)
-        except ConfigError as failure:
-            # Backups must open without a valid certificate.
-            report(Caution(f"etcd can't be asked whose backups these are: {failure.message}"))
-            return None
+        known = await _read_known_cluster(cluster_dir, name)
         return None if known is None else known.system_identifier
 
     if second is not None:

@@ -215,7 +215,12 @@ async def test_nothing_of_production_is_left_in_a_scrubbed_copy(
         closed = "SELECT datname::text FROM pg_database WHERE NOT datallowconn ORDER BY 1"
         assert await asked(url, closed) == [("template0",), ("wiki",)]
         notes = "\n".join(made["notes"])
-        for each in ("'app.jwt', 'app.key', 'app.token'", "left out: 'postgres'", r"'new\nline'", "superuser: 'run it'"):
+        for each in (
+            "'app.jwt', 'app.key', 'app.token'",
+            "left out: 'postgres'",
+            r"'new\nline'",
+            "superuser: 'run it'",
+        ):
             assert each in notes
         await check_roles(url, machine.flavour.major)
         if os.geteuid() == 0:

@@ -13,13 +13,14 @@ from flightmode.backup.stanza_naming import (
     find_rekeyed_clusters,
     find_stanza_identifier,
     list_earlier_stanzas,
+    shares_newest_identifier,
     stanza_at_time,
     stanzas_ended_by_upgrade,
 )
-from flightmode.errors import ArchiveTaken, BeforeUpgrade, RequestWrong, shell_quote
+from flightmode.errors import ArchiveTaken, BeforeUpgrade, ConfigError, RequestWrong, shell_quote
 from flightmode.model.stanza import Ancestry, StoredCluster
 from flightmode.operations.backups.parse_time import format_utc, local_zone
-from flightmode.operations.local.progress_events import Report
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.postgres.datadir.system_identifier import read_system_identifier
 from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.repository.port import BackupArchive
@@ -45,7 +46,7 @@ class StanzaChooser:
     named: str | None = None
     """The value of `--backups-of`."""
     ask_etcd: Callable[[], Awaitable[str | None]] | None = None
-    """Returns the system identifier of the cluster in etcd, if etcd answers."""
+    """Returns the system identifier of the cluster in etcd, if etcd answers.  Raises ConfigError."""
 
     async def choose_backups(self, wall_s: float | None) -> ChosenBackups:
         """Return the backups that hold a moment."""
@@ -73,9 +74,22 @@ class StanzaChooser:
         return ChosenBackups(self.stanzas.open_for_restore(stanza), identifier)
 
     async def _read_own_identifier(self) -> str | None:
-        """Return the system identifier of this node's data, or else that of etcd's cluster."""
+        """Return the system identifier of this node's data, or else that of etcd's cluster.
+
+        Backups must open without a valid certificate.  But a cluster may run then, so a node without
+        data can't guess as a bare machine does.
+        """
         found = read_system_identifier(self.stanzas.data_dir)
-        return found if found is not None or self.ask_etcd is None else await self.ask_etcd()
+        if found is not None or self.ask_etcd is None:
+            return found
+        try:
+            return await self.ask_etcd()
+        except ConfigError as failure:
+            why = f"etcd can't be asked whose backups these are: {failure.message}"
+        if self.named is None and not self.stanzas.has_local_data():
+            await self._ask_for_name(f"{why}\nThis node has no data either. The storage has these clusters")
+        self.report(Caution(why))
+        return None
 
     async def _find_stored_ancestry(self, identifier: str | None) -> Ancestry:
         """Return the ancestry of the running cluster, for a node that has none of its data."""
@@ -93,8 +107,7 @@ class StanzaChooser:
         """
         if self.named not in (None, stanza):
             theirs = await self._read_named_ancestry()
-            # Only the stanzas of earlier passphrases need the identifier of the named one.
-            is_shared = find_stanza_identifier(theirs, stanza, "named") == "named"
+            is_shared = shares_newest_identifier(theirs, stanza)
             ancestry, newest = theirs, await self._identify_stanza(self.named, ancestry, newest) if is_shared else None
         recorded, is_named = find_stanza_identifier(ancestry, stanza, newest), stanza == self.named
         if recorded is not None and not is_named:

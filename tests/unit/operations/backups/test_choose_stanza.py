@@ -17,10 +17,18 @@ from flightmode.backup.stanza_naming import (
 )
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
-from flightmode.errors import ArchiveError, ArchiveTaken, ArchiveUnreachable, ClusterUnclear, RequestWrong
+from flightmode.errors import (
+    ArchiveError,
+    ArchiveTaken,
+    ArchiveUnreachable,
+    CertificateInvalid,
+    ClusterUnclear,
+    RequestWrong,
+)
 from flightmode.model.backup_archive import RepositoryContents, StoredFile
 from flightmode.model.stanza import Ancestry, ClusterOrigin, StanzaUpgrade, StoredCluster
 from flightmode.operations.backups.choose_stanza import ChosenBackups, StanzaChooser
+from flightmode.operations.local.progress_events import Caution, News
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
@@ -140,6 +148,19 @@ async def test_a_known_cluster_needs_no_name_while_one_storage_has_it(site: Site
         newest, earlier = await choosing.choose_backups(None), await choosing.choose_backups(BORN_S - 1)
         assert (newest.system_identifier, earlier.system_identifier) == (OURS, PARENT)
         assert (newest.archive is None, earlier.archive is None) == (node != "no data", False)
+
+
+@pytest.mark.parametrize("node", ["no data", "damaged data"])
+async def test_without_a_certificate_only_data_or_a_name_tells_the_cluster(site: Site, node: str) -> None:
+    said, no_certificate = list[News](), AsyncMock(side_effect=CertificateInvalid("it has expired"))
+    choosing = site.build_chooser(node, RECORDED[:1], "sound", "sound")
+    choosing = replace(choosing, ask_etcd=no_certificate, report=said.append)
+    if node == "no data":
+        with pytest.raises(ClusterUnclear, match=r"(?s)it has expired.*last write.*--backups-of"):
+            await choosing.choose_backups(None)
+        choosing = replace(choosing, named="main")
+    assert (await choosing.choose_backups(None)).system_identifier == OURS
+    assert isinstance(said[0], Caution)
 
 
 @pytest.mark.parametrize("first", ["away", "empty", "no key"])
