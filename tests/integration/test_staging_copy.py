@@ -73,6 +73,7 @@ CREATE SUBSCRIPTION news CONNECTION 'password={SECRET}' PUBLICATION news WITH (c
 SET ROLE app;
 CREATE TABLE people AS SELECT i AS id, i % 5 || '@{SECRET}' AS email FROM generate_series(1, 200) i;
 CREATE TABLE keys AS SELECT email AS key FROM people;
+CREATE TABLE guarded (); ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
 CREATE INDEX ON people (lower(email)); CREATE INDEX ON keys (lower(key));
 CREATE STATISTICS pairs ON key, lower(key) FROM keys;
 CREATE MATERIALIZED VIEW a AS SELECT DISTINCT email FROM people;
@@ -84,6 +85,7 @@ BEGIN; INSERT INTO keys VALUES ('{SECRET}'); PREPARE TRANSACTION 'late';
 SCRUB = f"""
 UPDATE people SET email = 'scrubbed' WHERE email LIKE '%{SECRET}'; TRUNCATE keys;
 COMMENT ON TABLE keys IS NULL /* {SECRET} */;
+SELECT "run it"('CREATE TEMP TABLE ran AS SELECT 1 / (current_user <> ''postgres'')::int');
 ALTER ROLE "new
 line" PASSWORD 'mine';
 """

@@ -18,6 +18,7 @@ from flightmode.errors import DataDirModeUnsafe, MomentUnreachable, PostgresComm
 from flightmode.model.staging_copy_record import HOME
 from flightmode.parts.staging.postgres import (
     chown_and_empty_directory,
+    demote_superuser_objects,
     remove_production_secrets,
     scrub,
     scrub_privilege_gain_check,
@@ -162,18 +163,18 @@ class StagingCopyBuilder:
         async with local_connection(config, within_s=_ANSWER_S) as link:
             closed = [oid for (oid,) in await fetch_rows(link, _OPEN_ALL, within_s=None)]
             losers = await roles.revoke_superuser_access(link)
+            await fetch_rows(link, demote_superuser_objects.CREATE_OWNER, within_s=None)
+        # This comes first: the scrub file, and the code that it fires, could use those rights too.
+        notes = await self._demote_objects()
         for database in await list_databases(config, templates=True):
             await remove_production_secrets.remove_database_secrets(config, database)
         lost |= await remove_production_secrets.remove_global_secrets(config)
-        notes = _format_note("these settings may be secret, and were removed", sorted(lost))
+        notes += _format_note("these settings may be secret, and were removed", sorted(lost))
         if requests.scrub is not None:
             notes += await self._scrub(requests.scrub, scrub.choose_database(theirs, requests.database))
-        demoted = set[str]()
         for database in await list_databases(config, templates=True):
-            demoted.update(await roles.demote_definer_functions(config, database))
             last = roles.NO_FILE_FUNCTIONS + remove_production_secrets.OLD_ROWS
             await remove_production_secrets.run_psql_script(config, database, last)
-        notes += _format_note("these SECURITY DEFINER functions no longer run as a superuser", sorted(demoted))
         async with local_connection(config, within_s=_ANSWER_S) as link:
             await fetch_rows(link, _CLOSE, (closed,), within_s=None)
             told = "these roles lost their membership in a superuser, or their access to files"
@@ -218,6 +219,15 @@ class StagingCopyBuilder:
         with limit_thread_to_user(config.uid, config.gid):
             self._write_config_files(values, (scrub_role.RULE,), users)
             durable_file_operations.write_durably(config, self.home / "log", "")
+
+    async def _demote_objects(self) -> list[str]:
+        """Take a superuser's rights from the objects of all databases.  Return notes."""
+        config, functions, triggers = self._config, set[str](), set[str]()
+        for database in await list_databases(config, templates=True):
+            demoted, disabled = await demote_superuser_objects.demote_objects(config, database)
+            functions, triggers = functions | demoted, triggers | disabled
+        notes = _format_note("these SECURITY DEFINER functions no longer run as a superuser", sorted(functions))
+        return notes + _format_note("these event triggers could run as a superuser, and are off", sorted(triggers))
 
     async def _scrub(self, statements: str, database: str) -> list[str]:
         """Scrub the databases that the file enters, and drop the others.  Return notes."""

@@ -6,8 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.errors import RequestWrong
-from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
-from flightmode.postgres.settings import APPLICATION, PostgresConfig
+from flightmode.postgres.settings import APPLICATION
 from flightmode.postgres.sql.connection import Connection, fetch_rows
 
 NO_FILE_FUNCTIONS: Final = """
@@ -25,32 +24,26 @@ END $$;
 """
 """Revokes, in one database, the functions that act as the server's system user."""
 
-_DEFINER: Final = "flightmode_definer"
-_DEFINED_BY_SUPERUSER: Final = """
-FROM pg_proc AS p JOIN pg_authid AS a ON a.oid = proowner
-WHERE prosecdef AND rolsuper AND pronamespace <> 'pg_catalog'::regnamespace AND NOT EXISTS (
-  SELECT FROM pg_depend WHERE (classid, objid, deptype) = (p.tableoid, p.oid, 'e'))"""
-_DEMOTE_FUNCTIONS: Final = rf"""
-SELECT encode(namesend(proname), 'hex') {_DEFINED_BY_SUPERUSER};
-SELECT 'CREATE ROLE {_DEFINER} BYPASSRLS IN ROLE pg_read_all_data, pg_write_all_data'
-WHERE to_regrole('{_DEFINER}') IS NULL AND EXISTS (SELECT {_DEFINED_BY_SUPERUSER}) \gexec
-SELECT format('ALTER ROUTINE %s OWNER TO {_DEFINER}', p.oid::regprocedure) {_DEFINED_BY_SUPERUSER} \gexec
-"""
-
 FILE_ROLES: Final = "('pg_execute_server_program', 'pg_read_server_files', 'pg_write_server_files')"
-_MIGHTY: Final = f"(SELECT oid FROM pg_authid WHERE rolsuper OR rolname IN {FILE_ROLES})"
+MIGHTY: Final = f"(SELECT oid FROM pg_authid WHERE rolsuper OR rolname IN {FILE_ROLES})"
 _LOSERS: Final = f"""
 SELECT DISTINCT rolname FROM pg_auth_members AS m JOIN pg_authid AS a ON a.oid = m.member
-WHERE roleid IN {_MIGHTY} AND NOT rolsuper ORDER BY 1
+WHERE roleid IN {MIGHTY} AND NOT rolsuper ORDER BY 1
 """
 _DEMOTE: Final = f"""
-DO $$ DECLARE one regrole; BEGIN
+DO $$ DECLARE one regrole; held record; BEGIN
   FOR one IN SELECT member FROM pg_auth_members AS m JOIN pg_authid AS a ON a.oid = m.roleid
     WHERE rolsuper
   LOOP
     EXECUTE format('GRANT pg_read_all_data, pg_write_all_data TO %s', one);
   END LOOP;
-  DELETE FROM pg_auth_members WHERE roleid IN {_MIGHTY};
+  DELETE FROM pg_auth_members WHERE roleid IN {MIGHTY};
+  FOR held IN SELECT parname, grantee, privilege_type FROM pg_parameter_acl CROSS JOIN aclexplode(paracl)
+    WHERE grantee <> 10 AND (privilege_type = 'ALTER SYSTEM' OR parname ~ '_librar(y|ies)')
+  LOOP
+    EXECUTE format('REVOKE %s ON PARAMETER %I FROM %s CASCADE', held.privilege_type, held.parname,
+      CASE held.grantee WHEN 0 THEN 'PUBLIC' ELSE held.grantee::regrole::text END);
+  END LOOP;
   UPDATE pg_authid SET rolpassword = NULL WHERE rolsuper;
   UPDATE pg_authid SET rolreplication = false,
     rolcreaterole = rolcreaterole AND current_setting('server_version_num')::int >= 160000
@@ -58,7 +51,8 @@ DO $$ DECLARE one regrole; BEGIN
 END $$
 """
 """A member of a superuser keeps its access to the rows.  Before PostgreSQL 16, CREATEROLE may
-grant pg_execute_server_program to itself (manual, "Role Attributes")."""
+grant pg_execute_server_program to itself (manual, "Role Attributes").  Some settings name a program
+or a library.  10 is the superuser that owns all settings."""
 
 _LOGINS: Final = """
 SELECT oid, namesend(rolname), rolpassword FROM pg_authid
@@ -87,15 +81,6 @@ async def revoke_superuser_access(link: Connection) -> list[str]:
     losers = [name for (name,) in await fetch_rows(link, _LOSERS, within_s=None)]
     await fetch_rows(link, _DEMOTE, within_s=None)
     return losers
-
-
-async def demote_definer_functions(config: PostgresConfig, database: str) -> list[str]:
-    """Give a superuser's SECURITY DEFINER functions to a role that only reads and writes rows.
-
-    Return their names.  Those of extensions stay, because they are written for strangers to call.
-    """
-    names = await run_psql_script(config, database, _DEMOTE_FUNCTIONS)
-    return [os.fsdecode(bytes.fromhex(each)) for each in names.split()]
 
 
 async def check_logins(link: Connection, roles: Collection[str]) -> None:

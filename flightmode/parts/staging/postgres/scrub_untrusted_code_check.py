@@ -27,7 +27,7 @@ WITH limited AS MATERIALIZED (
     SELECT c.oid::regclass FROM pg_class AS c
     WHERE c.oid >= 16384 AND relkind IN ('r', 'p', 'm') AND NOT relispartition
       AND NOT pg_has_role(r.oid, relowner, 'USAGE')
-      AND (relrowsecurity OR NOT has_table_privilege(r.oid, c.oid, 'SELECT'))
+      AND (relrowsecurity AND NOT rolbypassrls OR NOT has_table_privilege(r.oid, c.oid, 'SELECT'))
       AND NOT EXISTS (
         SELECT FROM pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e'))
     LIMIT 1) AS first (closed)

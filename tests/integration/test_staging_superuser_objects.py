@@ -1,0 +1,91 @@
+"""No object of a staging copy lets an ordinary role act as its superuser."""
+
+from contextlib import suppress
+
+import psycopg
+import pytest
+
+from flightmode.model.replication_origins import TABLE_LOCKS
+from flightmode.parts.staging.postgres.demote_roles_grant_logins import revoke_superuser_access
+from flightmode.parts.staging.postgres.demote_superuser_objects import CREATE_OWNER, demote_objects
+from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
+from flightmode.postgres import replication_origins
+from flightmode.postgres.sql.connection import Connection, local_connection
+from tests.integration.postgres_server import Machine
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
+
+OBJECTS = """
+SET search_path = public; CREATE EXTENSION dblink;
+CREATE ROLE ada IN ROLE postgres; GRANT ALL ON SCHEMA public TO ada; GRANT ALL ON DATABASE postgres TO ada;
+GRANT ALTER SYSTEM ON PARAMETER archive_command TO ada;
+GRANT SET ON PARAMETER dynamic_library_path, log_statement TO ada;
+CREATE TABLE seen (who name); CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES (1);
+CREATE TABLE child (id int REFERENCES parent ON DELETE CASCADE); INSERT INTO child VALUES (1);
+GRANT ALL ON child TO ada;
+CREATE VIEW people AS SELECT rolname, rolsuper FROM pg_authid;
+CREATE TABLE wishes (who name);
+CREATE RULE grant_it AS ON INSERT TO wishes DO UPDATE pg_authid SET rolsuper = true WHERE rolname = new.who;
+CREATE AGGREGATE file(text) (sfunc = textcat, stype = text, finalfunc = pg_read_file);
+CREATE FUNCTION pg_catalog.who() RETURNS name LANGUAGE sql SECURITY DEFINER AS 'SELECT current_user';
+CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
+  AS 'BEGIN INSERT INTO public.seen VALUES (current_user); RETURN old; END';
+CREATE FUNCTION note_ddl() RETURNS event_trigger LANGUAGE plpgsql
+  AS 'BEGIN INSERT INTO public.seen VALUES (current_user); END';
+CREATE EVENT TRIGGER audit ON ddl_command_start EXECUTE FUNCTION note_ddl(); ALTER EVENT TRIGGER audit ENABLE ALWAYS;
+"""
+SEEN = "SELECT 'postgres' IN (TABLE seen)"
+IS_SUPERUSER = "SELECT rolsuper FROM pg_roles WHERE rolname = 'ada'"
+WAYS = {
+    "view": ("UPDATE people SET rolsuper = true WHERE rolname = 'ada'", IS_SUPERUSER),
+    "rule": ("INSERT INTO wishes VALUES ('ada')", IS_SUPERUSER),
+    "cascade": (
+        "CREATE TRIGGER t BEFORE DELETE ON child FOR EACH ROW EXECUTE FUNCTION note(); DELETE FROM parent",
+        SEEN,
+    ),
+    "event trigger": ("CREATE EXTENSION tcn", SEEN),
+    "aggregate": ("SELECT file('PG_VERSION') <> ''",),
+    "function in pg_catalog": ("SELECT who() = 'postgres'",),
+    "update of a system view": (
+        "UPDATE pg_group SET grosysid = 99999 WHERE groname = 'pg_monitor'",
+        "SELECT 'pg_monitor'::regrole::oid = 99999",
+    ),
+    "delete in a system view": (
+        "DELETE FROM pg_group WHERE groname = 'pg_monitor'",
+        "SELECT to_regrole('pg_monitor') IS NULL",
+    ),
+    "ALTER SYSTEM": ("SELECT has_parameter_privilege('archive_command', 'ALTER SYSTEM')",),
+    "library": ("SELECT has_parameter_privilege('dynamic_library_path', 'SET')",),
+}
+"""The last statement of each says whether `ada` has acted as the superuser."""
+HARMLESS = (
+    "SELECT count(*) > 0 FROM people",
+    "SELECT count(*) > 0 FROM pg_group",
+    "SELECT has_parameter_privilege('log_statement', 'SET')",
+    "SELECT flightmode_find_table_lock() >= 0",
+    "SELECT proowner = 10 FROM pg_proc WHERE proname = 'dblink_connect_u'",
+)
+
+
+async def succeeds(link: Connection, *statements: str) -> bool:
+    async with link.transaction(force_rollback=True):
+        await link.execute(b"SELECT set_config(name, 'on', true) FROM pg_settings WHERE name = 'event_triggers'")
+        await link.execute(b"SET search_path = public; SET session_replication_role = origin; SET ROLE ada")
+        with suppress(psycopg.errors.InsufficientPrivilege):
+            cursors = [await link.execute(each.encode()) for each in statements]
+            return await cursors[-1].fetchone() == (True,)
+    return False
+
+
+async def test_no_object_lends_the_superusers_rights(machine: Machine) -> None:
+    config = (await machine.primary()).config
+    await run_psql_script(config, "postgres", f"{replication_origins.FUNCTIONS}; {OBJECTS}")
+    await run_psql_script(config, "postgres", f"SELECT pg_replication_origin_create('{TABLE_LOCKS}')")
+    async with local_connection(config, within_s=60.0) as link:
+        await link.execute(b"REVOKE postgres FROM ada; GRANT pg_read_all_data, pg_write_all_data TO ada")
+        assert [name for name, way in WAYS.items() if not await succeeds(link, *way)] == [], "each works at first"
+        await revoke_superuser_access(link)
+        await link.execute(CREATE_OWNER.encode())
+        assert await demote_objects(config, "postgres") == ({"who"}, {"audit"})
+        assert [name for name, way in WAYS.items() if await succeeds(link, *way)] == []
+        assert [each for each in HARMLESS if not await succeeds(link, each)] == []
