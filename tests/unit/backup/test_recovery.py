@@ -61,6 +61,14 @@ def test_a_backup_that_is_later_damaged_or_without_wal_is_not_used() -> None:
         plan_restore(Storage({name_of(1): []}, backups).catalog(), 20.0)
 
 
+@pytest.mark.parametrize(("missing", "best"), [(2, "b3"), (3, "b1"), (4, "b1"), (5, "b3")])
+def test_a_backup_comes_last_if_any_of_its_own_wal_is_missing(missing: int, best: str) -> None:
+    backups = (backup(1, 5.0), replace(backup(3, 30.0), stop=Lsn(5 * SIZE)))
+    live = LineageBranch(TimelineHistory(1), gaps=(ArchiveGap(Lsn(missing * SIZE), Lsn((missing + 1) * SIZE), 50.0),))
+    wal = Storage({name_of(each): [] for each in range(1, 7) if each != missing}, backups, (live,))
+    assert plan_restore(wal.catalog(), 40.0).backups[0].label == best
+
+
 def test_another_clusters_segment_is_not_the_end_of_the_wal() -> None:
     gap = ArchiveGap(Lsn(2 * SIZE), Lsn(3 * SIZE), 10.0, ArchiveGapCause.FOREIGN)
     wal = Storage({name_of(1): [], name_of(2): []}, branches=(LineageBranch(TimelineHistory(1), gaps=(gap,)),))

@@ -11,6 +11,7 @@ from flightmode.backup.stanza_naming import (
     choose_cluster_to_restore,
     new_cluster_ancestry,
     parse_stanza_name,
+    shares_newest_identifier,
     stanza_at_time,
 )
 from flightmode.errors import MomentUnreachable
@@ -134,3 +135,8 @@ def test_the_refusal_shows_each_cluster_with_its_origin_and_last_write() -> None
         "    it has no backup",
         "Nothing was restored. Run the command again, and add: --backups-of NAME",
     ]
+
+
+def test_only_new_passphrases_keep_an_identifier() -> None:
+    ancestry = (ClusterOrigin("a"), ClusterOrigin("b", 1.0), ClusterOrigin("c", 2.0, sealed_passphrase="sealed"))
+    assert [shares_newest_identifier(ancestry, each) for each in "abc"] == [False, True, True]
