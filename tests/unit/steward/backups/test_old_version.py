@@ -163,10 +163,20 @@ def test_an_older_cluster_that_took_the_name_after_the_upgrade_has_not_been_ende
     assert choose_cluster_to_restore((older, stale), None, DAY) != stale
 
 
-@pytest.mark.parametrize(("segment", "needs_name"), [(3, False), (4, True)])
-def test_an_old_version_that_has_run_again_after_the_upgrade_needs_a_name(segment: int, needs_name: bool) -> None:
-    new = StoredCluster(add_upgrades_to_ancestry(MAIN, [upgraded(1e9)]), 1e9 + 30, "8")
-    old = StoredCluster(MAIN, 1e9 + DAY / 2, "7", WalSegment(1, segment).file_name(SIZE))
+@pytest.mark.parametrize(
+    ("segment", "old_s", "new_s", "needs_name"),
+    [
+        (3, DAY / 2, 30, False),
+        (4, DAY / 2, 30, True),
+        (4, DAY / 2, DAY, True),
+        (4, 20, DAY, False),
+    ],
+)
+def test_an_old_version_that_has_run_again_after_the_upgrade_needs_a_name(
+    segment: int, old_s: float, new_s: float, needs_name: bool
+) -> None:
+    new = StoredCluster(add_upgrades_to_ancestry(MAIN, [upgraded(1e9)]), 1e9 + new_s, "8")
+    old = StoredCluster(MAIN, 1e9 + old_s, "7", WalSegment(1, segment).file_name(SIZE))
     assert choose_cluster_to_restore((old, new), None, DAY) == (None if needs_name else new)
 
 
