@@ -81,7 +81,6 @@ async def _try_undo(servers: Servers, scratch: SharedScratch, case: Case, mistak
         has_planned = True
         return True
 
-    scratch.commit = mistake.lsn
     restoring = share_restores(servers.node, scratch, ignore_progress)
     chosen = row_states_to_undo(merge=False, overwrite=False)
     try:

@@ -18,6 +18,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Report
+from flightmode.parts.undo.operations.look_after_commit import AfterCommitLook
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.run_program import run_as_postgres
@@ -153,8 +154,6 @@ class SharedScratch(ScratchServer):
     def __init__(self, config: PostgresConfig, before: ScratchServer, after: ScratchServer) -> None:
         super().__init__(config, config.data_dir.with_name("restored"))
         self.before, self.after = before, after
-        self.commit = Lsn(0)
-        """Where the mistake that is being undone has committed."""
 
     def show(self, copy: ScratchServer) -> None:
         self.room.unlink(missing_ok=True)
@@ -172,8 +171,10 @@ class _SharedRestoring(NodeRestore):
     async def start_scratch_server(self, wall_s: float | None, before: Lsn | None = None) -> Any:
         scratch = self.scratch
         assert isinstance(scratch, SharedScratch)
-        is_after = before is not None and before > scratch.commit
-        scratch.show(scratch.after if is_after else scratch.before)
+        if isinstance(self.look_ahead, AfterCommitLook):
+            scratch.show(scratch.after)
+            await self.look_ahead.export(())
+        scratch.show(scratch.before)
 
 
 def share_restores(node: Node, scratch: SharedScratch, report: Report) -> NodeRestore:

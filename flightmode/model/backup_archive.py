@@ -373,6 +373,8 @@ class RecoveryTarget:
     """Stop before the first commit after this time."""
     before: Lsn | None = None
     """Stop before the first record that begins at or after this LSN."""
+    promotes: bool = True
+    """False: the server shuts down at the target, and a later recovery can go on from there."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -381,7 +383,7 @@ class RecoveryOutcome:
 
     reached: Lsn | None
     """All complete records before this LSN were replayed, and the server runs.  None: the WAL ended
-    before the target, and the server has stopped."""
+    before the target or the target does not promote, and the server has stopped."""
     last_commit_wall_s: float | None = None
     """The time of the last replayed commit or rollback.  None: there was none."""
     half_dropped: tuple[str, ...] = ()

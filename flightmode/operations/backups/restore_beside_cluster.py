@@ -23,7 +23,7 @@ from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcom
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWritePosition
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.port import BackupArchive
-from flightmode.steward.backups.restore_and_replay import CompletedRestore, Recoverer
+from flightmode.steward.backups.restore_and_replay import CompletedRestore, LookAhead, Recoverer
 
 _STORED_S: Final = 120.0
 _POLL_S: Final = 0.5
@@ -70,6 +70,8 @@ class NodeRestore:
     """Has the WAL after the end of the backups.  None: this restore does without."""
     system_identifier: str | None = None
     """That of the chosen backups."""
+    look_ahead: LookAhead | None = None
+    """Also gets the moment one record after `before`."""
 
     def with_backups(self, chosen: ChosenBackups) -> Self:
         """Return a restore from these backups.  The running cluster knows only its own."""
@@ -121,7 +123,9 @@ class NodeRestore:
                 await self.scratch.remove()
                 recovery = await inquiry.extend_plan(catalog, recovery, self.scratch.check_free_space) or recovery
             renew = partial(self._plan_with_later_wal, recovery, inquiry, asks_primary=asks)
-            recoverer = Recoverer(self.archive, self.scratch, self.report, witness=self.witness)
+            recoverer = Recoverer(
+                self.archive, self.scratch, self.report, witness=self.witness, look_ahead=self.look_ahead
+            )
             restored = await self.scratch.run_with_disk_guard(recoverer.recover(recovery, renew))
         except BaseException:
             await self.scratch.remove()

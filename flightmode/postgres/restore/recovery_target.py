@@ -25,15 +25,16 @@ _RAN_OUT: Final = re.compile(
     "|could not find redo location"
 )
 _TOO_NEW: Final = "requested recovery stop point is before consistent recovery point"
+_SHUT_DOWN: Final = "LOG:  shutdown at recovery target"
 _LAST_COMMIT: Final = re.compile(r"last completed transaction was at log time (.+)")
 
 
 def recovery_settings(target: RecoveryTarget) -> dict[str, str]:
-    """Return the settings of a recovery that ends with a promotion."""
+    """Return the settings of a recovery."""
     found = {
         "restore_command": COMMAND,
         "recovery_target_timeline": str(target.timeline),
-        "recovery_target_action": "promote",
+        "recovery_target_action": "promote" if target.promotes else "shutdown",
         "recovery_min_apply_delay": "0",
         # The user's own commands would act on the user's own archive.
         "archive_cleanup_command": "",
@@ -59,6 +60,10 @@ def has_run_out_of_wal(log: str) -> bool:
     if _TOO_NEW in log:
         raise MomentUnreachable("there is no backup from before that moment")
     return _RAN_OUT.search(log) is not None
+
+
+def has_shut_down_at_target(log: str) -> bool:
+    return _SHUT_DOWN in log
 
 
 def last_commit_wall_s(log: str) -> float | None:

@@ -155,7 +155,7 @@ class ScratchServer:
     async def replay(self, target: RecoveryTarget, serve: Serve) -> RecoveryOutcome:
         """Start the restored backup, and replay the WAL that `serve` provides.
 
-        If the WAL ends before the target, the server stops.  Another call then continues.
+        If the WAL ends before the target, or the target says so, the server stops.  Another call then continues.
         Raises MomentUnreachable if the backup is too new for the target, and PostgresError.
         """
         await asyncio.to_thread(lambda: self._use_major_version(read_major_version(self.data_dir)))
@@ -165,7 +165,7 @@ class ScratchServer:
             await spool.serve_until_recovered(serve, self._start_with_settings(replay.recovery_settings(target)))
         except PostgresError as failure:
             said = await self._read_log()
-            if replay.has_run_out_of_wal(said):
+            if replay.has_run_out_of_wal(said) or replay.has_shut_down_at_target(said):
                 return RecoveryOutcome(None, replay.last_commit_wall_s(said))
             raise PostgresError(f"{failure.message}: {said[-1000:]}") from None
         stop = (await self.read_wal_position()).history.ancestors[-1].end

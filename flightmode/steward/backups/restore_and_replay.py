@@ -52,6 +52,17 @@ class RestoreSandbox(Protocol):
     async def read_commits(self, segment: Path) -> list[WalCommit]: ...
 
 
+class LookAhead(Protocol):
+    """Wants to see the data one record after an LSN target, from the same restored backup."""
+
+    @property
+    def shared(self) -> Lsn:
+        """The WAL before this LSN is replayed once for both moments.  It is not after the target."""
+
+    async def visit(self, replay: Callable[[], Awaitable[None]]) -> bool:
+        """Get the stopped data, which `replay` takes to the later moment.  Return whether it is as before."""
+
+
 @dataclass(frozen=True, slots=True)
 class CompletedRestore:
     """A restore that is proven complete.  Its server runs."""
@@ -91,6 +102,7 @@ class Recoverer:
     report: Callable[[str], None]
     pause: Pause = asyncio.sleep
     witness: WitnessSegments | None = None
+    look_ahead: LookAhead | None = None
 
     async def recover(self, recovery: RestorePlan, renew: Renew | None = None) -> CompletedRestore:
         """Restore, and leave the server running.  After a failure the caller deletes the copy.
@@ -100,7 +112,11 @@ class Recoverer:
         """
         backup = await self._restore_base_backup(recovery)
         self.report("replaying WAL up to that moment")
-        done = await self._replay_to_target(_Attempt(recovery, backup, RecoveryOutcome(None)), renew)
+        attempt = _Attempt(recovery, backup, RecoveryOutcome(None))
+        if self.look_ahead is None:
+            done = await self._replay_to_target(attempt, renew)
+        else:
+            done = await self._replay_with_look_ahead(attempt, self.look_ahead)
         recovery, backup, replay = done.recovery, done.backup, done.replay
         if replay.half_dropped and recovery.target.wall_s is not None:
             backup, replay = await self._restore_to_before_drop(recovery, backup, replay)
@@ -159,6 +175,27 @@ class Recoverer:
         if needed is None or target.before is not None:
             raise _target_unreached_error(recovery, replay, failure)
         return replace(attempt, replay=await self._promote_at_wal_end(recovery, feed, replay, needed))
+
+    async def _replay_with_look_ahead(self, attempt: _Attempt, look: LookAhead) -> _Attempt:
+        """Show `look` the moment after the record at the target, and then replay to the target."""
+        recovery, record = attempt.recovery, attempt.recovery.target.before
+        assert record is not None
+        if look.shared > attempt.backup.stop:
+            # This part needs no proof.  Both recoveries go on from wherever it ends.
+            halt = replace(recovery.target, before=look.shared, promotes=False)
+            replay, _ = await self._run_recovery(self._build_wal_feed(recovery), halt, attempt.replay)
+            attempt = replace(attempt, replay=replay)
+        later = replace(attempt, recovery=replace(recovery, target=replace(recovery.target, before=Lsn(record + 1))))
+
+        async def replay_record() -> None:
+            _require_side_of_record(await self._replay_to_target(later, None), record, is_past=True)
+
+        if not await look.visit(replay_record):
+            attempt = _Attempt(recovery, await self._restore_base_backup(recovery), RecoveryOutcome(None))
+        self.report("replaying WAL up to the moment before the transaction")
+        done = await self._replay_to_target(attempt, None)
+        _require_side_of_record(done, record, is_past=False)
+        return done
 
     async def _adopt_plan(self, attempt: _Attempt, renewed: RestorePlan, replay: RecoveryOutcome) -> _Attempt:
         """Continue with a later plan, after a recovery that has run out of WAL."""
@@ -233,6 +270,14 @@ class Recoverer:
             if earlier:
                 return Lsn(max(earlier[-1] + 1, backup.stop))
         return backup.stop
+
+
+def _require_side_of_record(done: _Attempt, record: Lsn, *, is_past: bool) -> None:
+    """Raise MomentUnreachable unless a recovery has ended on that side of the record."""
+    reached = done.replay.reached
+    if reached is None or (reached > record) != is_past:
+        text = f"it got to {reached}, but had to stop {'after' if is_past else 'before'} the record at {record}"
+        raise _target_unreached_error(done.recovery, done.replay, ArchiveError(text))
 
 
 def _unexpected_end_error(recovery: RestorePlan, replay: RecoveryOutcome) -> ArchiveError:

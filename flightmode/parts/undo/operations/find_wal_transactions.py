@@ -64,6 +64,8 @@ class FoundTransaction:
     committed: CommittedTransaction
     events: list[DestructiveEvent]
     catalogs: CatalogHistory
+    begin: Lsn
+    """None of its records lies before this LSN."""
 
 
 class PrimaryWal:
@@ -262,7 +264,8 @@ class PrimaryWal:
                 raise NoSuchTransaction(f"{wanted} can't be found: {why}")
             committed, is_whole = seen[-1]
             if is_whole:
-                return FoundTransaction(committed, catalogs.list_destructive_events(committed.edits), catalogs)
+                events = catalogs.list_destructive_events(committed.edits)
+                return FoundTransaction(committed, events, catalogs, Lsn(first * self._size))
             first = await self._find_earlier_start(first, end)
         why = holes[-1].why if holes else "it began before the oldest WAL that can be read"
         raise NoSuchTransaction(f"{wanted} can't be read to its beginning: {why}")

@@ -3,7 +3,7 @@
 import asyncio
 import shlex
 import shutil
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
@@ -18,12 +18,18 @@ from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.undo.changes.table_name_history import DestructiveEvent
 from flightmode.parts.undo.operations.find_wal_transactions import FoundTransaction, PrimaryWal
+from flightmode.parts.undo.operations.look_after_commit import AfterCommitLook, list_needed_files
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.dropped_database import DroppedDatabase
 from flightmode.parts.undo.repair.repaired_keys import RepairedKeys
 from flightmode.parts.undo.repair.row_repair import RowRepair, Work
 from flightmode.parts.undo.repair.schema_definitions import dump_definitions
-from flightmode.parts.undo.repair.transaction_diff import TransactionDiff, diff_with_before_state, export_after_state
+from flightmode.parts.undo.repair.transaction_diff import (
+    StateAfterCommit,
+    TransactionDiff,
+    diff_with_before_state,
+    export_after_state,
+)
 from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome, UnrestoredObject
 from flightmode.postgres.restore.tables import TableRestorePlan
 from flightmode.postgres.settings import PostgresConfig
@@ -110,9 +116,8 @@ class UndoOperation:
             await scratch.remove()
         return replace(undo, kept=self._kept if has_files else None)
 
-    async def _restore_copy(self, before: Lsn, database: int) -> tuple[UndoDatabase, str]:
+    async def _find_copied_database(self, database: int) -> tuple[UndoDatabase, str]:
         """Return another database of the copy, and the database's name."""
-        await self.restoring.start_scratch_server(None, before)
         scratch = self.restoring.scratch
         config = replace(self.config, data_dir=scratch.data_dir, socket_dir=scratch.room)
         copy = UndoDatabase(config, "template1")
@@ -126,7 +131,8 @@ class UndoOperation:
 
     async def _undo_drop_database(self, undo: UndoResult, drop: DestructiveEvent) -> UndoResult:
         self.restoring.report("restoring the moment before the DROP DATABASE")
-        copy, name = await self._restore_copy(drop.lsn, drop.oid)
+        await self.restoring.start_scratch_server(None, drop.lsn)
+        copy, name = await self._find_copied_database(drop.oid)
         dropped = DroppedDatabase(name, copy, await self._live_default_database())
         await dropped.refuse_if_exists()
         rows = await dropped.prepare_and_count_rows()
@@ -139,20 +145,32 @@ class UndoOperation:
         return replace(undo, dropped=outcome, applied=True)
 
     async def _compute_difference(self, found: FoundTransaction) -> tuple[UndoDatabase, TransactionDiff]:
-        """Restore twice.  A server that has ended its recovery can't replay one more commit."""
-        committed, watched = found.committed, self.restoring.scratch.run_with_disk_guard
-        database = _transaction_database_oid(found)
+        """Restore the moment before the transaction, and look at the moment after it on the way."""
+        committed, scratch = found.committed, self.restoring.scratch
+        database, xids = _transaction_database_oid(found), set(map(int, committed.xids))
         nodes = {node for (where, node), _, _ in committed.list_row_counts() if where == database}
-        self.restoring.report("restore 1 of 2: the moment after the transaction")
-        copy, name = await self._restore_copy(Lsn(committed.lsn + 1), database)
-        copy, home = replace(copy, name=name), await self._live_default_database()
-        live = UndoDatabase(self.config, await _read_database_name(home, database) or name)
-        if (live.name,) not in await home.query_catalogs("SELECT datname FROM pg_database"):
-            raise UndoRefused(f"the database {name} was dropped since. Undo that first")
-        after = await watched(export_after_state(copy, self._room, set(map(int, committed.xids)), nodes))
-        self.restoring.report("restore 2 of 2: the moment before the transaction")
-        await self._restore_copy(committed.lsn, database)
-        difference = await watched(diff_with_before_state(copy, live, self._room, after))
+        home, exported = await self._live_default_database(), list[tuple[UndoDatabase, StateAfterCommit]]()
+        today = await _read_database_name(home, database)
+
+        async def export(blank: Collection[int]) -> bool:
+            copy, name = await self._find_copied_database(database)
+            copy, live = replace(copy, name=name), replace(home, name=today or name)
+            if (live.name,) not in await home.query_catalogs("SELECT datname FROM pg_database"):
+                raise UndoRefused(f"the database {name} was dropped since. Undo that first")
+            if blank and not (await list_needed_files(copy, xids, nodes)).isdisjoint(blank):
+                return False
+            exported.append((copy, await export_after_state(copy, self._room, xids, nodes)))
+            return True
+
+        guess = None
+        if today is not None and UNREADABLE not in today:
+            guess = await list_needed_files(replace(home, name=today), xids, nodes)
+        look = AfterCommitLook(scratch, self.restoring.report, found.begin, committed.lsn, database, guess, export)
+        self.restoring.report("restoring the moments before and after the transaction")
+        await replace(self.restoring, look_ahead=look).start_scratch_server(None, committed.lsn)
+        copy, after = exported[-1]
+        name, live = copy.name, replace(home, name=today or copy.name)
+        difference = await scratch.run_with_disk_guard(diff_with_before_state(copy, live, self._room, after))
         if (difference.tables or difference.schemas) and live.name != name:
             raise UndoRefused(f"the database {name} was renamed since. Rename it back first")
         return live, difference

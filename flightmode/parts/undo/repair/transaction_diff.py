@@ -31,7 +31,7 @@ _SEQUENCES: Final = "SELECT oid, xmin::text::bigint FROM pg_class WHERE relkind 
 
 @dataclass(frozen=True, slots=True)
 class StateAfterCommit:
-    """What is remembered of the later copy, which is deleted before the earlier one is made."""
+    """What is remembered of the later copy, which is deleted before the earlier one starts."""
 
     relations: dict[int, UndoRelation]
     schemas: dict[int, str]

@@ -7,17 +7,19 @@ import os
 from collections.abc import Awaitable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from unittest.mock import AsyncMock, Mock, call, create_autospec
+from unittest.mock import AsyncMock, Mock, create_autospec
 
 import pytest
 
 from flightmode.model.lsn import Lsn
 from flightmode.model.undo_row_states import TableRepair, UndoRowState
 from flightmode.model.wal_transaction_summary import ObjectLoss, TransactionId
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.parts.undo.changes.table_name_history import CatalogHistory, DestructiveEvent
 from flightmode.parts.undo.changes.waldump_parser import CommittedTransaction
 from flightmode.parts.undo.operations import undo
 from flightmode.parts.undo.operations.find_wal_transactions import FoundTransaction, PrimaryWal
+from flightmode.parts.undo.operations.look_after_commit import AfterCommitLook
 from flightmode.parts.undo.operations.undo import UndoOperation, UndoResult
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.dropped_database import DroppedDatabase
@@ -36,7 +38,9 @@ ROWS = [TableRepair("public.orders", ("id",), deleted=3)]
 class Steps:
     """Records the calls of one undo."""
 
-    restoring: Mock
+    restoring: NodeRestore
+    scratch: AsyncMock
+    targets: list[Lsn]
     look_after: AsyncMock
     look_before: AsyncMock
     repair: Mock
@@ -44,7 +48,7 @@ class Steps:
     events: list[DestructiveEvent]
 
     async def undo(self, *, yes: bool) -> UndoResult:
-        room = self.restoring.scratch.room
+        room = self.scratch.room
         config = replace(CONFIG, socket_dir=room, uid=os.getuid(), gid=os.getgid())
         undoing = UndoOperation(config, self.restoring, (UndoRowState.UNTOUCHED,), AsyncMock(return_value=yes))
         return await undoing.undo(TransactionId(1, COMMITTED.lsn))
@@ -58,8 +62,16 @@ def steps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Steps:
     scratch = AsyncMock(room=tmp_path / "restored", run_with_disk_guard=with_room)
     outcome = TableRestoreOutcome("shop", ())
     scratch.tables.plan.return_value.expected = scratch.tables.apply.return_value = outcome
+
+    async def start(restoring: NodeRestore, _: None, before: Lsn) -> None:
+        made.targets.append(before)
+        if isinstance(restoring.look_ahead, AfterCommitLook):
+            await restoring.look_ahead.export(())
+
     made = Steps(
-        Mock(start_scratch_server=AsyncMock(), scratch=scratch),
+        NodeRestore(Mock(), Mock(), scratch, Mock()),
+        scratch,
+        [],
         AsyncMock(),
         AsyncMock(return_value=TransactionDiff([Mock()], [], [], [])),
         create_autospec(RowRepair, instance=True),
@@ -69,11 +81,13 @@ def steps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Steps:
     made.repair.preview.return_value, made.repair.apply.return_value = ROWS, (ROWS, 11)
     made.repair.find_reset_sequences.return_value = []
     wal = AsyncMock()
-    wal.find_transaction.return_value = FoundTransaction(COMMITTED, made.events, CatalogHistory(15))
+    wal.find_transaction.return_value = FoundTransaction(COMMITTED, made.events, CatalogHistory(15), Lsn(0))
     monkeypatch.setattr(PrimaryWal, "open", AsyncMock(return_value=wal))
     monkeypatch.setattr(UndoDatabase, "query_catalogs", AsyncMock(return_value=[("shop",)]))
     home = UndoDatabase(replace(CONFIG, socket_dir=tmp_path), "postgres")
     monkeypatch.setattr(UndoOperation, "_live_default_database", AsyncMock(return_value=home))
+    monkeypatch.setattr(NodeRestore, "start_scratch_server", start)
+    monkeypatch.setattr(undo, "list_needed_files", AsyncMock())
     monkeypatch.setattr(undo, "export_after_state", made.look_after)
     monkeypatch.setattr(undo, "diff_with_before_state", made.look_before)
     monkeypatch.setattr(undo, "dump_definitions", AsyncMock(return_value=[]))
@@ -86,10 +100,7 @@ async def test_it_compares_both_sides_of_the_commit_and_includes_subtransactions
     steps: Steps,
 ) -> None:
     await steps.undo(yes=False)
-    assert steps.restoring.start_scratch_server.await_args_list == [
-        call(None, 0x501),
-        call(None, 0x500),
-    ]
+    assert steps.targets == [0x500]
     assert steps.look_after.call_args.args[2:] == ({7, 8, 10}, {16384})
 
 
@@ -103,12 +114,12 @@ async def test_rows_go_back_only_after_a_yes(steps: Steps, yes: bool) -> None:
 async def test_a_table_comes_back_only_after_a_yes(steps: Steps, yes: bool) -> None:
     steps.look_before.return_value = TransactionDiff([], [SourceTable("shop", "public", "t", "app")], [], [])
     done = await steps.undo(yes=yes)
-    assert (done.applied, steps.restoring.scratch.tables.apply.await_count) == (yes, int(yes))
+    assert (done.applied, steps.scratch.tables.apply.await_count) == (yes, int(yes))
 
 
 @pytest.mark.parametrize("yes", [False, True])
 async def test_a_database_comes_back_from_before_its_drop_only_after_a_yes(steps: Steps, yes: bool) -> None:
     steps.events.append(DestructiveEvent(ObjectLoss.DROP_DATABASE, 0, 5, Lsn(0x400)))
     done = await steps.undo(yes=yes)
-    steps.restoring.start_scratch_server.assert_awaited_once_with(None, 0x400)
+    assert steps.targets == [0x400]
     assert (done.applied, steps.database.restore_into_cluster.await_count) == (yes, int(yes))

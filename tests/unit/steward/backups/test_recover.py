@@ -1,7 +1,7 @@
 """A restore has exactly the wanted commits, or fails and names its last one (B1, B2)."""
 
-from collections.abc import Callable
-from dataclasses import replace
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
@@ -55,6 +55,47 @@ async def test_a_restore_ends_at_the_time_the_lsn_or_the_newest_commit(storage: 
     assert await restore(storage, server, 25.0) == [10, 20, 25]
     assert await restore(storage, server, None, Lsn(2 * SIZE + 200)) == [10, 20]
     assert await restore(storage, server, 7.0) == []
+
+
+@dataclass
+class Look:
+    """Notes the commits of the later moment."""
+
+    server: Server
+    keeps_data: bool = True
+    shared = Lsn(2 * SIZE)
+    seen: list[float] = field(default_factory=list)
+
+    async def visit(self, replay: Callable[[], Awaitable[None]]) -> bool:
+        await replay()
+        self.seen = self.server.replayed
+        return self.keeps_data
+
+    async def restore(self, storage: Storage, record: int) -> None:
+        recoverer = Recoverer(storage.archive, self.server, lambda _: None, at_once, look_ahead=self)
+        await recoverer.recover(plan_restore(storage.catalog(), None, Lsn(record)))
+
+
+@pytest.mark.parametrize(("keeps_data", "restores"), [(True, 1), (False, 2)])
+async def test_a_look_ahead_sees_one_commit_more(
+    storage: Storage, server: Server, keeps_data: bool, restores: int
+) -> None:
+    look = Look(server, keeps_data)
+    await look.restore(storage, 2 * SIZE + 200)
+    assert (look.seen, server.replayed, len(storage.restored)) == ([10, 20, 25], [10, 20], restores)
+
+
+async def test_a_look_ahead_sees_nothing_if_the_wal_ends_before_its_commit(storage: Storage, server: Server) -> None:
+    look = Look(server)
+    storage.wal[name_of(2)].insert(1, DAMAGED)
+    with pytest.raises(MomentUnreachable):
+        await look.restore(storage, 2 * SIZE + 300)
+    assert look.seen == []
+
+
+async def test_a_recovery_on_the_wrong_side_of_the_commit_fails(storage: Storage, server: Server) -> None:
+    with pytest.raises(MomentUnreachable, match="had to stop before the record"):
+        await Look(server).restore(storage, 2 * SIZE + 150)
 
 
 def missing(storage: Storage) -> None:
