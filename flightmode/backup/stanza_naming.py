@@ -21,8 +21,6 @@ _STAMP: Final = "%Y%m%dT%H%M%SZ"
 """A cluster's name has no capital letters, so no name looks like another cluster's stanza."""
 _QUIET_S: Final = 2 * 86400.0
 _EXERCISE_S: Final = 7 * 86400.0
-_UPGRADE_S: Final = 3600.0
-"""The old version's WAL of this time may stem from the upgrade itself."""
 
 
 def new_cluster_ancestry(
@@ -150,14 +148,13 @@ def _continues(later: StoredCluster, earlier: StoredCluster) -> bool:
     stanza = earlier.birth.stanza
     if not can_be_ancestor(later.ancestry, stanza, later.system_identifier, earlier.system_identifier):
         return False
-    # A node that still has the old passphrase may have become the leader, and stored more.
-    is_older = _last_write_time(earlier) <= _last_write_time(later)
     if (upgrade := stanzas_ended_by_upgrade(later.ancestry).get(stanza)) is None:
+        # A node that still has the old passphrase may have become the leader, and stored more.
+        is_older = _last_write_time(earlier) <= _last_write_time(later)
         return is_older and stanza in find_rekeyed_clusters([later])
     # The old version stores its last WAL after the upgrade.  If it has stored more, it ran again.
     last = WalSegment(upgrade.timeline, upgrade.end // upgrade.segment_bytes).file_name(upgrade.segment_bytes)
-    has_ended = is_older and _last_write_time(earlier) <= upgrade.wall_s + _UPGRADE_S
-    has_no_later_wal = has_ended or earlier.newest_file[: len(last)] <= last
+    has_no_later_wal = earlier.newest_file[: len(last)] <= last
     return has_no_later_wal and earlier.last_backup_wall_s <= upgrade.wall_s + SKEW_S
 
 

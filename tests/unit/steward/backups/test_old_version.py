@@ -169,7 +169,8 @@ def test_an_older_cluster_that_took_the_name_after_the_upgrade_has_not_been_ende
         (3, DAY / 2, 30, False),
         (4, DAY / 2, 30, True),
         (4, DAY / 2, DAY, True),
-        (4, 20, DAY, False),
+        (4, 600, 900, True),
+        (3, 20, DAY, False),
     ],
 )
 def test_an_old_version_that_has_run_again_after_the_upgrade_needs_a_name(
