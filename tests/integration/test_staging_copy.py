@@ -59,7 +59,7 @@ CREATE DATABASE shop OWNER app; CREATE DATABASE wiki; CREATE DATABASE mould IS_T
 CREATE ROLE admins IN ROLE postgres; CREATE ROLE ada LOGIN CREATEROLE IN ROLE admins;
 CREATE ROLE bob LOGIN PASSWORD 'old'; CREATE ROLE "new
 line" LOGIN;
-GRANT pg_execute_server_program TO app;
+GRANT pg_execute_server_program TO app; CREATE ROLE flightmode_definer;
 ALTER DATABASE shop SET app.jwt = '{SECRET}'; ALTER ROLE app SET app.key = '{SECRET}';
 ALTER ROLE app SET work_mem = '7MB';
 ALTER SYSTEM SET ssl_passphrase_command = 'echo {SECRET}';
@@ -80,7 +80,10 @@ CREATE MATERIALIZED VIEW a AS SELECT DISTINCT email FROM people;
 CREATE MATERIALIZED VIEW b AS TABLE a;
 ANALYZE people, keys, a, b;
 RESET ROLE;
-BEGIN; INSERT INTO keys VALUES ('{SECRET}'); PREPARE TRANSACTION 'late';
+CREATE FUNCTION peek(text) RETURNS text STRICT LANGUAGE internal AS 'pg_read_file_all';
+CREATE FUNCTION stamp() RETURNS trigger LANGUAGE c AS 'insert_username', 'insert_username';
+CREATE TABLE locked (who text); CREATE TRIGGER signs BEFORE INSERT ON locked FOR EACH ROW EXECUTE FUNCTION stamp(who);
+BEGIN; INSERT INTO keys VALUES ('{SECRET}'); LOCK locked; PREPARE TRANSACTION 'late';
 """
 SCRUB = f"""
 UPDATE people SET email = 'scrubbed' WHERE email LIKE '%{SECRET}'; TRUNCATE keys;
@@ -222,6 +225,8 @@ async def test_nothing_of_production_is_left_in_a_scrubbed_copy(
             "left out: 'postgres'",
             r"'new\nline'",
             "superuser: 'run it'",
+            "call them: 'peek', 'stamp'",
+            "were dropped: 'signs'",
         ):
             assert each in notes
         await check_roles(url, machine.flavour.major)

@@ -7,7 +7,12 @@ import pytest
 
 from flightmode.model.replication_origins import TABLE_LOCKS
 from flightmode.parts.staging.postgres.demote_roles_grant_logins import revoke_superuser_access
-from flightmode.parts.staging.postgres.demote_superuser_objects import CREATE_OWNER, demote_objects
+from flightmode.parts.staging.postgres.demote_superuser_objects import (
+    CREATE_OWNER,
+    NOTES,
+    demote_objects,
+    drop_untrusted_triggers,
+)
 from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
 from flightmode.postgres import replication_origins
 from flightmode.postgres.sql.connection import Connection, local_connection
@@ -32,6 +37,19 @@ CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
   AS 'BEGIN INSERT INTO public.seen VALUES (current_user); RETURN old; END';
 CREATE FUNCTION note_ddl() RETURNS event_trigger LANGUAGE plpgsql
   AS 'BEGIN INSERT INTO public.seen VALUES (current_user); END';
+CREATE EXTENSION unaccent; CREATE TYPE span AS RANGE (subtype = time);
+CREATE FUNCTION plain(regdictionary, text) RETURNS text IMMUTABLE STRICT LANGUAGE c AS 'unaccent', 'unaccent_dict';
+CREATE FUNCTION peek(text) RETURNS text STABLE STRICT LANGUAGE internal AS 'pg_read_file_all';
+CREATE FUNCTION given(text) RETURNS text STRICT LANGUAGE internal AS 'pg_read_file_all';
+ALTER FUNCTION given OWNER TO ada;
+CREATE FUNCTION stamp() RETURNS trigger SECURITY DEFINER LANGUAGE c AS 'insert_username', 'insert_username';
+CREATE TABLE stamped (id int GENERATED ALWAYS AS IDENTITY, n serial, who text) PARTITION BY LIST (n);
+CREATE TABLE rest PARTITION OF stamped DEFAULT; CREATE INDEX ON stamped (plain('unaccent', who));
+CREATE TRIGGER stamp BEFORE INSERT ON stamped FOR EACH ROW EXECUTE FUNCTION stamp(who);
+CREATE MATERIALIZED VIEW stamps AS TABLE stamped;
+CREATE FUNCTION refresh() RETURNS void SECURITY DEFINER LANGUAGE sql AS 'REFRESH MATERIALIZED VIEW stamps';
+CREATE FOREIGN DATA WRAPPER far; CREATE SERVER far FOREIGN DATA WRAPPER far; CREATE FOREIGN TABLE far () SERVER far;
+CREATE ROLE flightmode_definer ROLE ada; GRANT SET ON PARAMETER session_replication_role TO ada;
 CREATE EVENT TRIGGER audit ON ddl_command_start EXECUTE FUNCTION note_ddl(); ALTER EVENT TRIGGER audit ENABLE ALWAYS;
 """
 SEEN = "SELECT 'postgres' IN (TABLE seen)"
@@ -54,6 +72,14 @@ WAYS = {
         "DELETE FROM pg_group WHERE groname = 'pg_monitor'",
         "SELECT to_regrole('pg_monitor') IS NULL",
     ),
+    "system view in a replica's session": (
+        "SET session_replication_role = replica; DELETE FROM pg_group WHERE groname = 'pg_monitor'",
+        "SELECT to_regrole('pg_monitor') IS NULL",
+    ),
+    "untrusted language": ("SELECT peek('PG_VERSION') <> ''",),
+    "its owner": ("GRANT ALL ON FUNCTION given TO ada", "SELECT given('PG_VERSION') <> ''"),
+    "its trigger": ("INSERT INTO stamped DEFAULT VALUES RETURNING who IS NOT NULL",),
+    "production's role of that name": ("SET ROLE NONE", "SELECT pg_has_role('ada', 'flightmode_definer', 'MEMBER')"),
     "ALTER SYSTEM": ("SELECT has_parameter_privilege('archive_command', 'ALTER SYSTEM')",),
     "library": ("SELECT has_parameter_privilege('dynamic_library_path', 'SET')",),
 }
@@ -62,6 +88,10 @@ HARMLESS = (
     "SELECT count(*) > 0 FROM people",
     "SELECT count(*) > 0 FROM pg_group",
     "SELECT has_parameter_privilege('log_statement', 'SET')",
+    "INSERT INTO stamped (who) VALUES ('ada') RETURNING plain('unaccent', who) = 'ada'",
+    "SELECT isempty(span('1:00', '1:00'))",
+    "SELECT refresh() IS NULL",
+    "SELECT has_function_privilege('dblink_exec(text)', 'EXECUTE')",
     "SELECT flightmode_find_table_lock() >= 0",
     "SELECT proowner = 10 FROM pg_proc WHERE proname = 'dblink_connect_u'",
 )
@@ -86,6 +116,15 @@ async def test_no_object_lends_the_superusers_rights(machine: Machine) -> None:
         assert [name for name, way in WAYS.items() if not await succeeds(link, *way)] == [], "each works at first"
         await revoke_superuser_access(link)
         await link.execute(CREATE_OWNER.encode())
-        assert await demote_objects(config, "postgres") == ({"who"}, {"audit"})
+        found = await demote_objects(config, "postgres") | await drop_untrusted_triggers(config, "postgres")
+        assert {kind: {name for each, name in found if each == kind} for kind in NOTES} == {
+            "definer": {"who", "stamp", "refresh"},
+            "event": {"audit"},
+            "untrusted": {"peek", "given", "stamp"},
+            "trigger": {"stamp"},
+        }
         assert [name for name, way in WAYS.items() if await succeeds(link, *way)] == []
+        # Production may once have been a copy.
+        await link.execute(CREATE_OWNER.encode())
+        await demote_objects(config, "postgres")
         assert [each for each in HARMLESS if not await succeeds(link, each)] == []

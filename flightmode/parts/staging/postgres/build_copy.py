@@ -162,19 +162,25 @@ class StagingCopyBuilder:
         theirs = await list_databases(config)
         async with local_connection(config, within_s=_ANSWER_S) as link:
             closed = [oid for (oid,) in await fetch_rows(link, _OPEN_ALL, within_s=None)]
+            for database in await list_databases(config, templates=True):
+                await remove_production_secrets.run_psql_script(config, database, remove_production_secrets.NO_PREPARED)
             losers = await roles.revoke_superuser_access(link)
             await fetch_rows(link, demote_superuser_objects.CREATE_OWNER, within_s=None)
         # This comes first: the scrub file, and the code that it fires, could use those rights too.
-        notes = await self._demote_objects()
+        demoted = set[tuple[str, str]]()
         for database in await list_databases(config, templates=True):
+            demoted |= await demote_superuser_objects.demote_objects(config, database)
             await remove_production_secrets.remove_database_secrets(config, database)
         lost |= await remove_production_secrets.remove_global_secrets(config)
-        notes += _format_note("these settings may be secret, and were removed", sorted(lost))
+        notes = _format_note("these settings may be secret, and were removed", sorted(lost))
         if requests.scrub is not None:
             notes += await self._scrub(requests.scrub, scrub.choose_database(theirs, requests.database))
         for database in await list_databases(config, templates=True):
+            demoted |= await demote_superuser_objects.drop_untrusted_triggers(config, database)
             last = roles.NO_FILE_FUNCTIONS + remove_production_secrets.OLD_ROWS
             await remove_production_secrets.run_psql_script(config, database, last)
+        for kind, told in demote_superuser_objects.NOTES.items():
+            notes += _format_note(told, sorted(name for each, name in demoted if each == kind))
         async with local_connection(config, within_s=_ANSWER_S) as link:
             await fetch_rows(link, _CLOSE, (closed,), within_s=None)
             told = "these roles lost their membership in a superuser, or their access to files"
@@ -219,15 +225,6 @@ class StagingCopyBuilder:
         with limit_thread_to_user(config.uid, config.gid):
             self._write_config_files(values, (scrub_role.RULE,), users)
             durable_file_operations.write_durably(config, self.home / "log", "")
-
-    async def _demote_objects(self) -> list[str]:
-        """Take a superuser's rights from the objects of all databases.  Return notes."""
-        config, functions, triggers = self._config, set[str](), set[str]()
-        for database in await list_databases(config, templates=True):
-            demoted, disabled = await demote_superuser_objects.demote_objects(config, database)
-            functions, triggers = functions | demoted, triggers | disabled
-        notes = _format_note("these SECURITY DEFINER functions no longer run as a superuser", sorted(functions))
-        return notes + _format_note("these event triggers could run as a superuser, and are off", sorted(triggers))
 
     async def _scrub(self, statements: str, database: str) -> list[str]:
         """Scrub the databases that the file enters, and drop the others.  Return notes."""

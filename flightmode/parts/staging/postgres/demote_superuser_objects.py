@@ -12,40 +12,83 @@ from flightmode.parts.staging.postgres.remove_production_secrets import run_psql
 from flightmode.postgres.settings import PostgresConfig
 
 _DEFINER: Final = "flightmode_definer"
-CREATE_OWNER: Final = f"CREATE ROLE {_DEFINER} BYPASSRLS IN ROLE pg_read_all_data, pg_write_all_data"
-"""Fails if production has a role of this name, because others may be able to act as that one."""
+CREATE_OWNER: Final = f"""
+DO $$ BEGIN
+  IF to_regrole('{_DEFINER}') IS NOT NULL THEN
+    EXECUTE format('ALTER ROLE {_DEFINER} RENAME TO %I', '{_DEFINER}_' || left(gen_random_uuid()::text, 8));
+  END IF;
+  CREATE ROLE {_DEFINER} BYPASSRLS IN ROLE pg_read_all_data, pg_write_all_data;
+END $$"""
+"""Production's role of this name gets another one, because others may be able to act as that role."""
+NOTES: Final = {
+    "definer": "these SECURITY DEFINER functions no longer run as a superuser",
+    "event": "these event triggers could run as a superuser, and are off",
+    "untrusted": "these functions are in an untrusted language, so only a superuser can call them",
+    "trigger": "these triggers called a function in an untrusted language, and were dropped",
+}
+"""What the operator is told about each kind of object."""
 
+_IN_NO_EXTENSION: Final = (
+    "NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (p.tableoid, p.oid, 'e'))"
+)
 _FUNCTIONS: Final = f"""
 FROM pg_proc AS p WHERE (prosecdef OR prokind = 'a') AND oid >= 16384 AND proowner IN {MIGHTY}
 AND NOT (pronamespace = 'pg_catalog'::regnamespace AND starts_with(proname, 'flightmode_'))
-AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (p.tableoid, p.oid, 'e'))"""
+AND {_IN_NO_EXTENSION}"""
 """16384 is the first OID that initdb doesn't use.  The functions of extensions, and
 those for the proxy (`replication_origins.py`), are written for strangers to call."""
+_UNTRUSTED: Final = f"""(
+SELECT * FROM pg_proc AS p WHERE oid >= 16384 AND provolatile <> 'i' AND {_IN_NO_EXTENSION}
+AND prolang IN (SELECT oid FROM pg_language WHERE NOT lanpltrusted)) AS untrusted"""
+"""These act as the server's system user, even if an ordinary role owns them.  An immutable one only computes."""
 _DEMOTE: Final = rf"""
 UPDATE pg_event_trigger SET evtenabled = 'D'
 WHERE evtenabled <> 'D' AND evtfoid NOT IN (SELECT oid FROM pg_proc WHERE prolang = 13)
-RETURNING 'trigger:' || encode(namesend(evtname), 'hex');
-SELECT 'function:' || encode(namesend(proname), 'hex') {_FUNCTIONS} AND prosecdef;
+RETURNING 'event:' || encode(namesend(evtname), 'hex');
+SELECT 'definer:' || encode(namesend(proname), 'hex') {_FUNCTIONS} AND prosecdef;
 SELECT format('ALTER ROUTINE %s OWNER TO {_DEFINER}', oid::regprocedure) {_FUNCTIONS} \gexec
+SELECT 'untrusted:' || encode(namesend(proname), 'hex') FROM {_UNTRUSTED};
+SELECT format('ALTER ROUTINE %1$s SECURITY INVOKER; ALTER ROUTINE %1$s OWNER TO CURRENT_USER', oid::regprocedure)
+FROM {_UNTRUSTED} \gexec
+SELECT format('REVOKE ALL ON ROUTINE %s FROM %s CASCADE', oid::regprocedure,
+  CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END)
+FROM {_UNTRUSTED}, aclexplode(coalesce(proacl, acldefault('f', proowner))) WHERE grantee <> proowner \gexec
 SELECT format('ALTER TABLE %s OWNER TO {_DEFINER}', oid::regclass) FROM pg_class
 WHERE oid >= 16384 AND relkind IN ('r', 'p', 'm', 'v', 'f') AND relpersistence <> 't' AND relowner IN {MIGHTY} \gexec
-SELECT format('CREATE RULE flightmode_no_%1$s AS ON %1$s TO %2$s DO INSTEAD NOTHING', verb, oid::regclass)
+SELECT format('CREATE OR REPLACE RULE flightmode_no_%1$s AS ON %1$s TO %2$s DO INSTEAD NOTHING', verb, oid::regclass)
 FROM pg_class CROSS JOIN unnest(ARRAY['insert', 'update', 'delete']) AS verb
 WHERE oid < 16384 AND relkind = 'v' AND relname <> 'pg_settings' AND pg_relation_is_updatable(oid, false) <> 0 \gexec
+UPDATE pg_rewrite SET ev_enabled = 'A' WHERE ev_class < 16384 AND starts_with(rulename, 'flightmode_no_');
 """
 """An event trigger runs as the superuser in these very statements, and in anybody's CREATE EXTENSION.
 So do the triggers of the tables that it writes to.  13 is the language C.
 
-pg_write_all_data can write to catalogs through PostgreSQL's own views, such as pg_group."""
+pg_write_all_data can write to catalogs through PostgreSQL's own views, such as pg_group.  The rules
+must also hold with `session_replication_role = replica`, which the scrub may set."""
+_DROP_TRIGGERS: Final = rf"""
+SELECT 'trigger:' || encode(namesend(tgname), 'hex') FROM pg_trigger WHERE tgfoid IN (SELECT oid FROM {_UNTRUSTED});
+SELECT format('DROP TRIGGER %I ON %s', tgname, tgrelid::regclass) FROM pg_trigger
+WHERE tgparentid = 0 AND tgfoid IN (SELECT oid FROM {_UNTRUSTED}) \gexec
+"""
+"""A trigger needs no right to its function, and the table's owner could enable a disabled one."""
 
 
-async def demote_objects(config: PostgresConfig, database: str) -> tuple[set[str], set[str]]:
-    """Give such objects to the role of `CREATE_OWNER`, which only reads and writes rows.
+async def demote_objects(config: PostgresConfig, database: str) -> set[tuple[str, str]]:
+    """Give such objects to the role of `CREATE_OWNER`, and revoke functions in untrusted languages.
 
-    Return the names of the SECURITY DEFINER functions, and those of the event triggers that are off now.
+    Return what the operator should know of, each as a key of `NOTES` and a name.
     """
-    names = {"function": set[str](), "trigger": set[str]()}
-    for line in (await run_psql_script(config, database, _DEMOTE)).split():
-        kind, _, name = line.partition(":")
-        names[kind].add(os.fsdecode(bytes.fromhex(name)))
-    return names["function"], names["trigger"]
+    return _parse_names(await run_psql_script(config, database, _DEMOTE))
+
+
+async def drop_untrusted_triggers(config: PostgresConfig, database: str) -> set[tuple[str, str]]:
+    """Drop the triggers that call a revoked function.  Return them like `demote_objects`.
+
+    Call it after the scrub, which may need them to overwrite values that they have derived.
+    """
+    return _parse_names(await run_psql_script(config, database, _DROP_TRIGGERS))
+
+
+def _parse_names(output: str) -> set[tuple[str, str]]:
+    lines = (line.partition(":") for line in output.split())
+    return {(kind, os.fsdecode(bytes.fromhex(name))) for kind, _, name in lines}

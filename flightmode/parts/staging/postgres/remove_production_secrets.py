@@ -25,9 +25,12 @@ _OPTIONS: Final = "".join(
         ("pg_foreign_table", "ftoptions"),
     )
 )
-_OF_DATABASE: Final = rf"""
+NO_PREPARED: Final = r"""
 SELECT format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts
 WHERE database = current_database() \gexec
+"""
+"""A prepared transaction would keep its locks, and could commit real rows after the scrub."""
+_OF_DATABASE: Final = f"""
 DO $$ DECLARE one record; BEGIN
   FOR one IN SELECT s.subname FROM pg_subscription AS s JOIN pg_database AS d ON d.oid = s.subdbid
     WHERE d.datname = current_database()
@@ -45,8 +48,7 @@ DELETE FROM pg_statistic WHERE starelid IN (
   SELECT oid FROM pg_class WHERE relnamespace = 'pg_catalog'::regnamespace
   AND (relisshared OR relname = 'pg_user_mapping' OR starts_with(relname, 'pg_foreign_')));
 """
-"""A prepared transaction would keep its locks, and could commit real rows after the scrub.
-The statistics of a catalog hold samples of its passwords."""
+"""The statistics of a catalog hold samples of its passwords."""
 OLD_ROWS: Final = (
     "VACUUM FULL pg_user_mapping, pg_foreign_data_wrapper, pg_foreign_server, pg_foreign_table, pg_statistic;"
 )
