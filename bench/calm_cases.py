@@ -9,7 +9,10 @@ primary, standby, witness, all  every process of that node, or of all three, sta
 power                           the primary loses power: the true failure, which calmer settings delay
 
 Clients write through the proxy all the time.  Each case prints one line.  The bench exits 1 if a row
-is missing, or if a case other than a pause of the primary or `power` changed the leader.
+is missing, or if the leader changed.  Only `power` and a pause of the primary beyond 1 s may change it.
+
+All cases share one cluster.  A second loss of the standby within `flap_window_s` costs 10 s in mode solo
+(`stable_after_flap_s`), also if the first loss was in an earlier case.
 """
 
 import asyncio
@@ -36,6 +39,7 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
 from flightmode.demo.load.lost_commit_check import check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
+from flightmode.errors import RehearsalFailed
 from flightmode.polling import Poll
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
@@ -43,6 +47,8 @@ PAUSED = ("primary", "standby", "witness", "all")
 CASES = (*calm_loads.LOADS, *PAUSED, "power")
 _SPARE_MB = 64
 _START_S = 30.0
+_SHORT_PAUSE_S = 1.0
+"""A primary that stands still for at most this long must keep the lead."""
 _NICE = "3"
 """Half of PostgreSQL's share, as the application's slice has.  A build runs in that slice too."""
 _HEADINGS = ("failovers", "fence stops", "solos", "s in solo", "errors", "lost rows", "write gap")
@@ -103,10 +109,10 @@ async def _measure(lab: ChaosLab, options: CaseOptions) -> bool:
             # A new agent suspects nobody for one ttl.
             await asyncio.sleep(cluster.policy.ttl_s)
             print(f"{'case':22s}", *(f"{each:>11s}" for each in _HEADINGS))
-            for name, title, case in _cases(lab, cluster, options):
+            for name, title, may_fail_over, case in _cases(lab, cluster, options):
                 counted = await tally(cluster, workload, case)
                 print(_line(title, counted), flush=True)
-                is_calm &= name in ("primary", "power") or not counted.failovers
+                is_calm &= may_fail_over or not counted.failovers
                 if name == "power":
                     await asyncio.sleep(cluster.policy.ttl_s)
             await workload.stop()
@@ -118,16 +124,22 @@ async def _measure(lab: ChaosLab, options: CaseOptions) -> bool:
 
 def _cases(
     lab: ChaosLab, cluster: DemoCluster, options: CaseOptions
-) -> Iterator[tuple[str, str, Callable[[], Awaitable[None]]]]:
-    """Yield the name, the title and the action of each case.  The cases take turns."""
+) -> Iterator[tuple[str, str, bool, Callable[[], Awaitable[None]]]]:
+    """Yield each case's name, title, whether it may change the leader, and action.  The cases take turns."""
     for name in options.names * options.times:
         if name in calm_loads.LOADS:
-            yield name, f"{name}, {options.load_s:g} s", partial(_load, lab, cluster, name, options.load_s)
+            yield name, f"{name}, {options.load_s:g} s", False, partial(_load, lab, cluster, name, options.load_s)
         elif name in PAUSED:
             for length_s in options.pauses_s:
-                yield name, f"{name} paused, {length_s:g} s", partial(_pause, lab, cluster, name, length_s)
+                may_fail_over = name == "primary" and length_s > _SHORT_PAUSE_S
+                yield (
+                    name,
+                    f"{name} paused, {length_s:g} s",
+                    may_fail_over,
+                    partial(_pause, lab, cluster, name, length_s),
+                )
         else:
-            yield name, "power loss", partial(_lose_power, cluster)
+            yield name, "power loss", True, partial(_lose_power, cluster)
 
 
 def _line(title: str, counted: Tally) -> str:
@@ -180,6 +192,8 @@ async def _loaded(lab: ChaosLab, node: str, directory: Path, load: str, length_s
         async for _ in Poll(_START_S, 0.05):
             if log.read_text():
                 break
+        else:
+            raise RehearsalFailed(f"the load {load!r} on {node} printed nothing within {_START_S:g} s")
         yield
         assert process.returncode is None, f"the load on {node} ended early: {log.read_text()}"
     finally:

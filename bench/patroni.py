@@ -8,8 +8,10 @@ Clients, pooler, replication, etcd and the APIs use TLS.
 
 memory   the PSS of all hosts without PostgreSQL, before the first client.  What processes share counts once.
 cpu      all hosts with PostgreSQL, without the clients.  It counts only if they reach their rate without an error.
+         Patroni runs with `loop_wait = 1`, not its default of 10.  That raises its CPU.
 faults   the longest time in which no commit is acknowledged.  In a power loss the host's network falls silent,
          and then its processes are killed.  It is powered on at the new primary's first commit.
+         The host keeps the pages that it has not synced, which a real power loss would drop.
 standby  the time from then until etcd names the host as the synchronous standby.
 lost     the acknowledged rows that are missing at the end.
 
