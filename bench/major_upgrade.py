@@ -9,6 +9,7 @@ client that was between transactions gets an error.  `./dev test --extended` ins
 
 import asyncio
 import os
+import sys
 import time
 from pathlib import Path
 from typing import Annotated
@@ -45,7 +46,7 @@ def main(
 async def _measure(tables: int, megabytes: int, clients: int) -> bool:
     async with (
         LoopbackLab((*NODES, APP)) as lab,
-        DemoCluster(lab, _both(lab.scratch_dir)) as cluster,
+        DemoCluster(lab, link_both_versions(lab.scratch_dir)) as cluster,
     ):
         await cluster.start()
         await cluster.make_database()
@@ -54,7 +55,7 @@ async def _measure(tables: int, megabytes: int, clients: int) -> bool:
             await load.create_tables()
             load.start()
             await asyncio.sleep(_CALM_S)
-            upgrade = (await _upgrade(cluster)).state.upgrade
+            upgrade = (await upgrade_cluster(cluster)).state.upgrade
             await asyncio.sleep(_CALM_S)
             await load.stop()
             verdict = check_ledger(load.history, await load.read_ledger_rows(), imbalance=await load.read_imbalance())
@@ -67,7 +68,7 @@ async def _measure(tables: int, megabytes: int, clients: int) -> bool:
     return upgrade.phase is UpgradePhase.DONE and verdict.is_consistent and errors.has_only_allowed_errors
 
 
-def _both(scratch: Path) -> Path:
+def link_both_versions(scratch: Path) -> Path:
     """Put both versions side by side, where the agents find one from the other."""
     (scratch / "postgresql-15").symlink_to("/usr/lib/postgresql/15")
     (scratch / "postgresql-18").symlink_to(bin_dir("postgresql-18").parent)
@@ -90,7 +91,7 @@ async def _fill(cluster: DemoCluster, tables: int, megabytes: int) -> int:
     return int(size)
 
 
-async def _upgrade(cluster: DemoCluster) -> DemoClusterState:
+async def upgrade_cluster(cluster: DemoCluster) -> DemoClusterState:
     """Ask for the upgrade, and print when each phase begins."""
     here = load_cluster_dir(cluster.write_operator_toml())
     async with operator_client(here, here.find_operator_cert(None, None)) as nodes:
@@ -101,7 +102,7 @@ async def _upgrade(cluster: DemoCluster) -> DemoClusterState:
         upgrade = picture.state.upgrade
         if upgrade is not None and upgrade.phase not in phases:
             phases.add(upgrade.phase)
-            print(f"{time.monotonic() - began_s:6.1f} s  {upgrade.phase}", flush=True)
+            print(f"{time.monotonic() - began_s:6.1f} s  {upgrade.phase}", file=sys.stderr)
         return not phases.isdisjoint(ENDED)
 
     return await cluster.wait_until(has_ended, "the end of the upgrade", 2 * _WITHIN_S)

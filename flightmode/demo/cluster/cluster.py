@@ -166,7 +166,7 @@ class DemoCluster:
     async def start_etcd(self, name: str) -> asyncio.subprocess.Process:
         """Start only the node's etcd member, with the data that it has."""
         home, tls = self.directory / name, locations_of(self.config, name).tls_dir
-        argv = [*self._drop_root_argv(), *etcd_argv(self.config, name, home / "etcd", tls)]
+        argv = [*self.drop_root_argv(), *etcd_argv(self.config, name, home / "etcd", tls)]
         argv.append(f"--initial-cluster={etcd_initial_cluster(self.config)}")
         return await self._spawn(name, "etcd", argv, first=True)
 
@@ -179,7 +179,7 @@ class DemoCluster:
             if not store.exists():
                 self.recreate_directory(name, str(store.relative_to(self.directory / name)))
             arguments = serve_arguments(self.config, name, self.config.nodes[name].host)
-        argv = [*self._drop_root_argv(reads_all=True), str(find_program()), *arguments]
+        argv = [*self.drop_root_argv(reads_all=True), str(find_program()), *arguments]
         return await self._spawn(name, "wal", argv, first=True)
 
     async def start_fence(self, name: str) -> asyncio.subprocess.Process:
@@ -188,12 +188,12 @@ class DemoCluster:
 
     async def start_agent(self, name: str, *, first: bool = True) -> asyncio.subprocess.Process:
         """Start only the agent, as after its upgrade.  `first` gives it CPU priority."""
-        argv = [*self._drop_root_argv(reads_all=True), *self._flightmode_argv("agent", name)]
+        argv = [*self.drop_root_argv(reads_all=True), *self._flightmode_argv("agent", name)]
         return await self._spawn(name, "agent", argv, first=first)
 
     async def start_steward(self, name: str) -> asyncio.subprocess.Process:
         """Start the steward, which takes backups and sends alerts."""
-        argv = [*self._drop_root_argv(reads_all=True), *self._flightmode_argv("steward", name)]
+        argv = [*self.drop_root_argv(reads_all=True), *self._flightmode_argv("steward", name)]
         env = {SOCKET_VARIABLE: str(self.fault_socket(name))} if self._drills else None
         return await self._spawn(name, "steward", argv, env=env)
 
@@ -222,7 +222,7 @@ class DemoCluster:
         """
         old = self.find_process(name, "agent")
         with SdNotifyListener(self.directory / name / "run" / "stand-in.sock") as systemd:
-            argv = [*self._drop_root_argv(reads_all=True), *self._flightmode_argv("agent", name)]
+            argv = [*self.drop_root_argv(reads_all=True), *self._flightmode_argv("agent", name)]
             environment = {"NOTIFY_SOCKET": str(systemd.path)}
             what, argv = "stand-in", [*argv, "--stand-in"]
             stand_in = await self._spawn(name, what, argv, first=True, env=environment)
@@ -247,7 +247,7 @@ class DemoCluster:
         what = [sys.executable, "-m", "flightmode.cli.main", "proxy"]
         toml = ["--config", str(self.directory / "app.toml")]
         toml += ["--take-over"] if take_over else []
-        return await self._spawn(APP, "proxy", [*self._drop_root_argv(reads_all=True), *what, *toml])
+        return await self._spawn(APP, "proxy", [*self.drop_root_argv(reads_all=True), *what, *toml])
 
     async def power_on(self, name: str) -> None:
         """Reconnect the host, and start what starts at boot."""
@@ -273,7 +273,7 @@ class DemoCluster:
         options = ["--config", str(self._toml), "--node", node]
         return [sys.executable, "-m", "flightmode.cli.main", verb, *options]
 
-    def _drop_root_argv(self, *, reads_all: bool = False) -> list[str]:
+    def drop_root_argv(self, *, reads_all: bool = False) -> list[str]:
         """Argv that gives up root.  An agent may read all files: the checkout may be root's own."""
         if os.geteuid() != 0:
             return []
@@ -340,7 +340,7 @@ class DemoCluster:
         psql = [str(self.postgres_binary.with_name("psql")), f"--host={where}", "--no-psqlrc"]
         who = ["--username=postgres", "--dbname=postgres", "--set=ON_ERROR_STOP=1"]
         said = [f"--command={each}" for each in statements]
-        await run_in_thread([*self._drop_root_argv(), *psql, *who, *said])
+        await run_in_thread([*self.drop_root_argv(), *psql, *who, *said])
 
     def conninfo(self, host: str) -> str:
         """How a client reaches the Postgres of one node, as the application's user."""
