@@ -111,9 +111,10 @@ async def diff_with_before_state(
     if after.definitions is not None:
         before = await dump_definitions(copy, room)
         removed = list_drops_or_refuse(before, after.definitions, schemas, has_tables=bool(tables))
+    taken = {each.label for each in today.values()}
     for each in tables:
         _refuse_unlogged_table(each)
-        if each.label in {one.label for one in today.values()}:
+        if each.label in taken:
             text = f"a table {each.label} exists today. If it is not the old one, rename it first"
             raise UndoRefused(text)
     if created := [each.table.label for each in after.images if each.table.oid not in every]:

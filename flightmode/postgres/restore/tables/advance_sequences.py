@@ -5,6 +5,7 @@ sequence handed out their IDs again, a new order would get the items of a lost o
 """
 
 import math
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -133,15 +134,13 @@ class RestoredSequence:
 
 async def read_sequences(old: DataSession, relations: Sequence[int]) -> tuple[RestoredSequence, ...]:
     """Return the sequences that have these OIDs, and those that the tables with them use."""
-    holders = await old.query(_HOLDERS)
+    holders, created = defaultdict[int, list[SequenceColumn]](list), set(relations)
+    for sequence, *rest in await old.query(_HOLDERS):
+        holders[sequence].append(SequenceColumn(*rest))
     found = list[RestoredSequence]()
     for oid, name in await old.query(_USED.replace("%OIDS", f"ARRAY{[*relations]}::oid[]")):
-        its = tuple(SequenceColumn(*rest) for sequence, *rest in holders if sequence == oid)
-        found.append(
-            RestoredSequence(
-                name, SequencePosition(*(await old.query(_build_state_query(name)))[0]), oid in relations, its, oid
-            )
-        )
+        position = SequencePosition(*(await old.query(_build_state_query(name)))[0])
+        found.append(RestoredSequence(name, position, oid in created, tuple(holders[oid]), oid))
     return tuple(found)
 
 
