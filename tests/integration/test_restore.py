@@ -10,7 +10,7 @@ from psycopg import sql
 
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
-from flightmode.errors import ArchiveUnreachable, MomentUnreachable
+from flightmode.errors import ArchiveUnreachable, MomentUnreachable, PostgresCommandFailed
 from flightmode.model.backup_archive import BackupKind, WalSegment, expected_segments
 from flightmode.operations.backups.commit_after_restore_target import request_marker_commit
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
@@ -218,3 +218,32 @@ async def test_a_server_that_needs_huge_pages_is_restored_beside_itself(scene: S
     await scene.restoring.archive.back_up(BackupKind.FULL)
     await scene.restoring.restore_tables(RestoreTarget(None))
     assert await scene.restoring.scratch.read_wal_position()
+
+
+MANY_TABLES = """
+DO $$ BEGIN FOR n IN 1..1500 LOOP
+  EXECUTE format('CREATE TABLE many_%s ()', n);
+  IF n % 100 = 0 THEN COMMIT; END IF;
+END LOOP; END $$
+"""
+
+
+async def test_more_tables_than_the_cluster_has_locks_can_be_verified_and_one_restored(scene: Scene) -> None:
+    config = scene.primary.config
+    # The restored server gets this from the backup's files.
+    await scene.primary.sql("ALTER SYSTEM SET max_locks_per_transaction = 10")
+    await scene.restoring.archive.back_up(BackupKind.FULL)
+    await scene.primary.sql(MANY_TABLES)
+    await scene.primary.sql("INSERT INTO many_1 DEFAULT VALUES")
+    before_s = await scene.now_s()
+    await scene.primary.sql("DROP TABLE many_1")
+
+    await scene.restoring.start_scratch_server(before_s)
+    scratch = scene.restoring.scratch
+    dump = (str(config.bin_dir / "pg_dump"), build_dbname_argument(scratch.config, "postgres"), "--schema-only")
+    with pytest.raises(PostgresCommandFailed, match="max_locks_per_transaction"):
+        await run_as_postgres(config, dump)
+    await scratch.verify_all_data()
+
+    await scene.restoring.restore_tables(RestoreTarget(before_s, ("many_1",)))
+    assert await scene.count("many_1") == 1

@@ -97,6 +97,7 @@ class NodeRestore:
         if not wanted.tables:
             return []
         try:
+            await self.scratch.make_room_for_locks()
             return await copy_restored_tables(self.scratch.tables, wanted.tables, wanted.database, wanted.into)
         finally:
             await self.scratch.remove()

@@ -33,6 +33,7 @@ from flightmode.postgres.datadir.offline_state import read_major_version
 from flightmode.postgres.datadir.swap_in_restored_dir import DataDirExchange
 from flightmode.postgres.restore import recovery_target as replay
 from flightmode.postgres.restore.amcheck import check_relations
+from flightmode.postgres.restore.lock_table_size import find_higher_lock_limit
 from flightmode.postgres.restore.run_superuser_queries import query_catalogs
 from flightmode.postgres.restore.serve_restore_command import Serve, WalSpool
 from flightmode.postgres.restore.tables import TableRestore
@@ -241,11 +242,22 @@ class ScratchServer:
         settings |= replication_origin_limit.origin_limit_for_restore(texts, dict(config.parameters), config.pg_major)
         append_to_auto_conf(config, {**settings, **replay.READABLE_LOG, **recovery})
 
+    async def make_room_for_locks(self) -> None:
+        """Restart with more locks, if pg_dump needs them.  Raises PostgresError.
+
+        Not for a copy that becomes the database: each standby would need the same setting.
+        """
+        if (limit := await find_higher_lock_limit(self._config)) is not None:
+            await self.stop()
+            await asyncio.to_thread(append_to_auto_conf, self._config, {"max_locks_per_transaction": str(limit)})
+            await self.start()
+
     async def verify_all_data(self) -> None:
         """Verify every row, index and page, and stop the server.  The copy is of no use afterwards.
 
         Raises PostgresCommandFailed, which says what is damaged.
         """
+        await self.make_room_for_locks()
         await check_relations(self._config)
         # pg_dumpall puts names of roles and databases into its queries, and fails on one that is
         # not UTF-8.  So use pg_dump.  pg_amcheck has already read the shared catalogs.

@@ -132,6 +132,7 @@ class UndoOperation:
     async def _undo_drop_database(self, undo: UndoResult, drop: DestructiveEvent) -> UndoResult:
         self.restoring.report("restoring the moment before the DROP DATABASE")
         await self.restoring.start_scratch_server(None, drop.lsn)
+        await self.restoring.scratch.make_room_for_locks()
         copy, name = await self._find_copied_database(drop.oid)
         dropped = DroppedDatabase(name, copy, await self._live_default_database())
         await dropped.refuse_if_exists()
