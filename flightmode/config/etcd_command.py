@@ -6,10 +6,13 @@
 """
 
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from flightmode.config.schema import Config
 from flightmode.model.api_and_ssh_address import bracket_ipv6
+from flightmode.model.member import NodeKind
+
+if TYPE_CHECKING:
+    from flightmode.config import Config
 
 _OF_A_NODE = "localhost"
 """The host name that etcd requires in a peer's certificate, so that only nodes can be peers.
@@ -30,8 +33,15 @@ _SNAPSHOT_AFTER_WRITES: Final = 2000
 The default of etcd 3.4 and 3.5 is 100,000.  An idle cluster reaches that within a day, at 2 kB a write.
 """
 
+_BATCH_INTERVAL: Final = "2s"
+"""How often etcd commits its database file.  The default of 100 ms syncs that file for almost each write.
 
-def etcd_argv(config: Config, node: str, data: Path, tls: Path) -> list[str]:
+No write depends on it.  etcd syncs its WAL before it acknowledges one, and applies that WAL again after a
+crash.  It commits the file before each snapshot.  Source: etcd 3.4, `etcdserver/raft.go` and `server.go`.
+"""
+
+
+def etcd_argv(config: "Config", node: str, data: Path, tls: Path) -> list[str]:
     """Build the command line of the member on `node`.  Clients and members need certificates.
 
     The list of the other members is separate: see `etcd_initial_cluster`.
@@ -58,6 +68,7 @@ def etcd_argv(config: Config, node: str, data: Path, tls: Path) -> list[str]:
         "auto-compaction-mode": "revision",
         "auto-compaction-retention": "10000",
         "snapshot-count": str(_SNAPSHOT_AFTER_WRITES),
+        "backend-batch-interval": _BATCH_INTERVAL,
         "quota-backend-bytes": str(QUOTA_BYTES),
         "log-level": "warn",
         "logger": "zap",
@@ -66,7 +77,12 @@ def etcd_argv(config: Config, node: str, data: Path, tls: Path) -> list[str]:
     return ["etcd", *(f"--{name}={value}" for name, value in options.items()), *switches]
 
 
-def etcd_initial_cluster(config: Config) -> str:
+def etcd_environment(config: "Config", node: str) -> dict[str, str]:
+    """Return the member's variables.  A witness has little memory, so it spends more CPU time on collecting garbage."""
+    return {"GOGC": "50"} if config.nodes[node].kind is NodeKind.WITNESS else {}
+
+
+def etcd_initial_cluster(config: "Config") -> str:
     """Return the value of ETCD_INITIAL_CLUSTER.  Only a member without data reads it."""
     return ",".join(
         f"{name}=https://{bracket_ipv6(each.host)}:{each.etcd_peer_port}" for name, each in config.nodes.items()

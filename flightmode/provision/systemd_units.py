@@ -7,7 +7,7 @@ from math import ceil
 from pathlib import Path
 
 from flightmode.config import Config, locations_of
-from flightmode.config.etcd_command import etcd_argv, etcd_initial_cluster
+from flightmode.config.etcd_command import etcd_argv, etcd_environment, etcd_initial_cluster
 from flightmode.model.api_and_ssh_address import bracket_ipv6
 from flightmode.model.drill_fault import NODE_RUNNER, SOCKET_VARIABLE, fault_runner_socket
 from flightmode.model.member import NodeKind
@@ -151,6 +151,7 @@ def etcd_unit(config: Config, node: str, user: str, *, retired: bool = False) ->
     argv = etcd_argv(config, node, _ETCD_DATA, _ETCD_TLS)
     argv += [f"--client-crl-file={RETIRED}"] if retired else []
     command = " ".join(["/usr/bin/etcd", *map(quote_argument, argv[1:])])
+    environment = "".join(f"Environment={name}={value}\n" for name, value in etcd_environment(config, node).items())
     return f"""[Unit]
 Description=Flightmode: etcd
 {_AFTER_NETWORK}After=flightmode-firewall.service
@@ -160,7 +161,7 @@ Wants=flightmode-firewall.service
 Type=notify
 NotifyAccess=all
 User={escape_specifiers(user)}
-{_BEHIND_FIREWALL}ExecStart={command}
+{environment}{_BEHIND_FIREWALL}ExecStart={command}
 Restart=always
 RestartSec=1
 TimeoutStartSec=infinity

@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode
 
 from flightmode.config import Config, etcd_endpoints, parse_config, policy_of
 from flightmode.config.derived_values import locations_of
-from flightmode.config.etcd_command import etcd_argv, etcd_initial_cluster
+from flightmode.config.etcd_command import etcd_argv, etcd_environment, etcd_initial_cluster
 from flightmode.demo.cluster.config_files import DemoClusterOptions, chown_to_node_user, node_user, write_cluster_files
 from flightmode.demo.cluster.create_replication_origins import create_origins
 from flightmode.demo.cluster.fault_runner import BootProgram, LabFaultConfig, LabFaultNode, start_runner
@@ -168,7 +168,7 @@ class DemoCluster:
         home, tls = self.directory / name, locations_of(self.config, name).tls_dir
         argv = [*self.drop_root_argv(), *etcd_argv(self.config, name, home / "etcd", tls)]
         argv.append(f"--initial-cluster={etcd_initial_cluster(self.config)}")
-        return await self._spawn(name, "etcd", argv, first=True)
+        return await self._spawn(name, "etcd", argv, first=True, env=etcd_environment(self.config, name))
 
     async def start_wal(self, name: str) -> asyncio.subprocess.Process:
         """Start only `flightmode-wal`: a database node's sender, or the witness's store."""
