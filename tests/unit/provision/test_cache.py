@@ -9,7 +9,7 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.errors import ConfigInvalid
-from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
+from flightmode.model.cache import DIRECTORY, PROXY, PROXY_CONF, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
 from flightmode.model.host_process_releases import CURRENT
 from flightmode.model.optional_part_host_facts import CacheFacts, PortHolder
 from flightmode.operations.credentials.renew_certificates import issue_certificates
@@ -101,6 +101,12 @@ def test_the_files_limit_the_server_and_make_clients_follow_two_sentinels() -> N
     assert "track vote_fra/count on-marked-down shutdown-sessions\n" in proxy
     assert "load-server-state-from-file" in proxy
     assert "10.0.0.9 } tcp dport { 6380, 26379 } accept" in text_of(want("wit"), "rules.nft")
+
+
+def test_only_the_checks_of_the_sentinels_take_the_cheaper_tls_and_all_verify_their_peer() -> None:
+    lines = [line for line in text_of(want("web"), PROXY_CONF).splitlines() if " ssl " in line]
+    assert {(":26379 " in line, "ssl-max-ver TLSv1.2" in line) for line in lines} == {(True, True), (False, False)}
+    assert all("verify required" in line for line in lines)
 
 
 def test_a_new_limit_restarts_the_replica_first_and_each_server_once(tmp_path: Path) -> None:

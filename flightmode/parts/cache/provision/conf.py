@@ -26,6 +26,8 @@ from flightmode.pki.passwords import BOTH
 
 _VOTES: Final = f"{PROXY_RUN_DIR}/votes.sock"
 NO_EVICTION: Final = "maxmemory-policy noeviction"
+_ASKS_SENTINEL: Final = "ssl-max-ver TLSv1.2 check inter 1s fastinter 100ms rise 1 fall 2"
+"""Each check is a new connection.  TLS 1.2 resumes a session without a key exchange, at a third of the CPU time."""
 _MADE: Final = "# Made by `flightmode provision`."
 
 _RIGHTS: Final = {
@@ -154,8 +156,7 @@ frontend votes
 def _render_backends(cache: CacheTopology, server: CacheNode) -> str:
     tls = f"ssl crt {DIRECTORY}/tls/peer.pem ca-file {DIRECTORY}/tls/ca.crt verify required verifyhost {PEER_NAME}"
     sentinels = "\n".join(
-        f"    server {each.name} {each.host}:{cache.sentinel_port} {tls} check inter 1s fastinter 100ms rise 1 fall 2"
-        for each in cache.nodes
+        f"    server {each.name} {each.host}:{cache.sentinel_port} {tls} {_ASKS_SENTINEL}" for each in cache.nodes
     )
     name, line = server.name, f"\r\n{server.host}\r\n".encode().hex()
     return f"""
