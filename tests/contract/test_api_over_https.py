@@ -11,6 +11,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 import pytest_asyncio
+import uvicorn
 from ports import free_port
 from structlog.testing import capture_logs
 
@@ -189,6 +190,30 @@ async def test_an_agent_that_ends_gives_its_port_back(tls: Path) -> None:
     with pytest.raises(asyncio.CancelledError):
         await asyncio.wait_for(serving, WAIT_S)
     bind("127.0.0.1", port).close()
+
+
+@pytest.mark.slow
+async def test_an_idle_server_wakes_once_a_second_and_still_stops_at_once(
+    tls: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    loop, ticks_s, on_tick = asyncio.get_running_loop(), list[float](), uvicorn.Server.on_tick
+
+    async def note_tick(server: uvicorn.Server, counter: int) -> bool:
+        ticks_s.append(loop.time())
+        return await on_tick(server, counter)
+
+    monkeypatch.setattr(uvicorn.Server, "on_tick", note_tick)
+    app = make_app(Face(), MemoryStore(MemoryCluster()), "main", AccessControl(None, NAMES))
+    server = ApiServer(app, bind("127.0.0.1", 0), server_context(tls / "ours", client_required=False))
+    serving = asyncio.create_task(server.run())
+    await until(lambda: len(ticks_s) >= 2)
+    server.stop()
+    seen = len(ticks_s)
+    for _ in range(10):
+        await asyncio.sleep(0)
+    assert len(ticks_s) == seen + 1, "the stop has woken it"
+    await asyncio.wait_for(serving, WAIT_S)
+    assert ticks_s[1] - ticks_s[0] > 0.9
 
 
 def test_a_taken_port_is_named() -> None:
