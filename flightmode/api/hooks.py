@@ -3,7 +3,7 @@
 import ssl
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 from prometheus_client.core import Metric
 
@@ -15,10 +15,12 @@ from flightmode.api.routes.first_aid import FirstAidRoutes
 from flightmode.api.routes.optional_status_models import StatusSections
 from flightmode.api.state.agent_state_interface import AgentStateReader, DecisionSummary
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.config import Config
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.model.view import View
 from flightmode.postgres.settings import PostgresConfig
+
+if TYPE_CHECKING:
+    from flightmode.config import Config
 
 
 async def _allow() -> None:
@@ -65,7 +67,7 @@ class ApiContext:
 class ApiNode:
     """The node on which the API runs, and how it reaches the others and its PostgreSQL."""
 
-    config: Config
+    config: "Config"
     name: str
     peer_urls: Sequence[str]
     tls: ssl.SSLContext

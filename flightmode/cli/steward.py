@@ -16,7 +16,7 @@ def main() -> None:
     with suppress(OSError):
         Path("/proc/self/comm").write_text("flightmode")
     try:
-        config, node = load_passed_config(settings)
+        config, node, *_ = load_passed_config(settings)
         with hide_rich_module():
             from flightmode.daemon.json_logging import configure_json_logging
             from flightmode.daemon.steward import run_steward

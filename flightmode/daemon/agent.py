@@ -6,7 +6,7 @@ import gc
 import signal
 import uuid
 from collections.abc import AsyncIterator, Callable, Coroutine
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -25,26 +25,29 @@ from flightmode.agent.observe import NodeIdentity
 from flightmode.agent.stop_notice_tracker import StopNotice
 from flightmode.agent.wal_order_keeper import WalOrderKeeper
 from flightmode.api.server.socket import bind
-from flightmode.config import Config, etcd_endpoints, locations_of, policy_of
+from flightmode.config import etcd_endpoints, locations_of, policy_of
 from flightmode.config.derived_values import NodePaths, nodes_of
 from flightmode.config.etcd_command import QUOTA_BYTES
 from flightmode.daemon.agent_lock import AgentLock
 from flightmode.daemon.api_supervisor import PROGRAM, ApiSetup, ApiSupervisor, ForwardingJournal
+from flightmode.daemon.certificate_ends import CertificateEnds
 from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import ConfigReloader, build_key_reader, open_store, postgres_bin_dir
 from flightmode.daemon.forked_module import ForkedModule, fork_module
 from flightmode.daemon.json_logging import log_uncaught_error
 from flightmode.daemon.stand_in_handover import take_over_as_agent, take_over_as_stand_in
+from flightmode.daemon.tls_buffers import shrink_tls_buffers
 from flightmode.errors import FileMissing
 from flightmode.fence.client import FenceClient
 from flightmode.heartbeat.network import NetworkHeartbeats
 from flightmode.machine.nat_listen_address import listen_address
 from flightmode.model.failover_readiness_results import SecretsProgress
 from flightmode.model.member import ClusterNode, NodeKind
-from flightmode.pki import check_certificate, read_secret
+from flightmode.pki import read_secret
 from flightmode.pki.password_change_log import is_renewal_open
 from flightmode.pki.private_files import write_public
 from flightmode.pki.signing_keys import refuses_unsigned
+from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.port import Postgres
 from flightmode.postgres.settings import member_slot_name
 from flightmode.process.symlink_safe_path import GuardedPath
@@ -54,6 +57,7 @@ from flightmode.store.signed_request_guard import RequestGuard
 from flightmode.witness_wal.order_files import WalSenderFiles, WitnessAddress
 
 if TYPE_CHECKING:
+    from flightmode.config import Config
     from flightmode.daemon.adapters_by_major_version import CurrentMajor
 
 _log = structlog.get_logger("daemon")
@@ -64,59 +68,67 @@ _LAST_LOOKS_WITHIN_S = 2.0
 """The time limit for the agent's last rounds after a stop signal, since etcd may not answer."""
 
 
-Read = Callable[[], Config]
+Read = Callable[[], "Config"]
 """Reads the current flightmode.toml."""
 
 
-def fork_api(config: Config, node: str) -> ForkedModule | None:
+def fork_api(config: "Config", node: str) -> ForkedModule | None:
     """Import all that this node's agent needs, and then fork the process for its API."""
     drop_libpq_variables()
     if config.nodes[node].kind is NodeKind.DATABASE:
         import_module("flightmode.daemon.adapters_by_major_version")
+        import_module("flightmode.pki.certificate_checks")
     return fork_module(PROGRAM)
 
 
-def run_agent(
-    config: Config, node: str, read: Read, api: ForkedModule | None = None, *, stands_in: bool = False
-) -> None:
+@dataclass(frozen=True, slots=True)
+class AgentSetup:
+    """What an agent starts with."""
+
+    config: "Config"
+    node: str
+    read: Read
+    """Lets PostgreSQL pick up later edits of the file."""
+    certificate: CertificateEnds
+    """From `check_node_certificate`.  The agent and its API do not validate the certificate again."""
+    stands_in: bool
+    """Whether it runs only while the regular agent restarts."""
+
+
+def run_agent(setup: AgentSetup, api: ForkedModule | None = None) -> None:
     """Run the node's agent until SIGTERM or SIGINT.  Raises FlightmodeError if it can't start.
 
-    `read` lets PostgreSQL pick up later edits of the file.  With `stands_in`, it runs only while
-    the regular agent restarts.  `api` comes from `fork_api`.
+    `api` comes from `fork_api`.
     """
     drop_libpq_variables()
+    shrink_tls_buffers()
     with contextlib.suppress(asyncio.CancelledError):
-        asyncio.run(_run_until_signal(config, node, read, api, stands_in=stands_in))
+        asyncio.run(_run_until_signal(setup, api))
     # Skip Python's last garbage collection: the next agent starts only when this one has exited.
     gc.freeze()
 
 
-async def _run_until_signal(
-    config: Config, node: str, read: Read, api: ForkedModule | None, *, stands_in: bool
-) -> None:
+async def _run_until_signal(setup: AgentSetup, api: ForkedModule | None) -> None:
     loop, ends = asyncio.get_running_loop(), asyncio.Event()
     loop.set_exception_handler(log_uncaught_error)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, ends.set)
-    await run_agent_and_api(config, node, read, ends, api, stands_in=stands_in)
+    await run_agent_and_api(setup, ends, api)
 
 
-async def run_agent_and_api(
-    config: Config, node: str, read: Read, ends: asyncio.Event, forked: ForkedModule | None, *, stands_in: bool = False
-) -> None:
+async def run_agent_and_api(setup: AgentSetup, ends: asyncio.Event, forked: ForkedModule | None) -> None:
     """Run the agent, and its API in a child process.
 
     Raises CancelledError once `ends` is set.
     """
+    config, node, stands_in = setup.config, setup.node, setup.stands_in
     places, policy = locations_of(config, node), policy_of(config)
     me = next(each for each in policy.nodes if each.name == node)
     clock = SystemClock()
-    mine = check_certificate(places.tls_dir, "node")
-    ends_s = (mine.expires_wall_s, mine.authority_expires_wall_s)
-    identity = NodeIdentity(me, machine_id(places.state_dir), __version__, *ends_s)
+    identity = NodeIdentity(me, machine_id(places.state_dir), __version__, *setup.certificate)
     notice = StopNotice()
     answering = ApiSupervisor(ApiSetup(config, node), notice.update_proxy_roster, forked)
-    reread = ConfigReloader(read, config, node)
+    reread = ConfigReloader(setup.read, config, node)
     async with _open_adapters(config, me, places, clock, reread, notice) as hands, contextlib.aclosing(answering):
         with AgentLock(places.state_dir) as turn:
             wait = take_over_as_stand_in if stands_in else take_over_as_agent
@@ -188,11 +200,11 @@ async def _renew_before_exit(agent: Agent) -> None:
 
 @contextlib.asynccontextmanager
 async def _open_adapters(
-    config: Config, me: ClusterNode, places: NodePaths, clock: Clock, reread: ConfigReloader, notice: StopNotice
+    config: "Config", me: ClusterNode, places: NodePaths, clock: Clock, reread: ConfigReloader, notice: StopNotice
 ) -> AsyncIterator[AgentAdapters]:
     """Open the agent's real connections, and close them at the end.  PostgreSQL keeps running."""
     endpoints = etcd_endpoints(config)
-    store, name = open_store(config, me.name), config.cluster.name
+    store, name = open_store(config, me.name, fast_client_context), config.cluster.name
     guard = RequestGuard(store, name, build_key_reader(config, me.name), me.name, clock.wall_s)
     postgres = fence = major = wal_orders = None
     if me.kind is NodeKind.DATABASE:
@@ -221,7 +233,7 @@ async def _open_adapters(
         await store.close()
 
 
-def _build_wal_order_keeper(config: Config, places: NodePaths) -> WalOrderKeeper:
+def _build_wal_order_keeper(config: "Config", places: NodePaths) -> WalOrderKeeper:
     addresses = {
         name: WitnessAddress(node.host, node.wal_port, member_slot_name(name)) for name, node in config.nodes.items()
     }
@@ -235,7 +247,7 @@ def read_secrets_progress(kind: NodeKind, secrets_dir: Path) -> SecretsProgress:
     return SecretsProgress(accepts_unsigned=not refuses_unsigned(secrets_dir), is_renewing=is_renewal_open(secrets_dir))
 
 
-def _build_heartbeats(config: Config, me: ClusterNode, places: NodePaths, clock: Clock) -> NetworkHeartbeats | None:
+def _build_heartbeats(config: "Config", me: ClusterNode, places: NodePaths, clock: Clock) -> NetworkHeartbeats | None:
     """Build the heartbeats.  Without a key there are none, and the node reports that."""
     try:
         key = read_secret(places.secrets_dir, places.heartbeat_key_file.name).encode()

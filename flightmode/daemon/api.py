@@ -14,6 +14,7 @@ import socket
 import sys
 import time
 from pathlib import Path
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import structlog
@@ -31,7 +32,7 @@ from flightmode.api.state.duty_report_cache import poll_origins_report
 from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.api.state.service_proof_cache import poll_service_proofs
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.config import Config, locations_of
+from flightmode.config import locations_of
 from flightmode.config.app_machine_selection import app_machines
 from flightmode.config.derive_entry_site import entry_machines, normalize_domain, site_of
 from flightmode.config.derived_values import api_url, list_database_nodes
@@ -39,6 +40,7 @@ from flightmode.config.detect_shared_proxy_user import describe_shared_user
 from flightmode.config.needs_replication_origins import needs_replication_origins
 from flightmode.daemon.api_supervisor import ApiSetup
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
+from flightmode.daemon.tls_buffers import shrink_tls_buffers
 from flightmode.errors import FileMissing, FileUnsafe
 from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.health.hooks import HealthHooks
@@ -48,13 +50,16 @@ from flightmode.model.api_and_ssh_address import canonical_host
 from flightmode.model.deputy_certificate_names import deputy_common_name
 from flightmode.model.entry import entry_common_name, is_covered_by_certificate
 from flightmode.model.member import OPERATOR
-from flightmode.pki import read_secret, server_context
+from flightmode.pki import read_secret
 from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, read_admissions
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
-from flightmode.pki.tls_contexts import fast_client_context
+from flightmode.pki.tls_contexts import fast_client_context, fast_server_context
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.signals import reset_signals
 from flightmode.store.signed_store import SignedStore
+
+if TYPE_CHECKING:
+    from flightmode.config import Config
 
 _log = structlog.get_logger("api")
 
@@ -69,6 +74,7 @@ def main() -> None:
     # Die with the agent even if frozen or busy, because the next agent needs the port.
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     os.nice(_LESS)
+    shrink_tls_buffers()
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
     # systemd signals all processes of the unit.  This one ends when the agent closes the link.
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -88,7 +94,7 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         config, node = setup.config, setup.node
         places = locations_of(config, node)
         mirror = AgentStateMirror()
-        etcd = open_store(config, node)
+        etcd = open_store(config, node, fast_client_context)
         store = SignedStore(etcd, config.cluster.name, build_key_reader(config, node))
         access = build_access_control(config, _read_token(places.secrets_dir), places.secrets_dir)
         name = config.cluster.name
@@ -104,7 +110,7 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         start_parts(api, ApiNode(config, node, peers, to_peers, lambda: postgres_config(config, node)))
         routes = list_all_routes(api, access, etcd.make_proxy_relay(name), processes, places.secrets_dir)
         app = make_app(routes, mirror, access)
-        tls = server_context(places.tls_dir, client_required=False)
+        tls = fast_server_context(places.tls_dir)
         server = ApiServer(app, listening, tls, _build_connection_gate(config), access.is_known_certificate)
         serving = asyncio.create_task(server.run())
         tasks = [asyncio.create_task(_send_roster_to_agent(writer, serving, inbox, setup.beat_s))]
@@ -135,13 +141,13 @@ def start_parts(api: ApiContext, node: ApiNode) -> None:
     ]
 
 
-def _build_connection_gate(config: Config) -> ConnectionGate:
+def _build_connection_gate(config: "Config") -> ConnectionGate:
     known = [node.host for node in config.nodes.values()]
     known += [app.host for app in config.provision.apps.values()]
     return ConnectionGate.from_addresses(known, config.provision.api_clients)
 
 
-def build_access_control(config: Config, token: str | None, secrets_dir: Path) -> AccessControl:
+def build_access_control(config: "Config", token: str | None, secrets_dir: Path) -> AccessControl:
     """Return the lists of those who may call this node."""
     try:
         admitted = read_admissions(secrets_dir)
@@ -164,7 +170,7 @@ def build_access_control(config: Config, token: str | None, secrets_dir: Path) -
     )
 
 
-def expected_reporters(config: Config, provisioned_s: float | None = None) -> ExpectedReporters:
+def expected_reporters(config: "Config", provisioned_s: float | None = None) -> ExpectedReporters:
     """Return what should report on the customers.  `provision` gives every entry a proxy."""
     apps = {name: canonical_host(app.host) for name, app in config.provision.apps.items()}
     site = site_of(config)
@@ -191,7 +197,7 @@ def expected_reporters(config: Config, provisioned_s: float | None = None) -> Ex
     )
 
 
-def _list_nodes_with_proofs(config: Config) -> tuple[str, ...]:
+def _list_nodes_with_proofs(config: "Config") -> tuple[str, ...]:
     """Return the nodes to which `service_proof_duty.list_required_services` gives a need."""
     site = site_of(config)
     steers = site is not None and (site.ttl_s is not None or site.floating is not None)

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
-from typing import Self
+from typing import TYPE_CHECKING, Self
 
 import structlog
 
@@ -21,11 +21,13 @@ from flightmode.agent.action_executor import ActionOutcome
 from flightmode.agent.journal import FileJournal
 from flightmode.api.state.agent_snapshot import TALES, AgentSnapshot, encode_frame, read_frame
 from flightmode.api.state.agent_state_interface import DecisionSummary, append_decision, summarize_decision
-from flightmode.config import Config
 from flightmode.daemon.forked_module import ForkedModule
 from flightmode.model.decision import Decision
 from flightmode.model.proxy_stop_confirmations import ProxyRoster
 from flightmode.model.view import View
+
+if TYPE_CHECKING:
+    from flightmode.config import Config
 
 _log = structlog.get_logger("daemon.telling")
 
@@ -48,7 +50,7 @@ it may need half of that to load."""
 class ApiSetup:
     """The first message to the API process."""
 
-    config: Config
+    config: "Config"
     node: str
     beat_s: float = _BEAT_S
     """How often the API process sends a sign of life."""

@@ -17,8 +17,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
-import psutil
-
 _ARGUMENTS = slice(45, 47)
 """`arg_start` and `arg_end` among the fields of /proc/PID/stat that follow the name (proc(5))."""
 
@@ -66,7 +64,7 @@ def fork_module(module: str) -> ForkedModule | None:
 
     None: that is not possible here, and the caller must start a new Python.
     """
-    if psutil.Process().num_threads() > 1:
+    if len(os.listdir("/proc/self/task")) > 1:
         # Another thread may hold a lock, which nobody would release in the child.  `threading`
         # does not know the threads of a library in C.
         return None

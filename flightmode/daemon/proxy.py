@@ -28,6 +28,7 @@ from flightmode.daemon.proxy_takeover import (
     take_over_clients,
     wait_for_topology,
 )
+from flightmode.daemon.tls_buffers import shrink_tls_buffers
 from flightmode.errors import FlightmodeError, PortTaken, ProxySettingsWrong
 from flightmode.model.proxy_stop_confirmations import StopConfirmation
 from flightmode.parts.app.workers.local_app_state import AppWatcher
@@ -144,6 +145,7 @@ def run_proxy(config: "Config", read: Reading, places: ProxyPaths, *, take_over:
     FlightmodeError if it can't start or take over.
     """
     drop_libpq_variables()
+    shrink_tls_buffers()
     with contextlib.suppress(asyncio.CancelledError):
         asyncio.run(_run_until_signal(config, read, places, take_over=take_over))
 

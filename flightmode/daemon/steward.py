@@ -17,6 +17,7 @@ from flightmode.daemon.alert_duties import build_alert_duties
 from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
 from flightmode.daemon.service_proof_duty import build_proof_duty
+from flightmode.daemon.tls_buffers import shrink_tls_buffers
 from flightmode.hooks import load_hooks
 from flightmode.machine.debian_load_and_updates import DebianMachine
 from flightmode.model.resource_limits import FILES_DUTY
@@ -39,6 +40,7 @@ _log = structlog.get_logger("daemon")
 def run_steward(config: "Config", node: str) -> None:
     """Run it until SIGTERM or SIGINT.  Raises FlightmodeError when it can't start."""
     drop_libpq_variables()
+    shrink_tls_buffers()
     with contextlib.suppress(asyncio.CancelledError):
         while True:
             asyncio.run(_run_until_major_upgrade(config, node))

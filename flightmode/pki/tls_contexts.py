@@ -14,6 +14,16 @@ def server_context(directory: Path, stem: str = "node", *, client_required: bool
     Raises FileMissing, FileUnsafe, CertificateInvalid.
     """
     context = _build_checked_context(ssl.PROTOCOL_TLS_SERVER, directory, stem)
+    return _admit_clients(context, directory, client_required=client_required)
+
+
+def fast_server_context(directory: Path) -> ssl.SSLContext:
+    """Like `server_context` with optional client certificates, for a node whose agent has validated its own."""
+    context = _build_fast_context(ssl.PROTOCOL_TLS_SERVER, directory, "node")
+    return _admit_clients(context, directory, client_required=False)
+
+
+def _admit_clients(context: ssl.SSLContext, directory: Path, *, client_required: bool) -> ssl.SSLContext:
     if (directory / APPS).exists():
         context.load_verify_locations(cafile=directory / APPS)
     context.verify_mode = ssl.CERT_REQUIRED if client_required else ssl.CERT_OPTIONAL
@@ -59,13 +69,17 @@ def fast_client_context(directory: Path, stem: str = "node") -> ssl.SSLContext:
     A caller that gets no answer should run `check_certificate`.
     Raises FileMissing, FileUnsafe, CertificateInvalid.
     """
+    return _build_fast_context(ssl.PROTOCOL_TLS_CLIENT, directory, stem)
+
+
+def _build_fast_context(protocol: int, directory: Path, stem: str) -> ssl.SSLContext:
     check_readable(directory / f"{stem}.crt")
     check_readable(directory / "ca.crt")
     check_private(directory / f"{stem}.key")
     try:
-        return _load_context(ssl.PROTOCOL_TLS_CLIENT, directory, stem)
+        return _load_context(protocol, directory, stem)
     except (ssl.SSLError, CertificateInvalid):
-        return client_context(directory, stem)
+        return _build_checked_context(protocol, directory, stem)
 
 
 def _build_checked_context(protocol: int, directory: Path, stem: str) -> ssl.SSLContext:

@@ -11,11 +11,12 @@ import pytest
 from ports import free_port
 
 from flightmode.config.reference_docs import render_sample_config
-from flightmode.pki import CertificateAuthority
+from flightmode.pki import CertificateAuthority, client_context
+from tests.contract.test_api_over_https import ask
 from tests.wait import until
 
 pytestmark = pytest.mark.slow
-LEAST_SHARED_BYTES = 15e6
+LEAST_SHARED_BYTES = 8e6
 
 
 @pytest.fixture
@@ -56,6 +57,18 @@ async def test_the_api_shares_pages_but_no_file_and_dies_with_the_agent(agent: p
     api.suspend()
     agent.kill()
     await until(lambda: not api.is_running() or api.status() == psutil.STATUS_ZOMBIE, not_yet=(psutil.NoSuchProcess,))
+
+
+async def test_a_witness_answers_without_the_libraries_for_its_settings_and_certificates(
+    agent: psutil.Process, tmp_path: Path
+) -> None:
+    api = await serving_api(agent)
+    (port,) = (each.laddr.port for each in api.net_connections("tcp") if each.status == "LISTEN")
+    assert (await ask("GET", f"https://127.0.0.2:{port}/status", client_context(tmp_path / "tls")))[0] == 200
+    of_agent, of_api = (" ".join(each.path for each in process.memory_maps()) for process in (agent, api))
+    assert "pydantic_core" in of_api
+    assert "pydantic_core" not in of_agent
+    assert "/cryptography/" not in of_agent + of_api
 
 
 async def test_a_forked_api_that_dies_is_replaced(agent: psutil.Process) -> None:

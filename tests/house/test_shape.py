@@ -23,6 +23,7 @@ ENTRY_POINTS = (
     "flightmode.cli.main",
     "flightmode.cli.proxy",
     "flightmode.cli.steward",
+    "flightmode.cli.witness_agent",
     "flightmode.daemon.api",
     "flightmode.daemon.entry",
     "flightmode.daemon.fault_runner",

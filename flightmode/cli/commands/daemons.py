@@ -8,9 +8,12 @@ import typer
 
 from flightmode.cli.options import ConfigPath, NodeName
 from flightmode.cli.platform_check import require_binaries, require_linux
+from flightmode.daemon.certificate_ends import check_node_certificate
 from flightmode.daemon.fence_launcher import exec_fence
 from flightmode.daemon.json_logging import configure_json_logging
 from flightmode.daemon.reexec import exec_module
+from flightmode.daemon.skip_public_authorities import hide_public_authorities
+from flightmode.model.member import NodeKind
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
 
@@ -26,14 +29,20 @@ def agent(
     PostgreSQL keeps running under the fence when the agent stops, and the next agent carries on.
     """
     require_linux("agent")
-    # Imported here, so that the other verbs work without the libraries for etcd and PostgreSQL.
-    from flightmode.daemon.agent import fork_api, run_agent
-
     cluster_dir = load_cluster_dir(config)
-    name = cluster_dir.resolve_node(node)
-    api = fork_api(cluster_dir.config, name)
+    began, name = cluster_dir.config, cluster_dir.resolve_node(node)
+    if began.nodes[name].kind is NodeKind.WITNESS:
+        certificate = check_node_certificate(began, name)
+        exec_module("flightmode.cli.witness_agent", began, name, sys.argv[1:], certificate, stand_in)
+    with hide_public_authorities():
+        # Imported here, so that the other verbs work without the libraries for etcd and PostgreSQL.
+        from flightmode.daemon.agent import AgentSetup, fork_api, run_agent
+
+    api = fork_api(began, name)
     configure_json_logging()
-    run_agent(cluster_dir.config, name, lambda: load_cluster_dir(config).config, api, stands_in=stand_in)
+    # This reads the node's key, so it comes after the fork.
+    certificate = check_node_certificate(began, name)
+    run_agent(AgentSetup(began, name, lambda: load_cluster_dir(config).config, certificate, stand_in), api)
 
 
 def steward(config: ConfigPath = DEFAULT_CONFIG, node: NodeName = None) -> None:

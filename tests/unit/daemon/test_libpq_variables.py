@@ -13,7 +13,7 @@ from flightmode.daemon import agent, import_worker, major_trial, proxy, steward
 
 ANY: Any = SimpleNamespace()
 STARTS: dict[str, Callable[[], None]] = {
-    "agent": lambda: agent.run_agent(ANY, "ams", ANY),
+    "agent": lambda: agent.run_agent(ANY),
     "steward": lambda: steward.run_steward(ANY, "ams"),
     "proxy": lambda: proxy.run_proxy(ANY, ANY, ANY),
     "import": lambda: import_worker.main("flightmode.toml", "ams"),

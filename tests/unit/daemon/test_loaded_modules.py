@@ -1,11 +1,14 @@
 """What the agent and its API load at their start."""
 
 import json
+import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
+from flightmode.pki import CertificateAuthority
 from tests.unit.daemon.test_steward import TEXT
 
 AGENT = """
@@ -29,6 +32,16 @@ api.load_all_hooks(api.ApiHooks)
 built = [body.__pydantic_complete__ for each in RecordBody.__subclasses__() for body in each.__subclasses__()]
 print(json.dumps({"modules": list(sys.modules), "built": built, "parts_mb": anonymous_mb() - before_mb}))
 """
+PUBLIC_AUTHORITIES = """
+import atexit, os, sys
+def report():
+    if connector := sys.modules.get("aiohttp.connector"):
+        print(connector._SSL_CONTEXT_VERIFIED.cert_store_stats()["x509_ca"], os.environ["SSL_CERT_FILE"])
+atexit.register(report)
+from flightmode.cli.main import run
+run()
+"""
+"""Runs a command, and then prints how many CAs aiohttp has loaded, and where a child would look for them."""
 MOST_PARTS_MB = 6
 
 
@@ -43,6 +56,20 @@ def test_only_a_database_node_s_agent_loads_psycopg_and_does_so_at_its_start(nod
 
 def test_the_api_loads_no_psycopg_and_little_for_the_parts() -> None:
     found = json.loads(subprocess.run([sys.executable, "-c", API], stdout=subprocess.PIPE, check=True).stdout)
-    assert not {"psycopg", "jinja2"} & set(found["modules"])
+    assert not {"psycopg", "jinja2", "cryptography", "psutil", "flightmode.config.section"} & set(found["modules"])
     assert set(found["built"]) == {False}
     assert found["parts_mb"] < MOST_PARTS_MB
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("node", ["ams", "wit"])
+def test_an_agent_loads_no_public_authorities_and_refuses_a_foreign_certificate(node: str, tmp_path: Path) -> None:
+    CertificateAuthority.create("other").issue_node(node, ["127.0.0.1"]).save(tmp_path / "tls", "node")
+    (authorities := tmp_path / "tls/ca.crt").write_bytes(CertificateAuthority.create("shop").pem)
+    (toml := tmp_path / "flightmode.toml").write_text(TEXT.replace("10.0.0.", "127.0.0."))
+    argv = [sys.executable, "-c", PUBLIC_AUTHORITIES, "agent", "--config", str(toml), "--node", node]
+    env = os.environ | {"SSL_CERT_FILE": str(authorities), "FLIGHTMODE_WRAP": "0"}
+    ran = subprocess.run(argv, env=env, capture_output=True, text=True, timeout=100, check=False)
+    assert ran.returncode != 0
+    assert "is not signed by" in ran.stderr
+    assert ran.stdout == (f"0 {authorities}\n" if node == "ams" else "")
