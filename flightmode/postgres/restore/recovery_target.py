@@ -13,6 +13,7 @@ READABLE_LOG: Final = {
     "logging_collector": "off",
     "log_destination": "stderr",
     "log_min_messages": "warning",
+    "log_error_verbosity": "default",
     "log_timezone": "UTC",
     "lc_messages": "C",
 }
