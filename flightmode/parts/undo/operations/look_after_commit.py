@@ -6,11 +6,12 @@ server of its own.  That one gets a local copy without the large tables that nob
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
-from flightmode.errors import PostgresError
+from flightmode.errors import NoRoomForCopy, PostgresError
 from flightmode.model.lsn import Lsn
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.undo.changes.table_name_history import FIRST_USER_OID
 from flightmode.parts.undo.repair import throwaway_copy
@@ -36,7 +37,7 @@ async def list_needed_files(database: UndoDatabase, xids: Collection[int], nodes
     return {*nodes, *filter(None, found)}
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class AfterCommitLook:
     """The `LookAhead` of an undo."""
 
@@ -49,19 +50,34 @@ class AfterCommitLook:
     """The needed files by today's catalogs.  None: unknown."""
     export: Callable[[Collection[int]], Awaitable[bool]]
     """Takes what it needs from the running server.  False: it needs one of these files, which are blank."""
+    _is_copy_unfinished: bool = False
+
+    async def restore_both_moments(self, restoring: NodeRestore) -> None:
+        """Export the later moment, and leave the server of the earlier one running."""
+        restoring = replace(restoring, look_ahead=self)
+        try:
+            await restoring.start_scratch_server(None, self.commit)
+        except NoRoomForCopy:
+            if not self._is_copy_unfinished:
+                raise
+            # No estimate knows the size of the exported rows, or what the cluster writes meanwhile.
+            self.report(Caution("the local copy has filled the disk: starting over, with two restores"))
+            await restoring.start_scratch_server(None, self.commit)
 
     async def visit(self, replay: Callable[[], Awaitable[None]]) -> bool:
         # The WAL takes space as segments, and as the rows that it adds.
         growth_bytes = 2 * (self.commit - self.shared)
-        for needed in (self.guess, None):
+        for needed in () if self._is_copy_unfinished else (self.guess, None):
             plan = await asyncio.to_thread(throwaway_copy.plan_copy, self.scratch, self.database, needed)
             if obstacle := throwaway_copy.find_copy_obstacle(self.scratch, plan.copied_bytes + growth_bytes):
                 self.report(Caution(f"this takes a second restore, because {obstacle}"))
                 break
             self.report(f"copying {plan.copied_bytes / 1e9:.2f} GB of it, for the moment after the transaction")
+            self._is_copy_unfinished = True
             await throwaway_copy.swap_in_copy(self.scratch, plan)
             is_done = await self._try_export(replay, plan.blank_nodes)
-            await asyncio.to_thread(throwaway_copy.discard_copy, self.scratch)
+            await throwaway_copy.discard_copy(self.scratch)
+            self._is_copy_unfinished = False
             if is_done:
                 return True
         await replay()

@@ -168,7 +168,7 @@ class UndoOperation:
             guess = await list_needed_files(replace(home, name=today), xids, nodes)
         look = AfterCommitLook(scratch, self.restoring.report, found.begin, committed.lsn, database, guess, export)
         self.restoring.report("restoring the moments before and after the transaction")
-        await replace(self.restoring, look_ahead=look).start_scratch_server(None, committed.lsn)
+        await look.restore_both_moments(self.restoring)
         copy, after = exported[-1]
         name, live = copy.name, replace(home, name=today or copy.name)
         difference = await scratch.run_with_disk_guard(diff_with_before_state(copy, live, self._room, after))

@@ -9,7 +9,7 @@ import os
 import re
 import shutil
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -79,17 +79,30 @@ def find_copy_obstacle(scratch: ScratchServer, needed_bytes: int) -> str | None:
 async def swap_in_copy(scratch: ScratchServer, plan: CopyPlan) -> None:
     """Set the restored data aside, and copy it to its old place.  Raises PostgresCommandFailed."""
     config, room, aside = scratch.config, scratch.room, _aside_dir(scratch)
-    await asyncio.to_thread(_set_aside, scratch)
+    await _finish_in_thread(lambda: _set_aside(scratch))
     await run_as_postgres(config, ("cp", "-a", "--attributes-only", f"{aside}/.", str(room)))
     for directory, names in plan.copied.items():
         for at in range(0, len(names), _FILES_AT_ONCE):
             files = (str(aside / directory / each) for each in names[at : at + _FILES_AT_ONCE])
             await run_as_postgres(config, ("cp", "-Pf", "--reflink=auto", "-t", str(room / directory), *files))
-    await asyncio.to_thread(_finish_copy, scratch, plan)
+    await _finish_in_thread(lambda: _finish_copy(scratch, plan))
 
 
-def discard_copy(scratch: ScratchServer) -> None:
+async def discard_copy(scratch: ScratchServer) -> None:
     """Stop and delete the copy, and put the restored data back."""
+    await _finish_in_thread(lambda: _put_back(scratch))
+
+
+async def _finish_in_thread(work: Callable[[], None]) -> None:
+    """A cancellation waits for `work`, because the next restore may use the same paths at once."""
+    task = asyncio.create_task(asyncio.to_thread(work))
+    try:
+        await asyncio.wait({task})
+    finally:
+        await task
+
+
+def _put_back(scratch: ScratchServer) -> None:
     postmaster.kill_all_processes(scratch.data_dir)
     # A killed server leaves the lock of its socket.
     for each in scratch.room.glob(".s.PGSQL.*"):
