@@ -101,11 +101,8 @@ async def store_wal(shop: Shop, stored: set[str]) -> None:
 
 
 @asynccontextmanager
-async def backed_up(machine: Machine) -> AsyncIterator[Shop]:
-    """Start a primary, back it up, and keep archiving its WAL."""
-    shop = shop_on(await machine.primary())
-    await shop.restoring.archive.prepare()
-    await shop.restoring.archive.back_up(BackupKind.FULL)
+async def archiving(shop: Shop) -> AsyncIterator[None]:
+    """Keep archiving a primary's WAL, and delete its restored data at the end."""
 
     async def steward() -> None:
         stored = set[str]()
@@ -115,8 +112,18 @@ async def backed_up(machine: Machine) -> AsyncIterator[Shop]:
 
     task = asyncio.create_task(steward())
     try:
-        yield shop
+        yield
     finally:
         task.cancel()
         await asyncio.wait({task})
         await shop.restoring.scratch.remove()
+
+
+@asynccontextmanager
+async def backed_up(machine: Machine) -> AsyncIterator[Shop]:
+    """Start a primary, back it up, and keep archiving its WAL."""
+    shop = shop_on(await machine.primary())
+    await shop.restoring.archive.prepare()
+    await shop.restoring.archive.back_up(BackupKind.FULL)
+    async with archiving(shop):
+        yield shop

@@ -85,6 +85,17 @@ async def test_a_look_ahead_sees_one_commit_more(
     assert (look.seen, server.replayed, len(storage.restored)) == ([10, 20, 25], [10, 20], restores)
 
 
+@pytest.mark.parametrize(("past_backup", "recoveries"), [(-1, 2), (1, 3)])
+async def test_a_look_ahead_does_not_halt_inside_the_backup(
+    storage: Storage, server: Server, past_backup: int, recoveries: int
+) -> None:
+    """PostgreSQL refuses to stop before it is consistent."""
+    look = Look(server)
+    look.shared = Lsn(storage.catalog().contents.usable_backups[-1].stop + past_backup)
+    await look.restore(storage, 2 * SIZE + 200)
+    assert server.did.count("recovered") == recoveries
+
+
 async def test_a_look_ahead_sees_nothing_if_the_wal_ends_before_its_commit(storage: Storage, server: Server) -> None:
     look = Look(server)
     storage.wal[name_of(2)].insert(1, DAMAGED)
