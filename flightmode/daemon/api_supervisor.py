@@ -22,6 +22,7 @@ from flightmode.agent.journal import FileJournal
 from flightmode.api.state.agent_snapshot import TALES, AgentSnapshot, encode_frame, read_frame
 from flightmode.api.state.agent_state_interface import DecisionSummary, append_decision, summarize_decision
 from flightmode.daemon.forked_module import ForkedModule
+from flightmode.daemon.reexec import module_argv
 from flightmode.model.decision import Decision
 from flightmode.model.proxy_stop_confirmations import ProxyRoster
 from flightmode.model.view import View
@@ -186,7 +187,7 @@ class _ApiProcess:
             unless_started.callback(ours.close)
             number = theirs.fileno()
             process = await asyncio.create_subprocess_exec(
-                sys.executable, "-m", PROGRAM, str(number), pass_fds=(number,)
+                *module_argv(PROGRAM, sys.orig_argv), str(number), pass_fds=(number,)
             )
             unless_started.pop_all()
         return cls(process, ours)

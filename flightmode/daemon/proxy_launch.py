@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn
 
+from flightmode.daemon.reexec import module_argv
 from flightmode.errors import ProxySettingsWrong
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 
@@ -39,16 +40,6 @@ class ProxyLaunch:
     version: str
 
 
-def _module_argv(module: str, orig_argv: list[str]) -> list[str]:
-    """Import from no more places than the command did.  The working directory may be an application's."""
-    flags = {
-        "-E": sys.flags.ignore_environment,
-        "-s": sys.flags.no_user_site,
-        "-P": sys.flags.safe_path or "-m" not in orig_argv,
-    }
-    return [sys.executable, *(flag for flag, is_set in flags.items() if is_set), "-m", module]
-
-
 def exec_proxy(launch: ProxyLaunch) -> NoReturn:
     """Become the proxy.  The pid and the sockets from systemd stay."""
     # No close-on-exec flag, because the next program reads it.
@@ -57,7 +48,7 @@ def exec_proxy(launch: ProxyLaunch) -> NoReturn:
         pickle.dump(launch, file)
     os.lseek(passed, 0, os.SEEK_SET)
     # `provision` and the operator's `pgrep` know a proxy by the words of its command.
-    os.execv(sys.executable, [*_module_argv("flightmode.cli.proxy", launch.orig_argv), str(passed), *launch.argv])
+    os.execv(sys.executable, [*module_argv("flightmode.cli.proxy", launch.orig_argv), str(passed), *launch.argv])
 
 
 def load_launch(passed: str) -> ProxyLaunch:
@@ -69,7 +60,7 @@ def load_launch(passed: str) -> ProxyLaunch:
 
 def read_config_in_child(launch: ProxyLaunch) -> "Config":
     """Read flightmode.toml again.  It blocks for a moment.  Raises ProxySettingsWrong, OSError."""
-    argv = _module_argv("flightmode.daemon.proxy_config_reader", launch.orig_argv)
+    argv = module_argv("flightmode.daemon.proxy_config_reader", launch.orig_argv)
     argv += [str(launch.toml), str(launch.places.run_dir)]
     try:
         done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_READS_WITHIN_S)

@@ -13,6 +13,19 @@ if TYPE_CHECKING:
     from flightmode.config import Config
 
 
+def module_argv(module: str, orig_argv: list[str]) -> list[str]:
+    """Build `python -m module`, which imports from no more places than the command `orig_argv` did.
+
+    The working directory may be an application's.
+    """
+    flags = {
+        "-E": sys.flags.ignore_environment,
+        "-s": sys.flags.no_user_site,
+        "-P": sys.flags.safe_path or "-m" not in orig_argv,
+    }
+    return [sys.executable, *(flag for flag, is_set in flags.items() if is_set), "-m", module]
+
+
 def exec_module(program: str, config: "Config", node: str, words: Sequence[str], *more: object) -> NoReturn:
     """Exec `python -m program SETTINGS WORDS`, and pass `more` on too.  The pid stays, so systemd keeps watching it."""
     from flightmode.config.plain_objects import to_plain_config
@@ -22,7 +35,7 @@ def exec_module(program: str, config: "Config", node: str, words: Sequence[str],
     with open(settings, "wb", closefd=False) as file:
         pickle.dump((to_plain_config(config), node, *more), file)
     os.lseek(settings, 0, os.SEEK_SET)
-    os.execv(sys.executable, [sys.executable, "-m", program, str(settings), *words])
+    os.execv(sys.executable, [*module_argv(program, sys.orig_argv), str(settings), *words])
 
 
 def load_passed_config(settings: str) -> tuple["Config", str, *tuple[Any, ...]]:

@@ -21,6 +21,8 @@ LEAST_SHARED_BYTES = 8e6
 
 @pytest.fixture
 async def agent(tmp_path: Path) -> AsyncIterator[psutil.Process]:
+    """Its working directory has a module that the command does not import.  Nor may its later programs."""
+    (tmp_path / "structlog.py").write_text("raise SystemExit('imported from the working directory')")
     ports = {f"{name}_port": free_port() for name in ("api", "heartbeat", "etcd_client")}
     kinds = {"wit": "witness", "ams": "database", "fra": "database"}
     nodes = {name: {"kind": kinds[name], "host": f"127.0.0.{n}", **ports} for n, name in enumerate(kinds, start=2)}
@@ -28,8 +30,8 @@ async def agent(tmp_path: Path) -> AsyncIterator[psutil.Process]:
     CertificateAuthority.create("main").issue_node("wit", ["127.0.0.2"]).save(tmp_path / "tls", "node")
     toml = tmp_path / "flightmode.toml"
     toml.write_text(render_sample_config({"cluster": {"name": "main"}, "nodes": nodes, **rooms}))
-    words = ("-m", "flightmode.cli.main", "agent", "--config", str(toml), "--node", "wit")
-    process = await asyncio.create_subprocess_exec(sys.executable, *words)
+    words = ("-P", "-m", "flightmode.cli.main", "agent", "--config", str(toml), "--node", "wit")
+    process = await asyncio.create_subprocess_exec(sys.executable, *words, cwd=tmp_path)
     try:
         yield psutil.Process(process.pid)
     finally:
@@ -43,7 +45,8 @@ async def serving_api(agent: psutil.Process) -> psutil.Process:
         return [each for each in agent.children() if any(c.status == "LISTEN" for c in each.net_connections("tcp"))]
 
     (api,) = await until(find, "the API has its port", not_yet=(psutil.NoSuchProcess,))
-    assert api.cmdline()[:3] == [sys.executable, "-m", "flightmode.daemon.api"]
+    python, *_, flag, module, _link = filter(None, api.cmdline())
+    assert (python, flag, module) == (sys.executable, "-m", "flightmode.daemon.api")
     return api
 
 
