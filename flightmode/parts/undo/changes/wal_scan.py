@@ -35,20 +35,17 @@ class WalGap:
 
 def copy_segment(config: PostgresConfig, source: Path, into: Path, begin: Lsn) -> bool:
     """Copy a file of pg_wal.  False: it is gone, or PostgreSQL uses it for other WAL."""
-    # pg_waldump may open `into` at any moment, to read the end of a record.
-    draft = into.with_suffix(".draft")
     try:
-        durable_file_operations.copy(source, draft)
+        durable_file_operations.copy(source, into)
     except FileNotFoundError:
         return False
-    with draft.open("rb") as file:
+    with into.open("rb") as file:
         header = file.read(16).ljust(16, b"\0")
     # PostgreSQL renames a file before it writes it again.
     if struct.unpack_from("=Q", header, 8) != (begin,) or not source.exists():
-        draft.unlink()
+        into.unlink()
         return False
-    durable_file_operations.chown_to_postgres(config, draft)
-    draft.replace(into)
+    durable_file_operations.chown_to_postgres(config, into)
     return True
 
 
@@ -77,7 +74,7 @@ class WalScan:
 
         async def provided(number: int) -> str | None:
             async with limit:
-                return await self.provide(number, self._segment_path(number))
+                return await self._fetch_whole_segment(number)
 
         tasks: dict[int, asyncio.Task[str | None]] = {}
         begin, kept = first, first
@@ -102,6 +99,14 @@ class WalScan:
             for task in tasks.values():
                 task.cancel()
             await asyncio.gather(*tasks.values(), return_exceptions=True)
+
+    async def _fetch_whole_segment(self, number: int) -> str | None:
+        """Give the file its name last.  pg_waldump reads the segments' size from any one in the directory."""
+        draft = self._segment_path(number).with_suffix(".draft")
+        if (why := await self.provide(number, draft)) is None:
+            draft.replace(self._segment_path(number))
+        draft.unlink(missing_ok=True)
+        return why
 
     def _segment_path(self, number: int) -> Path:
         """All files get the name of timeline 1, because pg_waldump follows no switch."""

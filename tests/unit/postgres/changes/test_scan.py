@@ -1,5 +1,6 @@
 """Reads WAL in batches.  A list of lines takes the place of pg_waldump."""
 
+import asyncio
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -43,7 +44,7 @@ async def test_each_record_counts_once_however_large_a_batch_is(
     found = list[CommittedTransaction]()
 
     async def provide(_: int, into: Path) -> None:
-        return None
+        await asyncio.to_thread(into.touch)
 
     reading = wal_scan.WalScan(
         CONFIG,
@@ -70,7 +71,7 @@ async def test_a_damaged_record_is_a_hole_and_later_wal_is_still_read(
         return process.ProgramResult(1, "", "incorrect checksum\n")
 
     async def provide(_: int, into: Path) -> None:
-        return None
+        await asyncio.to_thread(into.touch)
 
     monkeypatch.setattr(process, "stream_program", failing)
     found = list[CommittedTransaction]()
@@ -86,3 +87,28 @@ async def test_a_damaged_record_is_a_hole_and_later_wal_is_still_read(
     await reading.read_segments(0, Lsn(4 * SIZE))
     assert reading.holes == [wal_scan.WalGap(Lsn(RECORD), Lsn(SIZE), "incorrect checksum")]
     assert [list(each.list_row_counts()) for each in found] == [[((5, 16384), "deleted", 6)]]
+
+
+async def test_pg_waldump_never_sees_a_segment_that_is_still_being_fetched(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_fetching, has_looked, sizes = asyncio.Event(), asyncio.Event(), set[int]()
+
+    async def provide(number: int, into: Path) -> None:
+        await asyncio.to_thread(into.touch)
+        if number == 1:
+            is_fetching.set()
+            await has_looked.wait()
+        await asyncio.to_thread(into.write_bytes, b"whole")
+
+    async def looking(*_: object, user: object) -> process.ProgramResult:
+        await is_fetching.wait()
+        sizes.update(await asyncio.to_thread(lambda: [each.stat().st_size for each in tmp_path.glob("?" * 24)]))
+        has_looked.set()
+        return process.ProgramResult(0, "", "")
+
+    monkeypatch.setattr(process, "stream_program", looking)
+    monkeypatch.setattr(wal_scan, "_BATCH_BYTES", SIZE)
+    reading = wal_scan.WalScan(CONFIG, tmp_path, SIZE, CatalogHistory(15), provide, lambda *_: None, lambda _: None)
+    await reading.read_segments(0, Lsn(2 * SIZE))
+    assert sizes == {len(b"whole")}
