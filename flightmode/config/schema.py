@@ -209,7 +209,7 @@ class Timing(Section):
         _POLICY.stable_after_flap_s,
         0,
         3600,
-        "Like `stable_for_s`, but for a standby that was removed from the sync set within the last `flap_window_s`.",
+        "Like `stable_for_s`, but for a standby that was removed from the sync set twice within `flap_window_s`.",
     )
     flap_window_s: float = seconds_field(_POLICY.flap_window_s, 0, 86400, "See `stable_after_flap_s`.")
     member_fresh_s: float = seconds_field(

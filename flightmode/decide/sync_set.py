@@ -64,8 +64,6 @@ def _maintain_sync_standby(view: View) -> Step:
     if lost and not relieved and _may_be_local_fault(view, holder):
         return None
     if relieved or lost:
-        removed = tuple(pair for pair in view.memory.removed if pair[0] != holder)
-        memory = replace(view.memory, removed=(*removed, (holder, view.now_s)))
         solo = replace(cluster_state_of(view), mode=CommitMode.SOLO, sync=())
         term = cluster_state_of(view).term
         what = "is being replaced by another standby" if relieved else "is silent"
@@ -74,11 +72,35 @@ def _maintain_sync_standby(view: View) -> Step:
         # iteration: etcd may be gone by then, and a leader in mode solo must neither be fenced (I6)
         # nor wait for a standby.
         alone = (build_swap(view, "degrade", solo), LiftFence(term), build_solo_names(view, term))
-        return why, alone, memory
+        return why, alone, _record_removal(view, holder)
     if (view.server.sync_names != (holder,) or _is_sync_wait_unproven(view)) and view.job is None:
         why = f"commits must wait for {holder}: setting synchronous_standby_names again"
         return why, (SetSyncNames(cluster_state_of(view).term, (holder,)),), view.memory
     return None
+
+
+def _record_removal(view: View, holder: str) -> DecisionMemory:
+    """Remember this removal, and the one before it if the holder flaps.
+
+    No standby returns sooner than `stable_for_s`. So a younger entry is from an unanswered swap for
+    the same removal.
+    """
+    policy, removed = view.policy, view.memory.removed
+    others = [pair for pair in removed if pair[0] != holder]
+    own = [pair for pair in removed if pair[0] == holder]
+    earlier = [pair for pair in own if policy.stable_for_s <= view.now_s - pair[1] < policy.flap_window_s]
+    return replace(view.memory, removed=(*others, *earlier[-1:], (holder, view.now_s)))
+
+
+def _find_stable_time_s(view: View, watched: WatchedStandby) -> float:
+    """The time from which a standby has streamed for long enough.
+
+    One loss is no flapping. Each second without a standby is a second in which no node can take over.
+    """
+    policy, removals = view.policy, [at_s for name, at_s in view.memory.removed if name == watched.name]
+    is_flapping = len(removals) > 1 and view.now_s - removals[-1] < policy.flap_window_s
+    # Count from the removal: the standby may have kept streaming while commits did not wait.
+    return max((watched.since_s, *removals)) + (policy.stable_after_flap_s if is_flapping else policy.stable_for_s)
 
 
 def _may_be_local_fault(view: View, holder: str) -> bool:
@@ -120,8 +142,7 @@ def _go_solo_on_override(view: View, holder: str) -> Step:
     The holder may now lack acknowledged commits (I2). Once mode solo is recorded, Flightmode may
     set the names again.
     """
-    removed = tuple(pair for pair in view.memory.removed if pair[0] != holder)
-    memory = replace(view.memory, removed=(*removed, (holder, view.now_s)))
+    memory = _record_removal(view, holder)
     solo = replace(cluster_state_of(view), mode=CommitMode.SOLO, sync=())
     why = f"PostgreSQL no longer waits for {holder}: recording that {view.me.name} is alone"
     return why, (build_swap(view, "degrade", solo), LiftFence(cluster_state_of(view).term)), memory
@@ -225,8 +246,7 @@ def catch_up_check_delay_s(view: View) -> float:
     if cluster_state_of(view).mode is CommitMode.SYNC or _is_setting_sync_names(view):
         return IDLE_S
     if view.server.sync_since is None:
-        stable_s = view.policy.stable_for_s
-        left = (watched.since_s + stable_s - view.now_s for watched in view.memory.watched)
+        left = (_find_stable_time_s(view, watched) - view.now_s for watched in view.memory.watched)
         return min((IDLE_S, *(max(SOON_S, left_s) for left_s in left if left_s > 0)))
     candidate = _choose_sync_candidate(view)
     if candidate is None or _has_all_commits(view, candidate):
@@ -267,12 +287,7 @@ def _is_eligible_standby(view: View, name: str) -> bool:
     watched, row = _find_watched_standby(view, name), view.server.find_replica(name)
     if watched is None or row is None or not is_standby_alive(view, name):
         return False
-    removed_s = dict(view.memory.removed).get(name)
-    since_s, stable_s = watched.since_s, view.policy.stable_for_s
-    if removed_s is not None and view.now_s - removed_s < view.policy.flap_window_s:
-        # Count from the removal: the standby may have kept streaming while commits did not wait.
-        since_s, stable_s = max(since_s, removed_s), view.policy.stable_after_flap_s
-    if view.now_s - since_s < stable_s:
+    if view.now_s < _find_stable_time_s(view, watched):
         return False
     member = view.store.find_member(name)
     if member is None or not is_member_fresh(view, name) or member.fence_level == NO_FENCE:

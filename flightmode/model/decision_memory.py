@@ -78,7 +78,10 @@ class DecisionMemory:
     offered_since_s: float | None = None
     watched: tuple[WatchedStandby, ...] = ()
     removed: tuple[tuple[str, float], ...] = ()
-    """Nodes for which commits stopped waiting, and when. A flapping one must wait longer (S2, S13)."""
+    """Nodes for which commits stopped waiting, and when. A flapping one must wait longer (S2, S13).
+
+    A standby that flaps has two entries, the later one last.
+    """
     unfit_since_s: float | None = None
     """Since when the sync standby has been unable to take over."""
     overruled: bool = False

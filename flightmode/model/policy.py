@@ -28,7 +28,7 @@ class Policy:
     stable_for_s: float = 1.0
     """How long a standby must stream before it enters the sync set."""
     stable_after_flap_s: float = 10.0
-    """Replaces `stable_for_s` for a standby that was removed within the last `flap_window_s`."""
+    """Replaces `stable_for_s` for a standby that was removed twice within `flap_window_s`."""
     flap_window_s: float = 60.0
     member_fresh_s: float = 3.0
     """A member record that has not changed for longer than this is stale."""

@@ -1,7 +1,6 @@
 """Named scenarios: one or two faults each, and the outcome that they must have."""
 
 from dataclasses import replace
-from itertools import pairwise
 
 import pytest
 
@@ -255,12 +254,13 @@ def test_a_promotion_that_hangs_gives_the_term_back() -> None:
     assert leaders(result) == ["ams", "fra", "ams"]
 
 
-def test_a_standby_that_flaps_waits_before_it_is_promotable_again() -> None:
-    cuts = [Fault(AT_S + 4 * i, "cut", "ams", 2.6, other="fra") for i in range(3)]
+def test_a_standby_is_promotable_soon_after_one_loss_and_late_if_it_flaps() -> None:
+    cuts = [Fault(AT_S + 8 * i, "cut", "ams", 2.6, other="fra") for i in range(3)]
     result = play(*cuts, lasts_s=60.0)
     assert leaders(result) == ["ams"]
-    added = [at_s for at_s, state in states(result) if state.mode is CommitMode.SYNC]
-    assert all(late - early > 10.0 for early, late in pairwise(added))
+    first, second = (at_s for at_s, state in states(result) if state.mode is CommitMode.SYNC and at_s > AT_S)
+    assert first < AT_S + 2.6 + 3.0
+    assert second > cuts[1].at_s + 10.0
 
 
 def test_the_death_of_an_agent_disturbs_nobody() -> None:

@@ -79,6 +79,13 @@ class TestSomebodyElsesNames:
         kept = next_memory(before, decision, (ActionOutcome(swap, "FM102: no answer"),))
         assert dict(kept.removed) == {"fra": NOW_S}
 
+    @pytest.mark.parametrize(("ago_s", "is_flapping"), [(0.5, False), (2.0, True), (59.0, True), (61.0, False)])
+    def test_only_an_earlier_removal_within_the_window_is_flapping(self, ago_s, is_flapping):
+        """A swap that is sent again is the same removal."""
+        before, earlier = leader(server=self.OVERRULED), (("fra", NOW_S - ago_s),)
+        decision = decide(replace(before, memory=replace(before.memory, removed=(("wit", 1.0), *earlier))))
+        assert decision.memory.removed == (("wit", 1.0), *(earlier if is_flapping else ()), ("fra", NOW_S))
+
     def test_while_a_job_runs_too(self):
         job = RunningAgentJob(JobKind.PREPARE, 3, NOW_S - 1)
         assert "degrade" in verbs(decide(leader(server=self.OVERRULED, job=job)))
@@ -100,12 +107,13 @@ class TestSomebodyElsesNames:
         decision = decide(solo_leader(server=self.OVERRULED, results=(failed,)))
         assert "FM631" in str(decision.problem)
 
-    def test_a_standby_that_streamed_all_the_while_waits_like_one_that_flapped(self):
+    @pytest.mark.parametrize(("earlier", "wait_s"), [((), 1.0), ((("fra", NOW_S - 30),), 10.0)])
+    def test_a_standby_that_streamed_all_the_while_waits_from_its_removal(self, earlier, wait_s):
         def after(ago_s: float) -> DecisionMemory:
-            return replace(memory(**OLD), removed=(("fra", NOW_S - ago_s),), overruled=True)
+            return replace(memory(**OLD), removed=(*earlier, ("fra", NOW_S - ago_s)), overruled=True)
 
-        assert verbs(decide(solo_leader(server=NO_NAMES, memory=after(9.0)))) == []
-        again = decide(solo_leader(server=NO_NAMES, memory=after(11.0)))
+        assert verbs(decide(solo_leader(server=NO_NAMES, memory=after(wait_s - 0.1)))) == []
+        again = decide(solo_leader(server=NO_NAMES, memory=after(wait_s + 0.1)))
         assert SetSyncNames(3, ("fra",)) in again.actions
 
     def test_who_is_alone_waits_for_nobody_whatever_others_have_set(self):
@@ -167,12 +175,16 @@ class TestGrowing:
 
     def test_a_standby_that_flapped_waits_longer(self):
         nine_s = (watched(since_s=NOW_S - 9, spoke_s=NOW_S),)
-        flapped = memory(**OLD, watched=nine_s, removed=(("fra", NOW_S - 20),))
+        flapped = memory(**OLD, watched=nine_s, removed=(("fra", NOW_S - 70), ("fra", NOW_S - 20)))
         decision = decide(solo_leader(server=NO_NAMES, memory=flapped))
         assert "SetSyncNames" not in verbs(decision)
-        long_ago = memory(**OLD, watched=nine_s, removed=(("fra", NOW_S - 61),))
+        long_ago = memory(**OLD, watched=nine_s, removed=(("fra", NOW_S - 70), ("fra", NOW_S - 61)))
         decision = decide(solo_leader(server=NO_NAMES, memory=long_ago))
         assert "SetSyncNames" in verbs(decision)
+
+    def test_one_loss_is_no_flapping(self):
+        once = memory(**OLD, watched=(watched(since_s=NOW_S - 1.1, spoke_s=NOW_S),), removed=(("fra", NOW_S - 5),))
+        assert "SetSyncNames" in verbs(decide(solo_leader(server=NO_NAMES, memory=once)))
 
     def test_not_a_standby_with_a_problem(self):
         ams, fra, wit = ALL_WELL
