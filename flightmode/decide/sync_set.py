@@ -174,7 +174,7 @@ def _add_sync_standby(view: View) -> Step:
     names = view.server.sync_names
     candidate = _choose_sync_candidate(view)
     if candidate is None:
-        return clear_sync_standby_names(view)
+        return clear_sync_standby_names(_count_lost_candidate(view))
     if names != (candidate,) or view.server.sync_since is None:
         if view.job is not None or _has_sync_job_just_failed(view):
             return None
@@ -195,6 +195,18 @@ def _add_sync_standby(view: View) -> Step:
         (*fence_actions(view, adding=True), build_swap(view, "add", sync)),
         view.memory,
     )
+
+
+def _count_lost_candidate(view: View) -> View:
+    """Count it as a removal if commits wait for a lost standby that etcd has not recorded yet.
+
+    Its loss stops writes just as long. With a slow etcd, a flapping standby may never get further.
+    """
+    name = next(iter(view.server.sync_names), "")
+    is_lost = name in view.policy.database_nodes and not is_standby_alive(view, name)
+    # While a job clears the names, they still show the standby whose removal is already counted.
+    is_new = is_lost and not _is_setting_sync_names(view)
+    return replace(view, memory=_record_removal(view, name)) if is_new else view
 
 
 def clear_sync_standby_names(view: View) -> Step:

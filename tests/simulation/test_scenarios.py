@@ -263,6 +263,14 @@ def test_a_standby_is_promotable_soon_after_one_loss_and_late_if_it_flaps() -> N
     assert second > cuts[1].at_s + 10.0
 
 
+def test_a_standby_that_flaps_before_it_is_promotable_stops_writes_only_twice() -> None:
+    """While the fence hangs, commits wait for a returning standby, but etcd never records it."""
+    cuts = [Fault(AT_S + 7 * i, "cut", "ams", 2.6, other="fra") for i in range(4)]
+    result = play(*cuts, Fault(AT_S + 2, "hang fence", "ams", 28.0), lasts_s=60.0)
+    assert gap_s(result, cuts[1].at_s) > 0.6
+    assert gap_s(result, cuts[2].at_s) < 0.6
+
+
 def test_the_death_of_an_agent_disturbs_nobody() -> None:
     result = play(Fault(AT_S, "kill agent", "ams", 2.0))
     assert leaders(result) == ["ams"]

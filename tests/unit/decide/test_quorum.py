@@ -186,6 +186,23 @@ class TestGrowing:
         once = memory(**OLD, watched=(watched(since_s=NOW_S - 1.1, spoke_s=NOW_S),), removed=(("fra", NOW_S - 5),))
         assert "SetSyncNames" in verbs(decide(solo_leader(server=NO_NAMES, memory=once)))
 
+    def test_one_loss_still_needs_a_second_of_streaming(self):
+        once = memory(**OLD, watched=(watched(since_s=NOW_S - 0.9, spoke_s=NOW_S),), removed=(("fra", NOW_S - 5),))
+        assert "SetSyncNames" not in verbs(decide(solo_leader(server=NO_NAMES, memory=once)))
+
+    def test_the_loss_of_the_witness_is_not_the_standbys(self):
+        removed = (("wit", NOW_S - 6), ("fra", NOW_S - 5))
+        assert "SetSyncNames" in verbs(decide(solo_leader(server=NO_NAMES, memory=memory(**OLD, removed=removed))))
+
+    def test_the_leader_wakes_a_second_after_the_removal(self):
+        decision = decide(solo_leader(server=NO_NAMES, memory=memory(**OLD, removed=(("fra", NOW_S - 0.9),))))
+        assert decision.wake_s == pytest.approx(0.1)
+
+    def test_a_second_removal_that_is_sent_again_is_still_flapping(self):
+        twice = memory(**OLD, removed=(("fra", NOW_S - 20), ("fra", NOW_S - 0.5)))
+        decision = decide(leader(server=NO_NAMES, memory=twice))
+        assert decision.memory.removed == (("fra", NOW_S - 20), ("fra", NOW_S))
+
     def test_not_a_standby_with_a_problem(self):
         ams, fra, wit = ALL_WELL
         sick = replace(fra, member=replace(fra.member, problem="FM610: astray"))

@@ -140,7 +140,7 @@ def _check_failover_budgets(
         if last.kind is DrillKind.STANDBY:
             wait_s = last.fault_wall_s + (last.limit_s or 0.0) + policy.flap_window_s - look.wall_s
             if wait_s > 0:
-                text = "the standby still counts as flapping after its drill"
+                text = "so soon after its drill, one more loss would make the standby count as flapping"
                 yield DrillRefusal(text, f"flightmode drill {kind}", wait_s)
 
 
