@@ -29,7 +29,7 @@ UNHEARD = (
     ),
     Mutant(
         "who is alone does not tell its fence so while etcd is silent",
-        (("decide/etcd_outage.py", "    return (*fence_actions(view), *(", "    return (*(),*("),),
+        (("decide/etcd_outage.py", "    return (*fence_actions(view), *", "    return (*(), *"),),
     ),
     Mutant(
         "a switchover that was given up is told as done",

@@ -10,6 +10,7 @@ from flightmode.decide.primary_permission import fence_actions, is_solo_confirme
 from flightmode.decide.sync_set import clear_sync_standby_names
 from flightmode.model.action import Action
 from flightmode.model.decision import Decision
+from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
 
@@ -30,21 +31,21 @@ def decide_without_etcd(view: View) -> Decision:
     if view.server.run is PostgresRunState.PRIMARY:
         why += _describe_time_left(view)
     problem = "FM101: no majority of etcd answers" if silent_s > view.policy.ttl_s else None
-    return make_decision(
-        view, "isolation: wait", why, *_actions_from_last_state(view), wake_s=_WAITING_S, problem=problem
-    )
+    actions, memory = _act_on_last_state(view)
+    return make_decision(view, "isolation: wait", why, *actions, memory=memory, wake_s=_WAITING_S, problem=problem)
 
 
-def _actions_from_last_state(view: View) -> tuple[Action, ...]:
+def _act_on_last_state(view: View) -> tuple[tuple[Action, ...], DecisionMemory]:
     """Return the actions that the last known state allows a leader in mode solo or in a pause."""
     state, runs = (view.store.state, view.server.run in (PostgresRunState.PRIMARY, PostgresRunState.SILENT))
     if state is None or state.leader != view.me.name or state.given or not runs:
-        return ()
+        return (), view.memory
     alone = is_solo_confirmed(view)
     if view.fence.term != state.term or not (alone or state.pause is not None):
-        return ()
+        return (), view.memory
     step = clear_sync_standby_names(view) if alone else None
-    return (*fence_actions(view), *(() if step is None else step[1]))
+    _, clearing, memory = step or ("", (), view.memory)
+    return (*fence_actions(view), *clearing), memory
 
 
 def _report_etcd_read_only(view: View, for_s: float) -> Decision:
@@ -53,9 +54,8 @@ def _report_etcd_read_only(view: View, for_s: float) -> Decision:
     problem = "FM103: etcd answers but accepts no writes: no standby can take over until it does"
     told = f"{why}: leaving everything as it is{then}"
     wake_s = _WAITING_S if for_s < _NEWLY_S else IDLE_S
-    return make_decision(
-        view, "isolation: refused", told, *_actions_from_last_state(view), wake_s=wake_s, problem=problem
-    )
+    actions, memory = _act_on_last_state(view)
+    return make_decision(view, "isolation: refused", told, *actions, memory=memory, wake_s=wake_s, problem=problem)
 
 
 def _describe_time_left(view: View) -> str:

@@ -89,7 +89,7 @@ def _record_removal(view: View, holder: str) -> DecisionMemory:
     others = [pair for pair in removed if pair[0] != holder]
     own = [pair for pair in removed if pair[0] == holder]
     earlier = [pair for pair in own if policy.stable_for_s <= view.now_s - pair[1] < policy.flap_window_s]
-    return replace(view.memory, removed=(*others, *earlier[-1:], (holder, view.now_s)))
+    return replace(view.memory, removed=(*others, *earlier[-1:], (holder, view.now_s)), removed_at=view.server.position)
 
 
 def _find_stable_time_s(view: View, watched: WatchedStandby) -> float:
@@ -174,7 +174,7 @@ def _add_sync_standby(view: View) -> Step:
     names = view.server.sync_names
     candidate = _choose_sync_candidate(view)
     if candidate is None:
-        return clear_sync_standby_names(_count_lost_candidate(view))
+        return clear_sync_standby_names(view)
     if names != (candidate,) or view.server.sync_since is None:
         if view.job is not None or _has_sync_job_just_failed(view):
             return None
@@ -197,18 +197,6 @@ def _add_sync_standby(view: View) -> Step:
     )
 
 
-def _count_lost_candidate(view: View) -> View:
-    """Count it as a removal if commits wait for a lost standby that etcd has not recorded yet.
-
-    Its loss stops writes just as long. With a slow etcd, a flapping standby may never get further.
-    """
-    name = next(iter(view.server.sync_names), "")
-    is_lost = name in view.policy.database_nodes and not is_standby_alive(view, name)
-    # While a job clears the names, they still show the standby whose removal is already counted.
-    is_new = is_lost and not _is_setting_sync_names(view)
-    return replace(view, memory=_record_removal(view, name)) if is_new else view
-
-
 def clear_sync_standby_names(view: View) -> Step:
     """Stop waiting for a standby. Only `witness_wait.py` ends the wait for the witness."""
     if view.server.sync_names == (view.policy.wal_witness,):
@@ -217,7 +205,12 @@ def clear_sync_standby_names(view: View) -> Step:
     if not view.server.sync_names or busy or not is_solo_confirmed(view):
         return None
     why = "mode solo is recorded: commits no longer wait for a standby"
-    return why, (build_solo_names(view, cluster_state_of(view).term),), view.memory
+    # The loss of a standby that etcd has not recorded yet stops writes just as long, so it counts too.
+    # While a job clears the names, they still show the standby whose removal is already counted.
+    name = view.server.sync_names[0]
+    counts = name in view.policy.database_nodes and not _is_setting_sync_names(view)
+    memory = _record_removal(view, name) if counts else view.memory
+    return why, (build_solo_names(view, cluster_state_of(view).term),), memory
 
 
 def is_standby_alive(view: View, name: str) -> bool:
@@ -299,7 +292,10 @@ def _is_eligible_standby(view: View, name: str) -> bool:
     watched, row = _find_watched_standby(view, name), view.server.find_replica(name)
     if watched is None or row is None or not is_standby_alive(view, name):
         return False
-    if view.now_s < _find_stable_time_s(view, watched):
+    # A standby may reply again while the WAL towards it still waits for a retransmission.
+    # After a restore in place, the primary itself may be before that position.
+    is_stalled = row.flushed < view.memory.removed_at <= view.server.position
+    if view.now_s < _find_stable_time_s(view, watched) or is_stalled:
         return False
     member = view.store.find_member(name)
     if member is None or not is_member_fresh(view, name) or member.fence_level == NO_FENCE:

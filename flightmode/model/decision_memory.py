@@ -82,6 +82,8 @@ class DecisionMemory:
 
     A standby that flaps has two entries, the later one last.
     """
+    removed_at: Lsn = NOWHERE
+    """The primary's position at the last removal of a standby."""
     unfit_since_s: float | None = None
     """Since when the sync standby has been unable to take over."""
     overruled: bool = False

@@ -271,6 +271,13 @@ def test_a_standby_that_flaps_before_it_is_promotable_stops_writes_only_twice() 
     assert gap_s(result, cuts[2].at_s) < 0.6
 
 
+def test_one_pause_of_the_standby_stops_writes_once() -> None:
+    """It replies again before the WAL towards it is sent again."""
+    result = play(Fault(AT_S, "freeze", "fra", 1.5))
+    assert gap_s(result, AT_S) > 0.6
+    assert gap_s(result, AT_S + 1.2) < 0.6
+
+
 def test_the_death_of_an_agent_disturbs_nobody() -> None:
     result = play(Fault(AT_S, "kill agent", "ams", 2.0))
     assert leaders(result) == ["ams"]

@@ -182,6 +182,10 @@ class TestGrowing:
         decision = decide(solo_leader(server=NO_NAMES, memory=long_ago))
         assert "SetSyncNames" in verbs(decision)
 
+    def test_a_position_of_an_earlier_history_keeps_no_standby_out(self):
+        went_back = memory(**OLD, removed_at=Lsn(HERE + 1000))
+        assert "SetSyncNames" in verbs(decide(solo_leader(server=NO_NAMES, memory=went_back)))
+
     def test_one_loss_is_no_flapping(self):
         once = memory(**OLD, watched=(watched(since_s=NOW_S - 1.1, spoke_s=NOW_S),), removed=(("fra", NOW_S - 5),))
         assert "SetSyncNames" in verbs(decide(solo_leader(server=NO_NAMES, memory=once)))
