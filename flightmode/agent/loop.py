@@ -252,7 +252,8 @@ def next_memory(view: View, decision: Decision, outcomes: tuple[ActionOutcome, .
     ]
     if not failed:
         return decision.memory
-    seen = replace(refresh_memory(view).memory, removed=decision.memory.removed, removed_at=decision.memory.removed_at)
+    new = decision.memory
+    seen = replace(refresh_memory(view).memory, removed=new.removed, removed_at=new.removed_at, named=new.named)
     if all(isinstance(action, Publish) for action in failed):
         return replace(decision.memory, published=seen.published)
     if any(isinstance(done.action, Promote) and not done.undone for done in outcomes):

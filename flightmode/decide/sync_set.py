@@ -82,14 +82,14 @@ def _maintain_sync_standby(view: View) -> Step:
 def _record_removal(view: View, holder: str) -> DecisionMemory:
     """Remember this removal, and the one before it if the holder flaps.
 
-    No standby returns sooner than `stable_for_s`. So a younger entry is from an unanswered swap for
-    the same removal.
+    An unanswered swap is sent again. That is the same removal, unless the holder was named in between.
     """
-    policy, removed = view.policy, view.memory.removed
-    others = [pair for pair in removed if pair[0] != holder]
-    own = [pair for pair in removed if pair[0] == holder]
-    earlier = [pair for pair in own if policy.stable_for_s <= view.now_s - pair[1] < policy.flap_window_s]
-    return replace(view.memory, removed=(*others, *earlier[-1:], (holder, view.now_s)), removed_at=view.server.position)
+    others = [pair for pair in view.memory.removed if pair[0] != holder]
+    own = [pair for pair in view.memory.removed if pair[0] == holder]
+    earlier = own[-1:] if view.memory.named == holder else own[-2:-1]
+    recent = [pair for pair in earlier if view.now_s - pair[1] < view.policy.flap_window_s]
+    removed = (*others, *recent, (holder, view.now_s))
+    return replace(view.memory, removed=removed, removed_at=view.server.position, named=None)
 
 
 def _find_stable_time_s(view: View, watched: WatchedStandby) -> float:
@@ -181,7 +181,7 @@ def _add_sync_standby(view: View) -> Step:
         return (
             f"{candidate} is streaming and has caught up: making commits wait for it",
             (SetSyncNames(term, (candidate,)),),
-            view.memory,
+            replace(view.memory, named=candidate),
         )
     if not view.fence.reachable:
         # The fence must have a deadline before a standby becomes promotable.
@@ -193,7 +193,7 @@ def _add_sync_standby(view: View) -> Step:
     return (
         f"{candidate} holds every acknowledged commit: it becomes promotable",
         (*fence_actions(view, adding=True), build_swap(view, "add", sync)),
-        view.memory,
+        replace(view.memory, named=candidate),
     )
 
 
@@ -206,10 +206,8 @@ def clear_sync_standby_names(view: View) -> Step:
         return None
     why = "mode solo is recorded: commits no longer wait for a standby"
     # The loss of a standby that etcd has not recorded yet stops writes just as long, so it counts too.
-    # While a job clears the names, they still show the standby whose removal is already counted.
     name = view.server.sync_names[0]
-    counts = name in view.policy.database_nodes and not _is_setting_sync_names(view)
-    memory = _record_removal(view, name) if counts else view.memory
+    memory = _record_removal(view, name) if name == view.memory.named else view.memory
     return why, (build_solo_names(view, cluster_state_of(view).term),), memory
 
 

@@ -84,6 +84,8 @@ class DecisionMemory:
     """
     removed_at: Lsn = NOWHERE
     """The primary's position at the last removal of a standby."""
+    named: str | None = None
+    """The standby that was put into synchronous_standby_names since the last removal."""
     unfit_since_s: float | None = None
     """Since when the sync standby has been unable to take over."""
     overruled: bool = False

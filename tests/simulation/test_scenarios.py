@@ -278,6 +278,12 @@ def test_one_pause_of_the_standby_stops_writes_once() -> None:
     assert gap_s(result, AT_S + 1.2) < 0.6
 
 
+def test_a_removal_that_etcd_answers_late_is_one_loss() -> None:
+    result = play(Fault(AT_S - 1, "hold swap", "ams", 1.2, other="solo", amount=0.1), Fault(AT_S, "freeze", "fra", 2.0))
+    (back_s,) = (at_s for at_s, state in states(result) if state.mode is CommitMode.SYNC and at_s > AT_S)
+    assert back_s < AT_S + 6.0
+
+
 def test_the_death_of_an_agent_disturbs_nobody() -> None:
     result = play(Fault(AT_S, "kill agent", "ams", 2.0))
     assert leaders(result) == ["ams"]

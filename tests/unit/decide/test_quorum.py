@@ -79,11 +79,15 @@ class TestSomebodyElsesNames:
         kept = next_memory(before, decision, (ActionOutcome(swap, "FM102: no answer"),))
         assert dict(kept.removed) == {"fra": NOW_S}
 
-    @pytest.mark.parametrize(("ago_s", "is_flapping"), [(0.5, False), (2.0, True), (59.0, True), (61.0, False)])
-    def test_only_an_earlier_removal_within_the_window_is_flapping(self, ago_s, is_flapping):
+    @pytest.mark.parametrize(
+        ("ago_s", "named", "is_flapping"),
+        [(5.0, None, False), (0.5, "fra", True), (59.0, "fra", True), (61.0, "fra", False)],
+    )
+    def test_only_an_earlier_removal_within_the_window_is_flapping(self, ago_s, named, is_flapping):
         """A swap that is sent again is the same removal."""
         before, earlier = leader(server=self.OVERRULED), (("fra", NOW_S - ago_s),)
-        decision = decide(replace(before, memory=replace(before.memory, removed=(("wit", 1.0), *earlier))))
+        decision = decide(replace(before, memory=replace(before.memory, removed=(("wit", 1.0), *earlier), named=named)))
+        assert decision.memory.named is None
         assert decision.memory.removed == (("wit", 1.0), *(earlier if is_flapping else ()), ("fra", NOW_S))
 
     def test_while_a_job_runs_too(self):
@@ -185,6 +189,12 @@ class TestGrowing:
     def test_a_position_of_an_earlier_history_keeps_no_standby_out(self):
         went_back = memory(**OLD, removed_at=Lsn(HERE + 1000))
         assert "SetSyncNames" in verbs(decide(solo_leader(server=NO_NAMES, memory=went_back)))
+
+    def test_a_loss_counts_while_the_job_that_names_the_standby_still_runs(self):
+        named = decide(solo_leader(server=NO_NAMES)).memory
+        waiting = replace(PRIMARY, sync_since=None, replicas=())
+        decision = decide(solo_leader(server=waiting, memory=named, job=RunningAgentJob(JobKind.SYNC_NAMES, 3, NOW_S)))
+        assert decision.memory.removed == (("fra", NOW_S),)
 
     def test_one_loss_is_no_flapping(self):
         once = memory(**OLD, watched=(watched(since_s=NOW_S - 1.1, spoke_s=NOW_S),), removed=(("fra", NOW_S - 5),))
