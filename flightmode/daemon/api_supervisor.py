@@ -8,7 +8,6 @@ new Python, because a fork of the running agent would have its locks, sockets an
 import asyncio
 import contextlib
 import socket
-import sys
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field, replace
@@ -22,10 +21,10 @@ from flightmode.agent.journal import FileJournal
 from flightmode.api.state.agent_snapshot import TALES, AgentSnapshot, encode_frame, read_frame
 from flightmode.api.state.agent_state_interface import DecisionSummary, append_decision, summarize_decision
 from flightmode.daemon.forked_module import ForkedModule
-from flightmode.daemon.reexec import module_argv
 from flightmode.model.decision import Decision
 from flightmode.model.proxy_stop_confirmations import ProxyRoster
 from flightmode.model.view import View
+from flightmode.process.python_module import module_argv
 
 if TYPE_CHECKING:
     from flightmode.config import Config
@@ -186,9 +185,7 @@ class _ApiProcess:
             # The agent may end in this very moment.
             unless_started.callback(ours.close)
             number = theirs.fileno()
-            process = await asyncio.create_subprocess_exec(
-                *module_argv(PROGRAM, sys.orig_argv), str(number), pass_fds=(number,)
-            )
+            process = await asyncio.create_subprocess_exec(*module_argv(PROGRAM), str(number), pass_fds=(number,))
             unless_started.pop_all()
         return cls(process, ours)
 

@@ -25,6 +25,7 @@ from flightmode.model.database_url import strip_sqlalchemy_driver
 from flightmode.model.jobs import JobRunnerSettings, ScheduledJob
 from flightmode.parts.jobs.postgres.claims import PostgresJobClaims
 from flightmode.parts.jobs.runner.command import start_job_command
+from flightmode.process.python_module import module_argv
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 
@@ -61,7 +62,7 @@ async def _supervise_in_systemd_unit(socket: str, job: ScheduledJob) -> None:
 
 async def _supervise_in_subprocess(path: Path, job: ScheduledJob) -> None:
     """Start a supervisor that outlives this process, and wait for its end."""
-    argv = [sys.executable, "-m", "flightmode.daemon.jobs", str(path), "--supervise"]
+    argv = [*module_argv("flightmode.daemon.jobs"), str(path), "--supervise"]
     # asyncio would kill a child of its own when this process ends.
     child = await asyncio.to_thread(subprocess.Popen, argv, stdin=subprocess.PIPE, start_new_session=True)
     assert child.stdin is not None

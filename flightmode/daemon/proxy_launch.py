@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn
 
-from flightmode.daemon.reexec import module_argv
 from flightmode.errors import ProxySettingsWrong
+from flightmode.process.python_module import module_argv
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 
 if TYPE_CHECKING:

@@ -9,21 +9,10 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from flightmode.process.python_module import module_argv
+
 if TYPE_CHECKING:
     from flightmode.config import Config
-
-
-def module_argv(module: str, orig_argv: list[str]) -> list[str]:
-    """Build `python -m module`, which imports from no more places than the command `orig_argv` did.
-
-    The working directory may be an application's.
-    """
-    flags = {
-        "-E": sys.flags.ignore_environment,
-        "-s": sys.flags.no_user_site,
-        "-P": sys.flags.safe_path or "-m" not in orig_argv,
-    }
-    return [sys.executable, *(flag for flag, is_set in flags.items() if is_set), "-m", module]
 
 
 def exec_module(program: str, config: "Config", node: str, words: Sequence[str], *more: object) -> NoReturn:
@@ -35,7 +24,7 @@ def exec_module(program: str, config: "Config", node: str, words: Sequence[str],
     with open(settings, "wb", closefd=False) as file:
         pickle.dump((to_plain_config(config), node, *more), file)
     os.lseek(settings, 0, os.SEEK_SET)
-    os.execv(sys.executable, [*module_argv(program, sys.orig_argv), str(settings), *words])
+    os.execv(sys.executable, [*module_argv(program), str(settings), *words])
 
 
 def load_passed_config(settings: str) -> tuple["Config", str, *tuple[Any, ...]]:

@@ -7,7 +7,6 @@ meaning, and don't need that process.
 import json
 import re
 import subprocess
-import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -15,6 +14,8 @@ from typing import Final
 from urllib.parse import SplitResult, parse_qs, unquote, urlsplit
 
 import structlog
+
+from flightmode.process.python_module import module_argv
 
 _log = structlog.get_logger("notify")
 
@@ -112,7 +113,7 @@ def _parse_with_apprise(address: str) -> NotifyAddressParts | None:
 
     The address goes through standard input, because it contains tokens.
     """
-    command = (sys.executable, "-m", "flightmode.notify.apprised", "read")
+    command = (*module_argv("flightmode.notify.apprised"), "read")
     told = json.dumps({"address": address}).encode()
     ran = subprocess.run(command, input=told, capture_output=True, timeout=_WITHIN_S, check=False)
     if ran.returncode == 2:

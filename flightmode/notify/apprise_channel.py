@@ -7,7 +7,6 @@ the steward stays small.  The address goes through standard input, because it co
 import asyncio
 import json
 import os
-import sys
 from collections.abc import Sequence
 from typing import Final
 
@@ -15,6 +14,7 @@ from flightmode.errors import NotDelivered
 from flightmode.notify.port import Notification
 from flightmode.notify.smtp_connection_check import probe_smtp_server, try_connection
 from flightmode.process import run_program
+from flightmode.process.python_module import module_argv
 
 WITHIN_S: Final = 45.0
 
@@ -34,9 +34,7 @@ class AppriseChannel:
         body = f"{note.body}\nConfirm that you're on it: {note.link}" if note.link else note.body
         told = json.dumps({"address": self._address, "title": note.title, "body": body})
         process = await asyncio.create_subprocess_exec(
-            sys.executable,
-            "-m",
-            "flightmode.notify.apprised",
+            *module_argv("flightmode.notify.apprised"),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.DEVNULL,
@@ -66,7 +64,7 @@ class AppriseChannel:
             await try_connection(self._server)
 
     async def _find_server(self) -> str:
-        argv = (sys.executable, "-m", "flightmode.notify.apprised", "server")
+        argv = (*module_argv("flightmode.notify.apprised"), "server")
         given = json.dumps({"address": self._address}).encode()
         try:
             ended = await run_program(argv, os.environ, within_s=WITHIN_S, given=given)

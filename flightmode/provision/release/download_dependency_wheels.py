@@ -5,7 +5,6 @@ The versions that are installed on this machine play no part.  No code of a whee
 
 import hashlib
 import subprocess
-import sys
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
@@ -13,6 +12,7 @@ from pathlib import Path
 from packaging.utils import canonicalize_name
 
 from flightmode.errors import StepFailed, WheelRefused
+from flightmode.process.python_module import module_argv
 from flightmode.provision.release.binaries_and_platforms import HostPlatform
 from flightmode.provision.release.package_lock import LockedPackage
 from flightmode.provision.release.read_installed_source import Files
@@ -53,7 +53,7 @@ def list_platform_tags(kind: HostPlatform) -> list[str]:
 
 
 def _run_pip_download(listed: Path, kind: HostPlatform) -> None:
-    argv = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
+    argv = [*module_argv("pip"), "download", "--quiet", "--disable-pip-version-check"]
     argv += ["--no-deps", "--only-binary=:all:", "--dest", str(listed.parent)]
     argv += ["--require-hashes", "--requirement", str(listed)]
     argv += ["--implementation", "cp", "--python-version", kind.python]

@@ -6,7 +6,6 @@ Keys pass through pipes only.
 
 import json
 import os
-import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
@@ -16,6 +15,7 @@ from flightmode.errors import AcmeError, OrderFailed
 from flightmode.model.entry import CertificateSubject, ChallengeRecord, OpenOrder
 from flightmode.parts.entry.acme.port import RenewalAdvice
 from flightmode.parts.entry.rules.certificate_renewal import IssuedCertificate
+from flightmode.process.python_module import module_argv
 
 WITHIN_S: Final = 180.0
 
@@ -56,7 +56,7 @@ class ChildAuthority:
             "settings": (self.subject.directory, self.subject.domains, self.email, self.roots()),
             "within_s": self.within_s,
         }
-        argv, given = ((sys.executable, "-m", "flightmode.parts.entry.acme.client"), json.dumps(request).encode())
+        argv, given = module_argv("flightmode.parts.entry.acme.client"), json.dumps(request).encode()
         try:
             ended = await process.run_program(argv, os.environ, within_s=self.within_s, given=given)
         except TimeoutError:

@@ -2,7 +2,6 @@
 
 import os
 import pickle
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,6 +17,7 @@ from flightmode.parts.entry.dns.linode import LinodeApi
 from flightmode.parts.entry.dns.port import DEADLINE_S, DnsProvider, NameServers
 from flightmode.parts.entry.dns.provider_safety_wrapper import CheckedDnsProvider
 from flightmode.pki.private_files import read_private_text
+from flightmode.process.python_module import module_argv
 
 if TYPE_CHECKING:
     from flightmode.config import Config
@@ -36,7 +36,7 @@ async def probe_dns_provider(config: "Config", secrets_dir: Path, name: str) -> 
         await provider.read_records(name, "A")
         return
     # A child process keeps dnspython out of the stewards that do not write the records.
-    argv = (sys.executable, "-m", "flightmode.daemon.dns_read", name)
+    argv = (*module_argv("flightmode.daemon.dns_read"), name)
     ended = await process.run_program(argv, os.environ, within_s=2 * DEADLINE_S, given=pickle.dumps(provider))
     if ended.status != 0:
         raise DnsError(ended.output.strip() or f"the read ended with status {ended.status}")

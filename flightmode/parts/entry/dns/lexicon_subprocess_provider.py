@@ -5,7 +5,6 @@ The library sets no time-outs, and is too large for the steward's memory.
 
 import json
 import os
-import sys
 import time
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
@@ -16,6 +15,7 @@ from flightmode.errors import DnsChanged, DnsError, DnsRefused, DnsSettingsInval
 from flightmode.model.entry import DnsRecordSet
 from flightmode.parts.entry.dns.port import DEADLINE_S
 from flightmode.parts.entry.dns.provider_safety_wrapper import deadline_error
+from flightmode.process.python_module import module_argv
 
 _PROGRAM: Final = "flightmode.parts.entry.dns.lexicon_child"
 _ERRORS: Final = {each.code: each for each in (DnsRefused, DnsChanged, DnsSettingsInvalid)}
@@ -47,7 +47,7 @@ class LexiconProvider:
         ends_s = time.monotonic() + self.deadline_s
         call = asdict(before) | asdict(self) | more | {"verb": verb, "ends_s": ends_s}
         # The credentials go to its standard input: all users can read a command line.
-        argv, given = (sys.executable, "-m", _PROGRAM), json.dumps(call).encode()
+        argv, given = module_argv(_PROGRAM), json.dumps(call).encode()
         try:
             ended = await process.run_program(argv, os.environ, within_s=self.deadline_s, given=given)
         except TimeoutError:

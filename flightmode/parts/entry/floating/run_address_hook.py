@@ -5,7 +5,6 @@ After any other outcome the state is unknown, and the hook is called again.
 """
 
 import os
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal, Protocol
@@ -16,6 +15,7 @@ from flightmode.model.entry import EntryMachine
 from flightmode.model.floating_address import CLOUDS, FloatingSettings
 from flightmode.model.printable import escape_unprintable
 from flightmode.model.text_file import decode_text_file
+from flightmode.process.python_module import module_argv
 
 Verb = Literal["assign", "announce", "withdraw"]
 _MOST_CHARACTERS: Final = 300
@@ -68,7 +68,7 @@ class HookProgram:
 
     def _build_command(self) -> list[str]:
         if self.floating.hook in CLOUDS:
-            return [sys.executable, "-m", f"flightmode.parts.entry.floating.{self.floating.hook}"]
+            return module_argv(f"flightmode.parts.entry.floating.{self.floating.hook}")
         if self.floating.hook == "bird":
             return ["/bin/sh", str(Path(__file__).with_name("bird.sh"))]
         return [str(self.own)]

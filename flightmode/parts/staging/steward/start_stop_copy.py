@@ -1,13 +1,13 @@
 """Starts, stops and deletes a staging copy, through the process that runs as the copy's user."""
 
 import asyncio
-import sys
 from contextlib import suppress
 from pathlib import Path
 
 from flightmode.errors import PostgresCommandFailed
 from flightmode.model.staging_copy_record import EMPTY, HOME, RUN
 from flightmode.parts.staging.postgres import build_copy, chown_and_empty_directory
+from flightmode.process.python_module import module_argv
 
 _Link = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -49,7 +49,7 @@ class StagingCopyRunner:
         self._link[1].write(order)
 
     async def _spawn(self) -> _Link:
-        argv = (sys.executable, "-m", "flightmode.daemon.staging_runner", self._home, self._bin_dir)
+        argv = (*module_argv("flightmode.daemon.staging_runner"), str(self._home), str(self._bin_dir))
         pipe = asyncio.subprocess.PIPE
         self._child = await asyncio.create_subprocess_exec(*argv, stdin=pipe, stdout=pipe)
         assert self._child.stdout is not None
