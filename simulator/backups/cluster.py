@@ -19,6 +19,7 @@ from flightmode.model.backup_archive import (
     BaseBackup,
     RehearsalReport,
     WalReport,
+    WalSegment,
 )
 from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.model.stanza import Ancestry
@@ -293,7 +294,10 @@ class Cluster:
         return self._rehearsed
 
     async def _watch(self) -> None:
-        """Record whether a finished segment is stored a minute later (B8)."""
+        """Record whether a finished segment is stored a minute later (B8).
+
+        After a long outage, PostgreSQL may drop the slot's WAL just as the storage returns.  No steward can store that.
+        """
         world, waiting, before = self.world, list[tuple[float, str]](), None
         while True:
             await world.loop.sleep(2.0)
@@ -308,6 +312,7 @@ class Cluster:
             is_needed = is_new and any(x.start // SIZE <= number for x in self.backups())
             if node.steward is not None and is_needed:
                 waiting.append((world.now_s(), name))
+            waiting = [x for x in waiting if WalSegment.parse(x[1], SIZE).number >= node.data.overrun_at // SIZE]
             while waiting and world.now_s() - waiting[0][0] >= _STORED_S:
                 name, works = waiting.pop(0)[1], not world.has(*ETCD_FAULTS)
                 world.facts.append(Awaited(world.now_s(), name, name in self.stanza.ever, works))

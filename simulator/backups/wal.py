@@ -62,6 +62,8 @@ class Data:
     """pg_wal.  It also has unfinished segments, as the real one does."""
     redo: int = 0
     slot: int | None = None
+    overrun_at: int = 0
+    """The checkpoint that last gave up the slot, and with it all WAL before its segment."""
     xid: int = 1
     waits: bool = False
     """A commit waits for a standby that is gone."""
@@ -101,7 +103,7 @@ class Data:
 
     def _recycle(self, redo: int) -> None:
         if self.slot is not None and redo - self.slot > _SLOT_LIMIT:
-            self.slot = None
+            self.slot, self.overrun_at = None, redo
         self.redo, first = redo, min(redo, redo if self.slot is None else self.slot) // SIZE
         for name in [each for each in self.files if len(each) == 24]:
             if WalSegment.parse(name, SIZE).number < first:
