@@ -163,6 +163,12 @@ BEGIN EXECUTE %s || (
 END
 """
 """The role that loads the file takes the owner's place.  Missing roles are left out."""
+_NO_TIMEOUT: Final = b"""
+BEGIN IF pg_catalog.current_setting('transaction_timeout', true) IS NOT NULL THEN
+  SET transaction_timeout = 0;
+END IF; END
+"""
+"""pg_dump sets this from version 17 on, and an older server would stop at that line."""
 _IF_ALLOWED: Final = b"""
 BEGIN EXECUTE %s; EXCEPTION WHEN insufficient_privilege THEN RAISE NOTICE '%%', SQLERRM; END
 """
@@ -302,6 +308,7 @@ class ScriptRewriter:
     def _rewrite_header(self, text: bytes) -> bytes:
         if SET_PATH.format("''").encode() not in text:
             return text
+        text = text.replace(b"SET transaction_timeout = 0;\n", _build_do_block(_NO_TIMEOUT))
         ours = "SET lc_monetary = 'C';\nSET array_nulls = on;\n" + self._build_session_settings()
         ours += self._build_schema_guard()
         return text + self._encode(ours + _build_set_search_path(list_ddl_schemas(self._facts.path))) + b"--\n"
