@@ -201,11 +201,14 @@ class Storage:
         return await self._ask(self._real.total_bytes)
 
     async def restore(self, into: Path, backup: str, *, over: bool = False) -> None:
+        await self._ask(self._restore, into, backup)
+
+    async def _restore(self, into: Path, backup: str) -> None:
         repository = self._stanza.repository
         for each in repository.copies:
             if each.backup.label == backup and not repository.can_restore(each.backup):
                 self.met_fault = True
-        await self._ask(self._real.restore, into, backup)
+        await self._real.restore(into, backup)
 
     async def expire_backups(self, labels: Sequence[str]) -> None:
         await self._ask(self._expire, labels)
