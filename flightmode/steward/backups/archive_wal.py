@@ -208,7 +208,7 @@ class WalArchiveDuty:
         set_back = bool(self._samples) and wall_s < self._samples[-1].wall_s - SKEW_S
         is_new = primary != self._primary or set_back
         if is_new:
-            self._reset_for_new_primary(written, wall_s)
+            self._reset_for_new_primary(written)
         self._record_wal_position(wall_s, written)
         kept = self._heard.kept or BackupReport("", wall_s)
         labels = (*(each.label for each in kept.backups), kept.damaged or "")
@@ -249,13 +249,14 @@ class WalArchiveDuty:
         self.ending = SegmentDeadline(*self._open, self._open[1] + lasts_s) if has_change else None
         return has_change and not 0 <= wall_s - self._open[1] < lasts_s
 
-    def _reset_for_new_primary(self, written: WalWritePosition, wall_s: float) -> None:
+    def _reset_for_new_primary(self, written: WalWritePosition) -> None:
         """Drop what was known of an earlier primary, whose WAL positions may be reused."""
         self._samples.clear()
         self._settled = None
         system, history, _ = self._primary or (None, None, 0)
         if (system, history) != (written.system_identifier, written.history):
-            self._first_seen_s = wall_s
+            # The round's own time is too early: the history may have begun while the look took its time.
+            self._first_seen_s = self._wall_s()
         if system != written.system_identifier:
             self._archive.prepared = False
             self._audit = StoredWalAudit(self._archive, self._reader)
