@@ -75,6 +75,7 @@ class Copy:
         """The data of the server, once it runs."""
         self.half_dropped = False
         self.met_damaged_record = False
+        self.has_stopped_at_target = False
 
     async def reset_directories(self) -> None:
         for each in (self._restored, self._fetched, self._pg_wal):
@@ -123,7 +124,7 @@ class Copy:
         data = Data(image.system, history, redo.position, image.commits, dict(self._pg_wal))
         data.redo, data.slot, data.damaged = redo.position, redo.position, image.damaged
         data.promote(timeline, redo.last, "before then" if redo.at_target else "no target")
-        self.data = data
+        self.data, self.has_stopped_at_target = data, redo.at_target
         dropped = ("shop",) if self.half_dropped else ()
         return RecoveryOutcome(Lsn(redo.position), redo.last_commit_wall_s, dropped)
 

@@ -52,7 +52,10 @@ def store_wal(cluster: Cluster, data: Data) -> list[str]:
 
 
 async def restore(cluster: Cluster, wall_s: float | None) -> Data | None:
-    """Restore a moment onto the next free timeline.  None: that has failed."""
+    """Restore a moment onto the next free timeline.  None: that has failed.
+
+    Those releases gave the time to PostgreSQL, which fails unless a later commit stops it.
+    """
     archive, copy = _archive(cluster), Copy()
     store_wal(cluster, cluster.leader.data)
     try:
@@ -61,4 +64,4 @@ async def restore(cluster: Cluster, wall_s: float | None) -> Data | None:
         await Recoverer(archive, copy, cluster.world.tell).recover(recovery)
     except ArchiveError:
         return None
-    return copy.data
+    return copy.data if wall_s is None or copy.has_stopped_at_target else None
