@@ -50,6 +50,7 @@ async def restore(
     offer, term = await _offer(cluster, where), cluster.term
     excused = bool(cluster.stanza.unseen)
     witness = Witness(cluster.witness_logs, Random(f"witness {world.plan.seed} {world.now_s()} {len(world.facts)}"))
+    uploads = len(cluster.stanza.ever)
     works_alone = wall_s is None and is_spared and await _works_without_witness(doing)
     stored, error, witnessed_s = dict(cluster.stanza.repository.stored) if wall_s is None else {}, "", 0.0
     try:
@@ -59,6 +60,8 @@ async def restore(
         error = failure.message
     excused |= bool(cluster.stanza.unseen)
     excused |= copy.met_damaged_record or archive.met_fault or term != cluster.term
+    # A steward that catches up leaves holes for a moment.  Then the two restores have seen different backups.
+    works_alone &= uploads == len(cluster.stanza.ever)
     offered = works_alone or (before is None and _has(offer, wall_s) and _has(await _offer(cluster, where), wall_s))
     moment = "the newest moment" if wall_s is None else f"{wall_s - WALL_S:.6f}"
     what = f"the restore of {moment} ({cluster.name}, {where})"

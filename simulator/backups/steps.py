@@ -188,6 +188,11 @@ class Steps:
         """End all faults, ask for a rehearsal, and wait until all stored WAL was read back."""
         await self._heal()
         cluster, repository = self.cluster, self.cluster.stanza.repository
+        for _ in range(10):
+            # Only WAL that is reported as stored is read back, and a sought segment holds that report up.
+            if (stored := cluster.report(WalReport, ARCHIVE_DUTY)) is None or not stored.sought:
+                break
+            await self._sleep(10)
         good = [each for each in cluster.backups() if not each.damaged][-1:]
         broken = {x.label for x in cluster.backups() if not repository.can_restore(x)}
         wish = RehearsalRequest(str(self._world.now_s()), "ann")
