@@ -87,9 +87,6 @@ class Copy:
     def check_free_space(self, needed: int) -> None:
         """The disk is never full."""
 
-    def check_tablespace_clash(self, wall_s: float | None) -> None:
-        """There are no tablespaces."""
-
     async def run_with_disk_guard(self, work: Coroutine[Any, Any, T]) -> T:
         return await work
 

@@ -1,6 +1,7 @@
 """Clones and restored servers get their own tablespaces, and share none with live data."""
 
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -8,8 +9,10 @@ import pytest
 from flightmode.backup.restorable_periods import earliest_restore_time
 from flightmode.errors import MomentUnreachable
 from flightmode.model.backup_archive import BackupKind
-from flightmode.operations.backups.restore_beside_cluster import RestoreTarget
+from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
 from flightmode.postgres.datadir.relocate_tablespaces import read_tablespace_dirs
+from flightmode.postgres.restore.run_superuser_queries import query_catalogs
+from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.repository.pgbackrest import PgBackRest
 from tests.integration.postgres_server import Machine, Node
 from tests.integration.test_postgres_replication import follows_again
@@ -77,3 +80,87 @@ async def test_restored_data_write_into_no_tablespace_of_the_server_that_runs(
     (settled,) = read_tablespace_dirs(scratch.data_dir).values()
     assert settled.is_dir()
     assert not settled.is_relative_to(scratch.room)
+
+
+def list_files(place: Path) -> list[str]:
+    return sorted(str(each.relative_to(place)) for each in place.rglob("*"))
+
+
+async def fill_and_drop_space(scene: Scene) -> tuple[Path, float, float]:
+    """Return the directory of a dropped tablespace, and the moments with 100 and 2000 rows in it."""
+    place = await space(scene.primary, "brief")
+    await scene.primary.sql("CREATE TABLE orders TABLESPACE brief AS SELECT generate_series(1, 100) AS id")
+    early_s = await scene.now_s()
+    # A recovery to the early moment stops at this commit, before the WAL of the later rows.
+    await scene.primary.sql("CREATE TABLE customers ()")
+    await scene.primary.sql("INSERT INTO orders SELECT generate_series(101, 2000)")
+    late_s = await scene.now_s()
+    await scene.primary.sql("DROP TABLE orders")
+    await scene.primary.sql("DROP TABLESPACE brief")
+    return place, early_s, late_s
+
+
+def restore_on_bare_machine(scene: Scene, room: str) -> NodeRestore:
+    """Return a restore for a node without data."""
+    config = scene.primary.config
+    bare = replace(config, data_dir=config.data_dir.with_name("bare"))
+    return replace(scene.restoring, scratch=ScratchServer(bare, bare.data_dir.with_name(room)))
+
+
+async def count_restored_orders(restoring: NodeRestore) -> int:
+    return int((await query_catalogs(restoring.scratch.config, "postgres", "SELECT count(*) FROM public.orders"))[0][0])
+
+
+async def test_a_dropped_tablespace_is_not_made_again_beside_the_cluster(scene: Scene) -> None:
+    place, _, late_s = await fill_and_drop_space(scene)
+    with pytest.raises(MomentUnreachable, match="brief is newer than the last backup"):
+        await scene.restoring.start_scratch_server(late_s)
+    assert list_files(place) == []
+
+
+async def test_a_moment_before_a_new_tablespace_leaves_its_live_files_alone(scene: Scene) -> None:
+    """A recovery to a time runs on to the next commit, and so over the record that makes the tablespace."""
+    primary, restoring = scene.primary, scene.restoring
+    await primary.sql("CREATE TABLE orders AS SELECT generate_series(1, 100) AS id")
+    early_s = await scene.now_s()
+    await primary.sql("DELETE FROM orders")
+    just_before_s = await scene.now_s()
+    await until(scene.now_s, "a later file time", holds=lambda x: x > just_before_s + 0.1)
+    place = await space(primary, "fast")
+    await primary.sql("CREATE TABLE visits TABLESPACE fast AS SELECT generate_series(1, 100)")
+    await primary.sql("CHECKPOINT")
+    sizes = {each: each.stat().st_size for each in place.rglob("*")}
+    with pytest.raises(MomentUnreachable, match="fast is newer than the last backup"):
+        await restoring.start_scratch_server(just_before_s)
+    await restoring.start_scratch_server(early_s)
+    assert await count_restored_orders(restoring) == 100
+    await restoring.scratch.stop_and_prepare_data()
+    assert {each: each.stat().st_size for each in place.rglob("*")} == sizes
+
+
+async def test_a_bare_machine_lends_a_new_tablespace_to_one_restore_at_a_time(scene: Scene) -> None:
+    place, early_s, late_s = await fill_and_drop_space(scene)
+    (place / "notes").touch()
+    first, second = (restore_on_bare_machine(scene, room) for room in ("one", "two"))
+    try:
+        await first.start_scratch_server(late_s)
+        with pytest.raises(MomentUnreachable, match="brief"):
+            await second.start_scratch_server(early_s)
+        assert await count_restored_orders(first) == 2000
+        await first.scratch.stop()
+        # A new process finds what a killed one has left.
+        again = restore_on_bare_machine(scene, "one")
+        await again.start_scratch_server(early_s)
+        assert await count_restored_orders(again) == 100
+        await again.scratch.remove()
+        assert list_files(place) == ["notes"]
+
+        await second.start_scratch_server(late_s)
+        await second.scratch.move_into_data_dir()
+        assert list_files(place) == ["notes"]
+        await second.scratch.remove()
+        (settled,) = read_tablespace_dirs(scene.primary.config.data_dir.with_name("bare")).values()
+        assert any(each.stat().st_size for each in settled.glob("PG_*/*/*"))
+    finally:
+        await first.scratch.remove()
+        await second.scratch.remove()

@@ -16,6 +16,9 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 
 _LINKS: Final = "pg_tblspc"
+_VERSIONS: Final = "PG_*"
+"""The subdirectory that PostgreSQL makes in a tablespace's directory."""
+_CLAIM: Final = "flightmode.restoring"
 _OURS: Final = re.compile(r"/flightmode-[0-9a-f]{16}$")
 
 
@@ -40,36 +43,66 @@ def map_to_new_dirs(data_dir: Path, theirs: Iterable[str]) -> Mapping[str, str]:
     return found
 
 
-def find_tablespaces_at_risk(data_dir: Path, restored: Path, wall_s: float | None) -> tuple[Path, ...]:
-    """Return the live tablespaces that recovery up to `wall_s` (None: the end) would write into.
+def claim_tablespace_dir(data_dir: Path, room: Path, place: Path) -> bool:
+    """Reserve `place` for the restore in `room`, whose WAL makes a tablespace there.  False: it can't have it.
 
-    WAL replay recreates a tablespace that is newer than the backup at its original path, among the
-    live data.  A clone's tablespace has another path, and a newer link.
+    A node with data lends no directory, because its server may make a tablespace there at any time.
+    The room and the directory link to each other, so that the claim outlives this process.
     """
-    known = read_tablespace_dirs(restored)
+    if place in _list_claims(room):
+        return True
+    try:
+        if not durable_file_operations.is_empty(data_dir) or any(place.glob(_VERSIONS)):
+            return False
+        (room / f"{_CLAIM}-{secrets.token_hex(8)}").symlink_to(place)
+        durable_file_operations.sync_directory(room)
+        (place / _CLAIM).symlink_to(room)
+        durable_file_operations.sync_directory(place)
+    except OSError:
+        return False
+    return True
+
+
+def _list_claims(room: Path) -> set[Path]:
+    places = (each.readlink() for each in room.glob(f"{_CLAIM}-*") if each.is_symlink())
+    return {each for each in places if os.path.realpath(each / _CLAIM) == os.path.realpath(room)}
+
+
+def release_tablespace_dirs(data_dir: Path, room: Path) -> None:
+    """End the claims of a stopped restore.  Delete its files there, unless they have become the node's data."""
+    for place in _list_claims(room):
+        if str(place) not in _list_used_dirs(data_dir):
+            for each in place.glob(_VERSIONS):
+                shutil.rmtree(each)
+        (place / _CLAIM).unlink()
+
+
+def _list_used_dirs(data_dir: Path) -> set[str]:
+    """Return the tablespace directories of the live data, and of the data that is kept beside it."""
     rooms = data_dir.parent.glob(f"{data_dir.name}*/{_LINKS}")
-    found = (each for room in rooms if room.parent != restored for each in room.iterdir())
-    return tuple(
-        each.readlink()
-        for each in found
-        if each.is_symlink() and each.name not in known and (wall_s is None or each.lstat().st_mtime <= wall_s)
-    )
+    return {str(place) for room in rooms for place in read_tablespace_dirs(room.parent).values()}
 
 
 def move_restored_tablespaces(config: PostgresConfig, restored: Path, data_dir: Path) -> None:
-    """Move the tablespaces of a stopped, restored server to their final place beside `data_dir`."""
+    """Move the tablespaces of a stopped, restored server to their final place beside `data_dir`.
+
+    A claimed directory may hold other files, which stay.  On another disk, the tablespace stays too.
+    """
     for number, place in read_tablespace_dirs(restored).items():
+        if place.stat().st_dev != restored.stat().st_dev:
+            continue
         home = data_dir.with_name(f"{data_dir.name}.spaces") / number
-        home.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for each in (home.parent, home):
-            durable_file_operations.chown_to_postgres(config, each)
         settled = home / f"flightmode-{secrets.token_hex(8)}"
+        for each in (home.parent, home, settled):
+            each.mkdir(mode=0o700, exist_ok=True)
+            durable_file_operations.chown_to_postgres(config, each)
+        for each in list(place.glob(_VERSIONS)):
+            each.rename(settled / each.name)
         link = restored / _LINKS / number
-        place.rename(settled)
         link.unlink()
         link.symlink_to(settled)
-        durable_file_operations.sync_directory(home)
-        durable_file_operations.sync_directory(link.parent)
+        for each in (settled, home, link.parent):
+            durable_file_operations.sync_directory(each)
 
 
 def _clone_record_path(data_dir: Path) -> Path:
@@ -94,8 +127,7 @@ def clean_up_clone_dirs(data_dir: Path) -> None:
     begun = _clone_record_path(data_dir)
     if not begun.exists():
         return
-    rooms = data_dir.parent.glob(f"{data_dir.name}*/{_LINKS}")
-    used = {str(place) for room in rooms for place in read_tablespace_dirs(room.parent).values()}
+    used = _list_used_dirs(data_dir)
     for place in begun.read_text().splitlines():
         if place not in used:
             shutil.rmtree(place, ignore_errors=True)

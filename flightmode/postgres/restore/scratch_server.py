@@ -10,6 +10,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -44,6 +45,7 @@ from flightmode.postgres.system import durable_file_operations, postmaster
 from flightmode.postgres.system.bin_dir import expected_bin_dir, find_bin_dir
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWritePosition
+from flightmode.postgres.wal.tablespace_records import TablespaceGate
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.process.file_lock import try_lock_file
 from flightmode.process.symlink_safe_path import GuardedPath
@@ -143,32 +145,29 @@ class ScratchServer:
         for each in (self.room, self.data_dir, self.spool):
             await asyncio.to_thread(durable_file_operations.create_empty_directory, self._config, each)
 
-    def check_tablespace_clash(self, wall_s: float | None) -> None:
-        """Raise MomentUnreachable if recovery would write into tablespaces that are in use."""
-        made = relocate_tablespaces.find_tablespaces_at_risk(self._own.data_dir, self.data_dir, wall_s)
-        if made:
-            text = (
-                f"the tablespace at {made[0]} is newer than the last backup before that moment: "
-                "choose a moment after the next backup, or restore on another machine"
-            )
-            raise MomentUnreachable(text, hint="flightmode backup now")
-
     async def replay(self, target: RecoveryTarget, serve: Serve) -> RecoveryOutcome:
         """Start the restored backup, and replay the WAL that `serve` provides.
 
         If the WAL ends before the target, or the target says so, the server stops.  Another call then continues.
-        Raises MomentUnreachable if the backup is too new for the target, and PostgresError.
+        Raises MomentUnreachable if the backup is too new for the target, or if a tablespace on the way
+        has no directory of its own.  Also raises PostgresError.
         """
         await asyncio.to_thread(lambda: self._use_major_version(read_major_version(self.data_dir)))
         await asyncio.to_thread(self._remove_restore_settings)
-        spool = WalSpool(self._config, self.spool)
+        gate = TablespaceGate(partial(relocate_tablespaces.claim_tablespace_dir, self._own.data_dir, self.room))
+        spool = WalSpool(self._config, self.spool, gate)
         try:
             await spool.serve_until_recovered(serve, self._start_with_settings(replay.recovery_settings(target)))
         except PostgresError as failure:
             said = await self._read_log()
+            if gate.refused is not None and replay.has_run_out_of_wal(said):
+                raise _new_tablespace_error(gate.refused) from None
             if replay.has_run_out_of_wal(said) or replay.has_shut_down_at_target(said):
                 return RecoveryOutcome(None, replay.last_commit_wall_s(said))
             raise PostgresError(f"{failure.message}: {said[-1000:]}") from None
+        # The server reads ahead.  So a recovery with a target may have stopped before the cut.
+        if gate.refused is not None and target.wall_s is None and target.before is None:
+            raise _new_tablespace_error(gate.refused)
         stop = (await self.read_wal_position()).history.ancestors[-1].end
         dropped = tuple(name for (name,) in await query_catalogs(self._config, "template1", _HALF_DROPPED))
         return RecoveryOutcome(spool.reached_lsn(stop), replay.last_commit_wall_s(await self._read_log()), dropped)
@@ -360,6 +359,7 @@ class ScratchServer:
         durable_file_operations.remove(durable_file_operations.unfinished_marker_path(self._own.data_dir))
         self.data_dir.rename(self._own.data_dir)
         durable_file_operations.sync_directory(self._own.data_dir.parent)
+        relocate_tablespaces.release_tablespace_dirs(self._own.data_dir, self.room)
 
     async def remove(self) -> None:
         """Stop it, and delete the restored data.  May be repeated."""
@@ -372,7 +372,17 @@ class ScratchServer:
             self.data_dir.rename(self.room / f"{self.data_dir.name}.removed-{time.time_ns()}")
         for each in self.room.glob(f"{self.data_dir.name}*"):
             postmaster.kill_all_processes(each)
+        relocate_tablespaces.release_tablespace_dirs(self._own.data_dir, self.room)
         shutil.rmtree(self.room, ignore_errors=True)
+
+
+def _new_tablespace_error(place: Path) -> MomentUnreachable:
+    text = (
+        f"the tablespace at {place} is newer than the last backup before that moment. "
+        "Choose an earlier moment, or one after the next backup. Or restore on a machine without a database, "
+        "where that directory exists, is empty, and belongs to PostgreSQL's user"
+    )
+    return MomentUnreachable(text, hint="flightmode backup now")
 
 
 def _find_bin_dir_for_major(own: PostgresConfig, major: int) -> Path:

@@ -15,6 +15,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.wal.spanning_record import WalTail, find_wal_tail
+from flightmode.postgres.wal.tablespace_records import TablespaceGate
 
 COMMAND: Final = "echo %f >../wal/asks && read ready <../wal/answers && mv ../wal/next %p 2>&-"
 """Runs in the data directory.  It fails if no file is handed over, which means "not stored"."""
@@ -26,8 +27,8 @@ Serve = Callable[[str], Awaitable[Path | str | None]]
 class WalSpool:
     """The pipes of one recovery, in the directory `room` beside the data directory."""
 
-    def __init__(self, config: PostgresConfig, room: Path) -> None:
-        self._config, self._room = config, room
+    def __init__(self, config: PostgresConfig, room: Path, gate: TablespaceGate) -> None:
+        self._config, self._room, self._gate = config, room, gate
         self._tail: WalTail | None = None
 
     async def serve_until_recovered(self, serve: Serve, recovery: Coroutine[Any, Any, None]) -> None:
@@ -68,6 +69,7 @@ class WalSpool:
             durable_file_operations.write_durably(self._config, place, found)
         elif found is not None:
             self._tail = find_wal_tail(found, self._tail)
+            self._gate.cut_segment(found)
             found.rename(place)
 
     def reached_lsn(self, stop: Lsn) -> Lsn:

@@ -11,7 +11,7 @@ from typing import Final
 
 from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn
 
-_HEADER: Final = struct.Struct("=HHIQI")
+PAGE_HEADER: Final = struct.Struct("=HHIQI")
 """A page's magic number, flags, timeline, address, and the length left of a continued record."""
 _LENGTH: Final = struct.Struct("=I")
 _POINTER: Final = struct.Struct("=Q")
@@ -37,7 +37,7 @@ class WalTail:
         offset = position - self.address
         if not 0 <= offset < WAL_PAGE_BYTES:
             return False
-        offset = max(offset, _page_header_bytes(self.page))
+        offset = max(offset, page_header_bytes(self.page))
         (length,) = _LENGTH.unpack_from(self.page, offset)
         # A damaged length can look the same.  But then the next record points back to this one.
         is_last = _POINTER.pack(self.address + offset) not in self.page[offset + _RECORD_BYTES :]
@@ -48,18 +48,18 @@ def find_wal_tail(segment: Path, before: WalTail | None) -> WalTail | None:
     """Return the tail of the WAL, given one more segment and the tail of the earlier ones."""
     size = segment.stat().st_size
     with segment.open("rb") as file:
-        begin = _HEADER.unpack(file.read(_HEADER.size))[3]
+        begin = PAGE_HEADER.unpack(file.read(PAGE_HEADER.size))[3]
         end = Lsn(begin + size)
         if before is not None and end <= before.end:
             return before
         for offset in range(size - WAL_PAGE_BYTES, -1, -WAL_PAGE_BYTES):
             file.seek(offset)
             page = file.read(WAL_PAGE_BYTES)
-            _, flags, _, _, left = _HEADER.unpack_from(page)
-            if not (flags & _CONTINUES and left > WAL_PAGE_BYTES - _page_header_bytes(page)):
+            _, flags, _, _, left = PAGE_HEADER.unpack_from(page)
+            if not (flags & _CONTINUES and left > WAL_PAGE_BYTES - page_header_bytes(page)):
                 return WalTail(Lsn(begin + offset), page, end)
     return None if before is None else WalTail(before.address, before.page, end)
 
 
-def _page_header_bytes(page: bytes) -> int:
-    return _LONG_BYTES if _HEADER.unpack_from(page)[1] & _LONG else _SHORT_BYTES
+def page_header_bytes(page: bytes) -> int:
+    return _LONG_BYTES if PAGE_HEADER.unpack_from(page)[1] & _LONG else _SHORT_BYTES

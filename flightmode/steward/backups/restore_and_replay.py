@@ -43,8 +43,6 @@ class RestoreSandbox(Protocol):
 
     def check_free_space(self, needed: int) -> None: ...
 
-    def check_tablespace_clash(self, wall_s: float | None) -> None: ...
-
     async def replay(
         self, target: RecoveryTarget, serve: Callable[[str], Awaitable[Path | str | None]]
     ) -> RecoveryOutcome: ...
@@ -149,7 +147,6 @@ class Recoverer:
                 self.report(f"backup {backup.label} can't be read: {failure.message}")
             else:
                 break
-        self.copy.check_tablespace_clash(recovery.target.wall_s)
         return backup
 
     async def _replay_to_target(self, attempt: _Attempt, renew: Renew | None) -> _Attempt:

@@ -126,9 +126,6 @@ class Server:
     def check_free_space(self, needed: int) -> None:
         self.did.append("room")
 
-    def check_tablespace_clash(self, wall_s: float | None) -> None:
-        self.did.append("apart")
-
     async def replay(
         self, target: RecoveryTarget, serve: Callable[[str], Awaitable[Path | str | None]]
     ) -> RecoveryOutcome:

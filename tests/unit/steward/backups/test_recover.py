@@ -51,7 +51,7 @@ def covered(storage: Storage, number: int, wall_s: float) -> None:
 
 async def test_a_restore_ends_at_the_time_the_lsn_or_the_newest_commit(storage: Storage, server: Server) -> None:
     assert await restore(storage, server) == [10, 20, 25, 30, 35]
-    assert server.did == ["emptied", "room", "apart", "recovered"]
+    assert server.did == ["emptied", "room", "recovered"]
     assert await restore(storage, server, 25.0) == [10, 20, 25]
     assert await restore(storage, server, None, Lsn(2 * SIZE + 200)) == [10, 20]
     assert await restore(storage, server, 7.0) == []

@@ -14,7 +14,7 @@ from tests.unit.steward.backups.fake_restore import DAMAGED, SIZE, Reports, Serv
 
 DAY = 86400.0
 READ_BACK = ["emptied", "room"]
-ONCE = ["emptied", "room", "apart", "recovered", "sound", *READ_BACK, *READ_BACK, "removed"]
+ONCE = ["emptied", "room", "recovered", "sound", *READ_BACK, *READ_BACK, "removed"]
 
 
 class Standby:

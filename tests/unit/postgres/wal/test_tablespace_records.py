@@ -1,0 +1,57 @@
+"""The record of a CREATE TABLESPACE is found wherever a page or a segment splits it."""
+
+import struct
+from pathlib import Path
+
+import pytest
+
+from flightmode.postgres.wal.tablespace_records import TablespaceGate
+
+PAGE = 8192
+SIZE = 2 * PAGE
+CREATE = struct.pack("=IIQBBxxIBBI", 40, 730, 0, 0, 5, 0xC0FFEE, 255, 14, 16384) + b"/mnt/fast\0"
+
+
+def build_heap_record(length: int, row: bytes = b"") -> bytes:
+    return (struct.pack("=IIQBBxxI", length, 729, 0, 0, 10, 0xC0FFEE) + row).ljust(length, b"x")
+
+
+def build_segments(*records: bytes) -> tuple[bytes, bytes]:
+    wal = bytearray()
+    for record in records:
+        for at in range(0, len(record), 8):
+            if len(wal) % PAGE == 0:
+                is_long, left = len(wal) % SIZE == 0, len(record) - at if at else 0
+                header = struct.pack("=HHIQI", 0xD110, bool(left) | 2 * is_long, 1, SIZE + len(wal), left)
+                wal += header.ljust(40 if is_long else 24, b"\0")
+            wal += record[at : at + 8]
+    whole = bytes(wal).ljust(2 * SIZE, b"\0")
+    return whole[:SIZE], whole[SIZE:]
+
+
+def pass_segment(gate: TablespaceGate, room: Path, content: bytes) -> bytes:
+    (room / "segment").write_bytes(content)
+    gate.cut_segment(room / "segment")
+    return (room / "segment").read_bytes()
+
+
+@pytest.mark.parametrize("start", [400, *range(PAGE - 40, PAGE, 8), PAGE + 400, SIZE - 40])
+def test_a_segment_ends_before_a_refused_record(tmp_path: Path, start: int) -> None:
+    first, _ = build_segments(build_heap_record(start - 40 - 24 * (start // PAGE)), CREATE)
+    gate = TablespaceGate(lambda _: False)
+    assert pass_segment(gate, tmp_path, first) == first[:start].ljust(SIZE, b"\0")
+    assert gate.refused == Path("/mnt/fast")
+    assert pass_segment(TablespaceGate(lambda _: True), tmp_path, first) == first
+
+
+@pytest.mark.parametrize("start", range(SIZE - 32, SIZE, 8))
+def test_the_segment_that_completes_a_refused_record_is_erased_each_time(tmp_path: Path, start: int) -> None:
+    first, second = build_segments(build_heap_record(start - 64), CREATE)
+    gate = TablespaceGate(lambda _: False)
+    assert pass_segment(gate, tmp_path, first) == first
+    assert [pass_segment(gate, tmp_path, second) for _ in range(2)] == [bytes(SIZE)] * 2
+
+
+def test_a_row_that_looks_like_the_record_is_left_alone(tmp_path: Path) -> None:
+    first, _ = build_segments(build_heap_record(400, CREATE))
+    assert pass_segment(TablespaceGate(lambda _: False), tmp_path, first) == first
