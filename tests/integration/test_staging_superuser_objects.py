@@ -48,6 +48,15 @@ CREATE TABLE rest PARTITION OF stamped DEFAULT; CREATE INDEX ON stamped (plain('
 CREATE TRIGGER stamp BEFORE INSERT ON stamped FOR EACH ROW EXECUTE FUNCTION stamp(who);
 CREATE MATERIALIZED VIEW stamps AS TABLE stamped;
 CREATE FUNCTION refresh() RETURNS void SECURITY DEFINER LANGUAGE sql AS 'REFRESH MATERIALIZED VIEW stamps';
+CREATE FUNCTION pure(text) RETURNS text IMMUTABLE STRICT LANGUAGE internal AS 'pg_read_file_all';
+CREATE FUNCTION small(text) RETURNS text IMMUTABLE STRICT LANGUAGE internal AS 'lower';
+CREATE AGGREGATE joined(text) (sfunc = textcat, stype = text);
+CREATE FUNCTION helper() RETURNS name LANGUAGE sql SECURITY DEFINER AS 'SELECT current_user';
+CREATE FUNCTION compiled() RETURNS name SECURITY DEFINER LANGUAGE internal AS 'current_user';
+ALTER EXTENSION unaccent ADD FUNCTION helper; ALTER EXTENSION unaccent ADD FUNCTION compiled;
+CREATE EXTENSION pg_trgm; CREATE EXTENSION citext; CREATE EXTENSION earthdistance CASCADE;
+CREATE TABLE towns (name citext UNIQUE, lat float8); CREATE INDEX ON towns USING gin (small(name) gin_trgm_ops);
+CREATE INDEX ON towns USING gist (ll_to_earth(lat, 0));
 CREATE FOREIGN DATA WRAPPER far; CREATE SERVER far FOREIGN DATA WRAPPER far; CREATE FOREIGN TABLE far () SERVER far;
 CREATE ROLE flightmode_definer ROLE ada; GRANT SET ON PARAMETER session_replication_role TO ada;
 CREATE EVENT TRIGGER audit ON ddl_command_start EXECUTE FUNCTION note_ddl(); ALTER EVENT TRIGGER audit ENABLE ALWAYS;
@@ -77,6 +86,9 @@ WAYS = {
         "SELECT to_regrole('pg_monitor') IS NULL",
     ),
     "untrusted language": ("SELECT peek('PG_VERSION') <> ''",),
+    "false IMMUTABLE": ("SELECT pure('PG_VERSION') <> ''",),
+    "extension's function": ("SELECT helper() = 'postgres'",),
+    "extension's compiled function": ("SELECT compiled() = 'postgres'",),
     "its owner": ("GRANT ALL ON FUNCTION given TO ada", "SELECT given('PG_VERSION') <> ''"),
     "its trigger": ("INSERT INTO stamped DEFAULT VALUES RETURNING who IS NOT NULL",),
     "production's role of that name": ("SET ROLE NONE", "SELECT pg_has_role('ada', 'flightmode_definer', 'MEMBER')"),
@@ -90,6 +102,10 @@ HARMLESS = (
     "SELECT has_parameter_privilege('log_statement', 'SET')",
     "INSERT INTO stamped (who) VALUES ('ada') RETURNING plain('unaccent', who) = 'ada'",
     "SELECT isempty(span('1:00', '1:00'))",
+    "SELECT isempty(span_multirange())",
+    "INSERT INTO towns VALUES ('Ulm', 48) RETURNING name = 'ULM' AND small(name) % 'ulm'",
+    "SELECT joined(x) = 'a' AND max(x::citext) = 'A' FROM (VALUES ('a')) AS one (x)",
+    "SELECT starts_with(helper(), 'flightmode_definer') AND compiled() = 'ada'",
     "SELECT refresh() IS NULL",
     "SELECT has_function_privilege('dblink_exec(text)', 'EXECUTE')",
     "SELECT flightmode_find_table_lock() >= 0",
@@ -118,9 +134,9 @@ async def test_no_object_lends_the_superusers_rights(machine: Machine) -> None:
         await link.execute(CREATE_OWNER.encode())
         found = await demote_objects(config, "postgres") | await drop_untrusted_triggers(config, "postgres")
         assert {kind: {name for each, name in found if each == kind} for kind in NOTES} == {
-            "definer": {"who", "stamp", "refresh"},
+            "definer": {"who", "stamp", "refresh", "helper", "compiled", "dblink_connect_u"},
             "event": {"audit"},
-            "untrusted": {"peek", "given", "stamp"},
+            "untrusted": {"peek", "given", "stamp", "pure"},
             "trigger": {"stamp"},
         }
         assert [name for name, way in WAYS.items() if await succeeds(link, *way)] == []

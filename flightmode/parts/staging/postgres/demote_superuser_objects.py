@@ -31,21 +31,32 @@ NOTES: Final = {
 _IN_NO_EXTENSION: Final = (
     "NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (p.tableoid, p.oid, 'e'))"
 )
+_IN_UNTRUSTED_LANGUAGE: Final = "p.prolang IN (SELECT oid FROM pg_language WHERE NOT lanpltrusted)"
 _FUNCTIONS: Final = f"""
-FROM pg_proc AS p WHERE (prosecdef OR prokind = 'a') AND oid >= 16384 AND proowner IN {MIGHTY}
-AND NOT (pronamespace = 'pg_catalog'::regnamespace AND starts_with(proname, 'flightmode_'))
-AND {_IN_NO_EXTENSION}"""
-"""16384 is the first OID that initdb doesn't use.  The functions of extensions, and
-those for the proxy (`replication_origins.py`), are written for strangers to call."""
+FROM pg_proc AS p WHERE (prosecdef OR prokind = 'a' AND {_IN_NO_EXTENSION}) AND oid >= 16384 AND proowner IN {MIGHTY}
+AND NOT (pronamespace = 'pg_catalog'::regnamespace AND starts_with(proname, 'flightmode_'))"""
+"""16384 is the first OID that initdb doesn't use.  The functions for the proxy
+(`replication_origins.py`) are written for strangers to call."""
+_IS_ALIAS: Final = """EXISTS (
+SELECT FROM pg_proc AS o WHERE o.prolang IN (12, 13) AND o.proacl IS NULL
+AND (o.prolang, o.prosrc, replace(concat(o.probin), '$libdir/', ''))
+  = (p.prolang, p.prosrc, replace(concat(p.probin), '$libdir/', ''))
+AND (o.provolatile = 'i' OR (o.proargtypes, o.prorettype) = (p.proargtypes, p.prorettype))
+AND (o.oid < 16384 OR EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (o.tableoid, o.oid, 'e'))))"""
+"""Whether `p` is another name for compiled code of PostgreSQL or of an extension that every role may call.
+
+Such are the usual wrapper of `unaccent`, the constructors of a range type, and all aggregates."""
 _UNTRUSTED: Final = f"""(
-SELECT * FROM pg_proc AS p WHERE oid >= 16384 AND provolatile <> 'i' AND {_IN_NO_EXTENSION}
-AND prolang IN (SELECT oid FROM pg_language WHERE NOT lanpltrusted)) AS untrusted"""
-"""These act as the server's system user, even if an ordinary role owns them.  An immutable one only computes."""
+SELECT * FROM pg_proc AS p WHERE oid >= 16384 AND {_IN_UNTRUSTED_LANGUAGE} AND {_IN_NO_EXTENSION}
+AND NOT (provolatile = 'i' AND {_IS_ALIAS})) AS untrusted"""
+"""These act as the server's system user, even if an ordinary role owns them.  Nothing checks an IMMUTABLE."""
 _DEMOTE: Final = rf"""
 UPDATE pg_event_trigger SET evtenabled = 'D'
 WHERE evtenabled <> 'D' AND evtfoid NOT IN (SELECT oid FROM pg_proc WHERE prolang = 13)
 RETURNING 'event:' || encode(namesend(evtname), 'hex');
 SELECT 'definer:' || encode(namesend(proname), 'hex') {_FUNCTIONS} AND prosecdef;
+SELECT format('ALTER ROUTINE %s SECURITY INVOKER', oid::regprocedure)
+{_FUNCTIONS} AND prosecdef AND {_IN_UNTRUSTED_LANGUAGE} \gexec
 SELECT format('ALTER ROUTINE %s OWNER TO {_DEFINER}', oid::regprocedure) {_FUNCTIONS} \gexec
 SELECT 'untrusted:' || encode(namesend(proname), 'hex') FROM {_UNTRUSTED};
 SELECT format('ALTER ROUTINE %1$s SECURITY INVOKER; ALTER ROUTINE %1$s OWNER TO CURRENT_USER', oid::regprocedure)
@@ -62,6 +73,8 @@ UPDATE pg_rewrite SET ev_enabled = 'A' WHERE ev_class < 16384 AND starts_with(ru
 """
 """An event trigger runs as the superuser in these very statements, and in anybody's CREATE EXTENSION.
 So do the triggers of the tables that it writes to.  13 is the language C.
+
+A function in an untrusted language keeps its owner, because a new one could grant it to anybody.
 
 pg_write_all_data can write to catalogs through PostgreSQL's own views, such as pg_group.  The rules
 must also hold with `session_replication_role = replica`, which the scrub may set."""
