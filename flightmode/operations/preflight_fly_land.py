@@ -28,6 +28,7 @@ from flightmode.model.first_aid import AppliedRemedy
 from flightmode.notify.build_channels import HEARTBEAT_SECRET
 from flightmode.notify.token_expiry import list_expiring_tokens
 from flightmode.operations.alert_recipients import addresses_of, find_broken_bot_buttons
+from flightmode.operations.checks.left_secrets import advise_on_left_secrets
 from flightmode.operations.checks.unfinished_upgrade import list_upgrade_findings
 from flightmode.operations.clients.api import ClusterClient, fetch_statuses
 from flightmode.operations.clients.choose_best_status import choose_best_status, fetch_alerts, fetch_or_none
@@ -80,7 +81,7 @@ async def run_preflight_checks(
     facts = build_flight_facts(answers, expected, time.time(), until_wall_s)
     unfinished = [(each.what, each.remedy) for each in list_upgrade_findings(cluster_dir.home, status)]
     facts = replace(facts, lacks=[*facts.lacks, *unfinished])
-    found = (*run_flight_checks(facts), *advise_on_secret_access(facts))
+    found = (*run_flight_checks(facts), *advise_on_secret_access(facts), *advise_on_left_secrets(cluster_dir.path))
     has_token = config.api.asks_for_token or (config.api.token and _has_secret(cluster_dir, API_TOKEN))
     return (*found, *advise_on_api_exposure(has_token=has_token, is_public=config.api.public_status))
 

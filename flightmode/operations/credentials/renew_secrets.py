@@ -34,6 +34,7 @@ from flightmode.operations.credentials.verify_old_secrets_refused import OldSecr
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.local.unfinished_node_replacements import (
+    forget_left_secrets,
     old_ca_path,
     record_skipped_nodes,
     require_nothing_pending,
@@ -168,6 +169,7 @@ class SecretRenewal:
                 self._record_step_done(step.name)
         await self._check_old_secrets_fail()
         if not is_open:
+            forget_left_secrets(self.cluster_dir.path, self.record.began_wall_s)
             (self.cluster_dir.home / RENEWAL_RECORD).unlink()
         return left
 

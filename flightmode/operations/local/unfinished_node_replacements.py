@@ -4,8 +4,10 @@
 `leaving/NAME.anew`: NAME is being reinstalled.  It holds the ID of the old etcd member.
 `leaving/NAME.lost`: NAME is lost, and all other machines trust the CA that `regain` created.
 `leaving/NAME.drained`: an upgrade or a replacement has drained NAME, and must end that drain.
+`leaving/NAME.secrets`: an old disk of NAME may have secrets that still work.  It holds the Unix time.
 """
 
+import time
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
@@ -48,6 +50,32 @@ def list_replace_records(path: Path) -> list[Path]:
 def list_reinstall_records(path: Path) -> list[Path]:
     """Return the records of all nodes that are being reinstalled."""
     return sorted((path.parent / _ROOM).glob("*.anew"))
+
+
+def left_secrets_record_path(path: Path, name: str) -> Path:
+    """Return the path of the record that this machine has left with the cluster's secrets."""
+    return path.parent / _ROOM / f"{name}.secrets"
+
+
+def record_left_secrets(path: Path, name: str) -> None:
+    """Record that nobody has seen this machine's secrets deleted."""
+    write_record(left_secrets_record_path(path, name), f"{time.time()}\n")
+
+
+def list_left_secrets_records(path: Path) -> list[Path]:
+    """Return the records of all machines that have left with secrets which still work."""
+    return sorted((path.parent / _ROOM).glob("*.secrets"))
+
+
+def forget_left_secrets(path: Path, renewal_began_wall_s: float) -> None:
+    """Delete the records from before a finished renewal.  A machine that left later may have the new secrets."""
+    for record in list_left_secrets_records(path):
+        try:
+            left_wall_s = float(record.read_text())
+        except ValueError:
+            left_wall_s = record.stat().st_mtime
+        if left_wall_s < renewal_began_wall_s:
+            record.unlink()
 
 
 def old_ca_path(path: Path) -> Path:

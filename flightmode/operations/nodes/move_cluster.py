@@ -9,6 +9,7 @@ from flightmode.config.entry_edit import entry_addresses_in, update_entry_machin
 from flightmode.errors import RequestWrong
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
+from flightmode.operations.local.unfinished_node_replacements import record_left_secrets
 from flightmode.operations.nodes.cluster_move_precheck import check_move_target
 from flightmode.operations.nodes.reinstall import warn_of_left_secrets
 from flightmode.operations.nodes.replace import NodeReplacer
@@ -43,6 +44,7 @@ async def move_cluster(
             has_entry = each in entry_machines(moving.cluster_dir.config)
             left = "proxy and web entry are" if has_entry else "proxy is"
             report(f"{each} is no longer an application machine: its {left} left running")
+            record_left_secrets(cluster_dir.path, each)
             warn_of_left_secrets(each, report)
         moving.rewrite_config(lambda _: text)
     await _provision_all(moving, access, wait_s=wait_s, report=report)

@@ -27,7 +27,12 @@ from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.operations.clients.ssh import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.operations.local.unfinished_node_replacements import mark_replaced, reinstall_record_path, write_record
+from flightmode.operations.local.unfinished_node_replacements import (
+    mark_replaced,
+    record_left_secrets,
+    reinstall_record_path,
+    write_record,
+)
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.operations.rollout.trust_new_ca import report_remaining_commands
 from flightmode.provision.apply import plan_all_hosts, run_plans
@@ -128,6 +133,7 @@ async def finish_reinstall(
     extra = {name: (build_join_drop_in(member, known, cluster_dir.config),)}
     await access.provision(cluster_dir, [*names, *apps], extra=extra, wait_s=wait_s, report=report)
     mark_replaced(cluster_dir.path, name)
+    record_left_secrets(cluster_dir.path, name)
     warn_of_left_secrets(name, report)
     record.unlink()
     report_lost_nodes(cluster_dir, lost, report)
@@ -136,7 +142,7 @@ async def finish_reinstall(
 def warn_of_left_secrets(name: str, report: Report) -> None:
     """Say that a machine has left the cluster without giving its secrets back."""
     text = (
-        f"The old disk of {name} has secrets of this cluster, which still work. "
+        f"The old disk of {name} has secrets of this cluster, which still work. Its certificate is not revoked. "
         "Unless that disk was erased, run `flightmode secrets renew`, and revoke what it lists."
     )
     report(Caution(text))

@@ -31,11 +31,13 @@ from flightmode.operations.clients.submit_and_await_request import OperatorReque
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir, read_config_text
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.local.unfinished_node_replacements import (
+    left_secrets_record_path,
     list_reinstall_records,
     list_replace_records,
     list_tolerated_records,
     mark_replaced,
     old_ca_path,
+    record_left_secrets,
     reinstall_record_path,
     replace_record_path,
     require_nothing_pending,
@@ -205,6 +207,12 @@ class NodeReplacer:
         if exchange.name in begun:
             text = f"{exchange.name} is being removed: give the new node a different name"
             raise RequestWrong(text, hint="flightmode node replace --help")
+        if left_secrets_record_path(self._path, exchange.name).exists():
+            text = (
+                f"the old disk of {exchange.name} has a certificate with this name, and the API would obey it "
+                "again: give the new node a different name, or first run `flightmode secrets renew`"
+            )
+            raise RequestWrong(text, hint="flightmode node replace --help")
         for name, node in {**before, **cluster_dir.config.nodes}.items():
             if canonical_host(node.host) == canonical_host(exchange.settings.host):
                 text = f"{node.host} is the address of {name}: the new machine needs a different address"
@@ -260,6 +268,8 @@ class NodeReplacer:
             for part in load_all_hooks(RolloutHooks):
                 for folder in part.list_machine_dirs(self._path.parent, name):
                     shutil.rmtree(folder, ignore_errors=True)
+            if left_secrets_record_path(self._path, name).exists():
+                warn_of_left_secrets(name, self._report)
         report_lost_nodes(cluster_dir, lost, self._report)
 
     def _load_previous_config(self, gone: str) -> ClusterDir:
@@ -411,7 +421,7 @@ class NodeReplacer:
             # The machine is dead, has a read-only disk, or was replaced.  It can't disturb the
             # cluster: etcd has removed it, and the other firewalls are closed to it.
             self._report_progress(f"could not remove Flightmode from {name}: {away.message}")
-            warn_of_left_secrets(name, self._report)
+            record_left_secrets(self._path, name)
 
     async def _wait_for_status(
         self, holds: Callable[[Status], bool], what: str, asked: ClusterDir | None = None

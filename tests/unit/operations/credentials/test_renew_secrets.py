@@ -14,6 +14,7 @@ from flightmode.operations.credentials.renew_secrets import SecretRenewal, Unren
 from flightmode.operations.credentials.renewal_record import load_record
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.operations.local.unfinished_node_replacements import list_left_secrets_records, record_left_secrets
 from flightmode.pki import write_private
 from flightmode.pki.password_change_log import CHANGES, is_renewal_open
 from flightmode.provision.desired_state import AGENT, ETCD, STEWARD
@@ -64,8 +65,11 @@ def assert_all_gone(old: set[bytes], toml: Path, world: RenewalWorld) -> None:
 async def test_no_old_secret_is_left_in_the_directory_or_on_a_machine(start: Start) -> None:
     toml, world = start()
     old = list_own_secrets(toml, world)
+    record_left_secrets(toml, "earlier")
+    world.when = lambda _: record_left_secrets(toml, "meanwhile") if load_record(toml.parent) else None
     assert await renew(toml, world) == []
     assert_all_gone(old, toml, world)
+    assert [each.stem for each in list_left_secrets_records(toml)] == ["meanwhile"]
     assert world.switchovers == 1
     assert [ETCD in each for each in world.passes] == [True, False, True, False]
     assert [cache.PROXY in each for each in world.passes] == [False, True, True, False]

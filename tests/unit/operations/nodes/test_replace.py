@@ -12,10 +12,12 @@ from flightmode.errors import CertificateInvalid, HostUnfit, HostUnreachable, Re
 from flightmode.model.member import NodeKind
 from flightmode.model.status import Status, StatusFinding
 from flightmode.operations.checks import cluster_health
+from flightmode.operations.checks.left_secrets import advise_on_left_secrets
 from flightmode.operations.checks.missing_locales import plan_locales
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
 from flightmode.operations.local.progress_events import Caution, News, ignore_progress
 from flightmode.operations.local.unfinished_node_replacements import (
+    record_left_secrets,
     reinstall_record_path,
     replace_record_path,
     require_nothing_pending,
@@ -379,13 +381,23 @@ async def test_an_old_machine_that_is_half_dead_keeps_no_new_one_from_coming(tom
 async def test_a_machine_that_keeps_its_secrets_is_named(toml: Path, broken: set[str]) -> None:
     news = list[News]()
     await NodeReplacer(toml, wait_s=0.5, report=news.append, access=World(broken=broken)).replace_node(by("10.0.0.4"))
-    assert ("The old disk of ams" in str(news)) == ("secrets renew" in str(news)) == bool(broken)
+    assert ("The old disk of ams" in str(news)) == ("secrets renew" in str(news[-1])) == bool(broken)
+    assert ["old disk of ams" in each.evidence for each in advise_on_left_secrets(toml)] == [True] * len(broken)
+
+
+async def test_no_new_node_gets_the_name_in_a_certificate_that_has_left(toml: Path) -> None:
+    record_left_secrets(toml, "par")
+    world, before = World(), read_config_text(toml)
+    with pytest.raises(RequestWrong, match="the old disk of par has a certificate with this name"):
+        await exchanging(toml, world).replace_node(by("10.0.0.4"))
+    assert (world.told, read_config_text(toml)) == ([], before)
 
 
 async def test_the_old_disk_of_a_machine_that_comes_anew_is_named(toml: Path) -> None:
     news, world = list[News](), World(alive={"ams", "wit"})
     await begin_reinstall(load_cluster_dir(toml), "fra", world, force=False, wait_s=0.5, report=news.append)
     assert "The old disk of fra" in str(news)
+    assert "old disk of fra" in next(advise_on_left_secrets(toml)).evidence
 
 
 async def test_another_machine_comes_in_the_place_of_one_that_was_to_come_anew(toml: Path) -> None:
