@@ -45,12 +45,14 @@ SELECT oid, (SELECT count(*) = 5 FROM pg_proc WHERE pronamespace = 'pg_catalog':
   AND proname IN ('flightmode_take_origin', 'flightmode_set_token', 'flightmode_leave_origin',
     'flightmode_mark_table_lock', 'flightmode_find_table_lock')
   AND proacl IS NULL AND prosecdef
-  AND (proname <> 'flightmode_take_origin' OR strpos(prosrc, 'wal_level') > 0))
+  AND (proname <> 'flightmode_take_origin' OR strpos(prosrc, 'session_user') > 0))
 FROM pg_database WHERE datname = current_database()
 """
 _AS_OWNER: Final = "LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp"
-_ONLY_OURS: Final = """
-  IF pg_replication_origin_session_progress(false) > '0/1' THEN
+_OWNED: Final = "80000000/0"
+"""No WAL reaches this position.  Those from here on name an origin's owner: see `_TAKE`."""
+_ONLY_OURS: Final = f"""
+  IF pg_replication_origin_session_progress(false) BETWEEN '0/2' AND '{_OWNED}' THEN
     RAISE insufficient_privilege USING MESSAGE = 'this session has the origin of a subscriber';
   ELSIF current_setting('session_replication_role') = 'replica' THEN
     IF (SELECT backend_type FROM pg_stat_get_activity(pg_backend_pid())) <> 'client backend' THEN
@@ -59,24 +61,61 @@ _ONLY_OURS: Final = """
   END IF;"""
 """A subscription runs its tables' triggers.  They must neither move its origin nor drop it.
 
-Our origins stay at 0/1.  A subscriber's has no position before its first commit.
+Our origins are at 0/1, or above `_OWNED`.  A subscriber's has no position before its first commit.
 """
 _MARK: Final = f"coalesce(pg_replication_origin_progress('{TABLE_LOCKS}', false) - '0/0', 0)"
-FUNCTIONS: Final = f"""
-CREATE OR REPLACE FUNCTION pg_catalog.flightmode_take_origin() RETURNS oid {_AS_OWNER} AS $$
-DECLARE one record;
+_REST_MINUTES: Final = 65
+"""Longer than the highest `proxy.hold_for_s`, after which no proxy looks for a token."""
+_TAKE: Final = f"""
+CREATE OR REPLACE FUNCTION pg_catalog.flightmode_take_origin() RETURNS oid {_AS_OWNER}
+SET lock_timeout = '1s' AS $$
+DECLARE
+  own numeric := (SELECT oid::int8 FROM pg_authid WHERE rolname = session_user);
+  this_minute numeric := floor(extract(epoch FROM clock_timestamp()) / 60);
+  waits bool := current_setting('synchronous_standby_names') <> '';
+  one record; taken oid; is_claim bool;
 BEGIN
-  FOR one IN SELECT * FROM pg_replication_origin WHERE roname ~ '^flightmode_[0-9]+$'
-    AND roname <> '{TABLE_LOCKS}' AND current_setting('wal_level') <> 'logical'
-    ORDER BY random()
-  LOOP BEGIN
-    PERFORM pg_replication_origin_session_setup(one.roname);
-    PERFORM pg_replication_origin_xact_setup('0/1', now());
-    RETURN one.roident;
-  EXCEPTION WHEN object_in_use THEN NULL; WHEN OTHERS THEN RETURN NULL;
-  END; END LOOP;
-  RETURN NULL;
-END $$;
+  IF current_setting('wal_level') = 'logical' OR pg_replication_origin_session_is_setup() THEN RETURN NULL; END IF;
+  BEGIN
+    LOCK pg_replication_origin IN SHARE UPDATE EXCLUSIVE MODE;
+    FOR one IN SELECT roident, roname, state, div(state, {1 << 32}) AS rests_since
+      FROM pg_replication_origin, greatest(pg_replication_origin_progress(roname, false) - '{_OWNED}', 0) AS state
+      WHERE roname ~ '^flightmode_[0-9]+$' AND roname <> '{TABLE_LOCKS}'
+      ORDER BY state <> own, state % {1 << 32} <> own, state <> 0, state < {1 << 32}, state, roident
+    LOOP BEGIN
+      is_claim := one.state <> own;
+      EXIT WHEN is_claim AND waits
+        AND NOT EXISTS (SELECT FROM pg_stat_get_wal_senders() WHERE sync_state IN ('sync', 'quorum'));
+      IF one.state % {1 << 32} IN (0, own) OR one.rests_since BETWEEN 1 AND this_minute - {_REST_MINUTES} THEN
+        IF is_claim THEN PERFORM pg_replication_origin_advance(one.roname, '{_OWNED}'::pg_lsn + own); END IF;
+        PERFORM pg_replication_origin_session_setup(one.roname);
+        taken := one.roident;
+        EXIT;
+      ELSIF one.rests_since = 0 THEN
+        PERFORM pg_replication_origin_advance(one.roname, '{_OWNED}'::pg_lsn + (one.state + this_minute * {1 << 32}));
+      END IF;
+    EXCEPTION WHEN object_in_use THEN NULL;
+    END; END LOOP;
+    RAISE 'The origin outlasts this error, and the lock does not.';
+  EXCEPTION WHEN OTHERS THEN IF taken IS NULL THEN RETURN NULL; END IF;
+  END;
+  PERFORM pg_replication_origin_xact_setup('0/1', date_trunc('second', now()) + interval '1 microsecond');
+  IF is_claim AND waits THEN
+    PERFORM pg_current_xact_id();
+    PERFORM set_config('synchronous_commit', 'on', true)
+      WHERE current_setting('synchronous_commit') IN ('off', 'local');
+  END IF;
+  RETURN taken;
+END $$;"""
+"""An origin belongs to one role.  Another role could give its own commit the token of a lost one.
+
+The origin's position holds the role's OID, so a standby knows it too.  The transaction that claims an origin gets
+an ID, which makes its commit wait for the standby.  Its time is odd, and so no token.
+
+A role that finds no origin writes the minute into the upper half of the others' free origins.  It may claim
+one that its owner has not taken for `_REST_MINUTES` since.
+"""
+FUNCTIONS: Final = f"""{_TAKE}
 CREATE OR REPLACE FUNCTION pg_catalog.flightmode_set_token(pg_lsn, timestamptz) RETURNS void
 STRICT {_AS_OWNER} AS $$
 BEGIN{_ONLY_OURS}
