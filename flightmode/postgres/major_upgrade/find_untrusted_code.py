@@ -6,6 +6,10 @@ indexes and statistics, when it plans the check of a foreign key or attaches an 
 each immutable function whose arguments are constant, also inside of an SQL function that it
 inlines.  And it checks a domain for each value that it reads: in a constant, a partition's bound,
 or the statistics.
+
+`disable_user_functions.py` makes every such call fail, so these queries only name it beforehand.
+The exception is a domain's check.  It may call a built-in function that runs SQL, and those can't
+be disabled.  So `find_unsafe_domains` allows only what is known to be harmless.
 """
 
 import re
@@ -23,8 +27,17 @@ WHERE c.oid >= 16384 AND contype = 'c'"""
 _DOMAINS: Final = f"""{build_code_owner_query(_DOMAIN_CHECKS, writes=True)}
 SELECT DISTINCT current_database() || '.' || contypid::regtype FROM code_owner
 JOIN pg_roles AS r ON r.oid = role JOIN pg_constraint AS c ON c.oid = root
-WHERE NOT rolsuper ORDER BY 1
+WHERE NOT rolsuper
+UNION SELECT current_database() || '.' || contypid::regtype FROM pg_constraint AS c
+JOIN pg_depend ON (classid, objid) = (c.tableoid, c.oid) JOIN (
+  SELECT p.tableoid, p.oid, other.proowner FROM pg_proc AS p JOIN pg_proc AS other USING (proname, pronamespace)
+  UNION ALL SELECT o.tableoid, o.oid, other.oprowner FROM pg_operator AS o
+  JOIN pg_operator AS other USING (oprname, oprnamespace)
+) AS namesake (class, id, role) ON (class, id) = (refclassid, refobjid)
+WHERE contypid <> 0 AND role NOT IN (SELECT oid FROM pg_roles WHERE rolsuper) ORDER BY 1
 """
+"""The check is parsed again, so each function or operator of the same name counts too.  Such an
+operator, or such a function's default, could be a built-in function that runs SQL."""
 _THEIRS: Final = """theirs AS MATERIALIZED (
   SELECT p.*, prolang = 14 AND proconfig IS NULL AND NOT prosecdef AS is_inlined
   FROM pg_proc AS p JOIN pg_roles AS r ON r.oid = proowner WHERE NOT rolsuper)"""

@@ -32,8 +32,10 @@ _SESSIONS: Final = (
 """Overrides what a user has set for a database or a role.  With `constraint_exclusion`, the check
 of a foreign key would call the functions in the tables' checks.  pg_stat_statements would keep
 the passwords of the roles, user mappings and subscriptions that pg_upgrade creates."""
-_OLD_SERVER: Final = "-c synchronous_standby_names= -c wal_keep_size=1000000 -c shared_buffers=2048"
+_ARCHIVING_SERVER: Final = "-c synchronous_standby_names= -c wal_keep_size=1000000 -c shared_buffers=2048"
 """No standby is there to wait for, and no checkpoint may remove WAL that is not archived yet."""
+_OLD_SERVER: Final = f"{_ARCHIVING_SERVER} -c archive_mode=off"
+"""Its WAL disables the user's functions, so no restore may get it from the user's own archive."""
 _HAS_LOGIN_TRIGGERS: Final = 17
 KEEPS_STATISTICS: Final = 18
 _MOST_JOBS: Final = 4
@@ -82,8 +84,16 @@ class PgUpgrade:
         return self._run_temporary_server(self._new, "new_server.log", "-c fsync=off")
 
     def run_old_server(self) -> AbstractAsyncContextManager[PostgresConfig]:
-        """Run the stopped old directory as pg_upgrade does, for a look.  Raises the same."""
+        """Run the stopped old directory as pg_upgrade does.  Raises the same."""
         return self._run_temporary_server(self._old, "old_server.log", _OLD_SERVER)
+
+    async def finish_user_archive(self) -> None:
+        """Let the user's archive_command store what the planned stop did not wait for.  Raises the same."""
+        old = self._old
+        mode = await run_as_postgres(old, (str(old.bin_dir / "postgres"), "-C", "archive_mode", f"-D{old.data_dir}"))
+        if mode.strip() != "off":
+            async with self._run_temporary_server(old, "old_server.log", _ARCHIVING_SERVER):
+                pass  # A server that stops waits for its archiver.
 
     @asynccontextmanager
     async def _run_temporary_server(self, of: PostgresConfig, log: str, more: str) -> AsyncIterator[PostgresConfig]:

@@ -16,6 +16,7 @@ from flightmode.postgres.health.reindex_advisories import record_outdated_indexe
 from flightmode.postgres.major_upgrade import (
     carry_over_logical_slots,
     copy_config_files,
+    disable_user_functions,
     gather_facts,
     obstacles,
     pack_files_for_standby,
@@ -160,15 +161,15 @@ class LocalMajorUpgrade:
         end, size = Lsn.parse(notes.checkpoint), int(control["Bytes per WAL segment"])
         identifier = control["Database system identifier"]
         upgraded = StanzaUpgrade(time.time(), old.pg_major, new.pg_major, timeline, int(end), size, identifier)
-        # Clients could add code until the server stopped.
+        if not is_again:
+            await upgrade.finish_user_archive()
         async with upgrade.run_old_server() as served:
-            code = await gather_facts.find_untrusted_code(served)
+            await _shut_out_user_code(served, is_again=is_again)
             with_statistics = await gather_facts.may_keep_statistics(served)
-        if names := [name for each in code.values() for name in each]:
-            raise UpgradeFailed(f"pg_upgrade could run code of {names[0]} as the superuser")
         await upgrade.run_with_links(with_statistics=with_statistics)
         # Before the pack: a standby may be promoted without any WAL of the new version.
         async with upgrade.run_new_server() as served:
+            await disable_user_functions.enable_functions(served)
             await rebuild_text_search_indexes.mark_for_rebuild(served)
         await run_in_thread(copy_config_files.copy_config_and_user_files, old, new, upgraded)
         control[_CHECKPOINT] = notes.checkpoint
@@ -280,6 +281,17 @@ class LocalMajorUpgrade:
         if wal.exists():
             wal.rename(old_wal_dir(self._data_dir))
             durable_file_operations.sync_directory(self._data_dir.parent)
+
+
+async def _shut_out_user_code(old: PostgresConfig, *, is_again: bool) -> None:
+    """Look again, because clients could add code until the server stopped.  Then disable all of it."""
+    if is_again:
+        # The look needs the functions as they were.
+        await disable_user_functions.enable_functions(old)
+    code = await gather_facts.find_untrusted_code(old)
+    if names := [name for each in code.values() for name in each]:
+        raise UpgradeFailed(f"pg_upgrade could run code of {names[0]} as the superuser")
+    await disable_user_functions.disable_functions(old)
 
 
 async def _is_standby(config: PostgresConfig) -> bool:
