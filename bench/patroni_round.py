@@ -1,4 +1,4 @@
-"""Measures one new cluster for `patroni.py`.  The code is the same for both sides."""
+"""Measures one new cluster for `patroni.py`, and prints a line for each figure.  The code is the same for all sides."""
 
 import asyncio
 import os
@@ -9,12 +9,13 @@ from collections.abc import AsyncGenerator, Collection
 from contextlib import aclosing, suppress
 from pathlib import Path
 
+import clean_exit
 import psutil
 import psycopg
-from patroni_clusters import POSTGRES, ComparedCluster, other_database
+from patroni_clusters import POSTGRES, ComparedCluster, FlightmodeCluster, PatroniCluster, other_database
 
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.cluster.host_names import APP, NODES, WITNESS
 from flightmode.demo.lab.cgroup import LabCgroups
 from flightmode.demo.lab.cleanup_record import record_for_directory
 from flightmode.demo.lab.namespace_lab import NamespaceLab
@@ -32,6 +33,7 @@ from flightmode.polling import Poll
 
 COMMITS_PER_S = 220
 FAULTS = ("switchover", "kill", "power")
+_KINDS = {kind.name: kind for kind in (FlightmodeCluster, PatroniCluster)}
 _RATE_TOLERANCE = 0.02
 _IDLE_S, _LOAD_S, _CATCH_UP_S, _WRITES_AGAIN_S = 8.0, 10.0, 0.5, 60.0
 _HOSTS = (*NODES, APP)
@@ -92,6 +94,7 @@ async def measure_cluster(
             # Processes that have just started still load their modules.
             await asyncio.sleep(_IDLE_S)
             memory_mb = {host: _read_memory_mb(cluster, host) for host in _HOSTS}
+            primary = await cluster.wait_for_primary()
             async with PacedWorkload(cluster.conninfo) as workload:
                 await workload.create_tables()
                 workload.start()
@@ -99,6 +102,8 @@ async def measure_cluster(
                 if "memory" in rows:
                     _print_by_host("MB", memory_mb)
                     yield "memory", sum(memory_mb.values())
+                    yield "primary", memory_mb[primary]
+                    yield "witness", memory_mb[WITNESS]
                 if "cpu" in rows and (cpu := await _measure_cpu(cluster, workload)) is not None:
                     yield "cpu", cpu
                 for fault in (each for each in FAULTS if each in rows):
@@ -199,3 +204,20 @@ def _read_log_tails(cluster: ComparedCluster) -> str:
     for log in sorted(cluster.demo.directory.glob("*/*.log")):
         lines += [f"--- {log.parent.name}: {log.stem}", *log.read_text(errors="replace").splitlines()[-12:]]
     return "\n".join(line[:300] for line in lines)
+
+
+async def _print_figures(kind: type[ComparedCluster], rows: Collection[str]) -> None:
+    async with aclosing(measure_cluster(kind, rows)) as measured:
+        async for row, figure in measured:
+            print(row, figure, flush=True)
+
+
+def main(kind: str, rows: list[str]) -> None:
+    try:
+        asyncio.run(_print_figures(_KINDS[kind], rows))
+    except RehearsalFailed as error:
+        sys.exit(str(error))
+
+
+if __name__ == "__main__":
+    clean_exit.run(main)
