@@ -39,10 +39,7 @@ async def restore(
     """
     world, process, copy = cluster.world, Process(cluster.world), Copy()
     node = cluster.leader if where == "primary" else Node("other", cluster.other.data)
-    archive, store = (
-        Storage(process, cluster, node, is_spared=is_spared),
-        Etcd(process, cluster, None),
-    )
+    archive, store = Storage(process, cluster, node, is_spared=is_spared), Etcd(process, cluster, None)
     doing = NodeRestore(archive, cast(Any, Server(process, node, 0.0)), cast(Any, copy), _ignore)
     if where != "outside":
         mark = partial(request_marker_commit, store, NAME) if where == "asking" else None
