@@ -4,8 +4,10 @@ import psycopg
 import pytest
 
 from flightmode.errors import UpgradeFailed
+from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade import gather_facts
 from flightmode.postgres.major_upgrade.disable_user_functions import disable_functions, enable_functions
+from flightmode.postgres.major_upgrade.pg_upgrade import PgUpgrade
 from flightmode.postgres.system import durable_file_operations
 from tests.integration import major_steps
 from tests.integration.postgres_server import SMALL, Machine, need
@@ -26,8 +28,15 @@ CREATE AGGREGATE total(int) (SFUNC = int4pl, STYPE = int);
 CREATE TABLE t (id int PRIMARY KEY, n int DEFAULT quoted(1)); CREATE INDEX ON t (quoted(n)) WHERE atom(n) > 0;
 CREATE TABLE split (id int REFERENCES t) PARTITION BY RANGE (atom(id));
 CREATE TABLE part PARTITION OF split DEFAULT; INSERT INTO t VALUES (1);
+CREATE FUNCTION doubled(int) RETURNS int RETURN $1 * 2;
+CREATE TABLE made (id int, n int GENERATED ALWAYS AS (doubled(id)) STORED);
+CREATE FUNCTION plus(int, int) RETURNS int RETURN $1 + $2;
+CREATE OPERATOR ### (LEFTARG = int, RIGHTARG = int, FUNCTION = plus); CREATE INDEX ON t ((id ### n));
+CREATE FUNCTION tenant() RETURNS text STABLE RETURN current_setting('app.tenant');
+CREATE TABLE shared (id int, who text DEFAULT tenant() CHECK (who = tenant())) PARTITION BY LIST (id);
+CREATE TABLE share PARTITION OF shared FOR VALUES IN (1);
 """
-"""`quoted` and `atom` are immutable only once they are inlined."""
+"""`quoted`, `atom`, `doubled` and `plus` are immutable only once they are inlined."""
 DEFINITIONS = """SELECT proname, provolatile, proconfig, prosecdef, proowner::regrole::text FROM pg_proc
 WHERE pronamespace = 'public'::regnamespace ORDER BY 1"""
 
@@ -45,6 +54,18 @@ async def test_a_disabled_function_fails_until_it_is_enabled(machine: Machine) -
     await enable_functions(node.config)
     assert await node.sql(DEFINITIONS) == before
     assert await node.sql("SELECT public.placed(1)") == [(1,)]
+
+
+async def test_a_template_that_is_read_only_is_disabled_too(machine: Machine) -> None:
+    node = await machine.primary()
+    await node.sql("CREATE DATABASE model IS_TEMPLATE true OWNER app")
+    async with open_short_session(node.config, "model") as link:
+        await link.execute("SET ROLE app; CREATE FUNCTION public.one() RETURNS int RETURN 1")
+        await link.execute("ALTER DATABASE model SET default_transaction_read_only = on")
+    await disable_functions(node.config)
+    async with open_short_session(node.config, "model") as link:
+        with pytest.raises(psycopg.Error, match="may not run your function"):
+            await link.execute("SELECT public.one()")
 
 
 @pytest.mark.slow
@@ -74,11 +95,14 @@ async def test_a_call_that_the_plan_misses_fails_before_the_function_begins(
 
 
 @pytest.mark.slow
-async def test_functions_arrive_unchanged_and_no_archive_gets_them_disabled() -> None:
+async def test_functions_arrive_unchanged_and_no_archive_gets_them_disabled(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def break_off(*_: object, **__: object) -> None:
+        raise InterruptedError
+
     need("18")
     async with Machine("15") as machine:
         archive = machine.base / "archive"
-        archiving = (("archive_mode", "on"), ("archive_command", f"cp %p {archive}/%f"))
+        archiving = (("archive_mode", "on"), ("archive_command", f"test -d {archive} && sleep 1 && cp %p {archive}/%f"))
         node = await machine.primary(parameters=(*SMALL, *archiving))
         await node.sql(FUNCTIONS)
         before = await node.sql(DEFINITIONS)
@@ -86,6 +110,11 @@ async def test_functions_arrive_unchanged_and_no_archive_gets_them_disabled() ->
         await node.stop()
         # Until now, the user's command has failed.
         durable_file_operations.create_empty_directory(node.config, archive)
+        for step in ("finish_user_archive", "run_with_links"):
+            with monkeypatch.context() as patch:
+                patch.setattr(PgUpgrade, step, break_off)
+                with pytest.raises(InterruptedError):
+                    await major_steps.of(node).upgrade()
         await major_steps.of(node).upgrade()
         stored = b"".join(each.read_bytes() for each in archive.iterdir())
         assert (b"the marker ran as" in stored, b"may not run your function" in stored) == (True, False)

@@ -16,19 +16,26 @@ from flightmode.postgres.sql.temporary_role import run_statement
 _CLAUSE: Final = "'default_tablespace=pg_upgrade may not run your function as the superuser'"
 """The error of a call quotes the name."""
 _IS_DISABLED: Final = f"(proconfig[1] = {_CLAUSE} AND proconfig[2] ~ '^flightmode[.]volatility=[isv]$')"
+_MUST_BE_IMMUTABLE: Final = """
+SELECT coalesce(oprcode::oid, refobjid) FROM pg_depend
+LEFT JOIN pg_operator AS o ON (o.tableoid, o.oid) = (refclassid, refobjid)
+WHERE refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) AND (
+  classid = 'pg_class'::regclass OR classid = 'pg_attrdef'::regclass AND objid IN (
+    SELECT d.oid FROM pg_attrdef AS d JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum)
+    WHERE attgenerated <> ''))"""
+"""An index, a partition key or a generated column may use an SQL function that is immutable only once
+it is inlined.  So that one is declared so meanwhile.  A default's function is not: a check may use it
+too, and PostgreSQL would then call it."""
 _DISABLE: Final = f"""
 UPDATE pg_proc AS p SET
   proconfig = ARRAY[{_CLAUSE}, 'flightmode.volatility=' || provolatile::text] || ARRAY(
     SELECT regexp_replace(one, '^(default_tablespace=)', 'flightmode.\\1') FROM unnest(proconfig) AS one),
-  provolatile = CASE WHEN prolang = 14 AND p.oid IN (
-    SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_proc'::regclass
-      AND classid IN ('pg_class'::regclass, 'pg_attrdef'::regclass)) THEN 'i' ELSE provolatile END
+  provolatile = CASE WHEN prolang = 14 AND p.oid IN ({_MUST_BE_IMMUTABLE}) THEN 'i' ELSE provolatile END
 WHERE prolang NOT IN (12, 13) AND proowner NOT IN (SELECT oid FROM pg_roles WHERE rolsuper)
   AND {_IS_DISABLED} IS NOT TRUE
 """
 """12, 13 and 14 are the languages `internal`, `c` and `sql`.  A function's own clause for the same
-setting would replace ours, so it gets another name.  An index, a partition key or a generated column
-may use an SQL function that is immutable only once it is inlined.  So that one is declared so meanwhile."""
+setting would replace ours, so it gets another name."""
 _ENABLE: Final = f"""
 UPDATE pg_proc SET provolatile = right(proconfig[2], 1)::"char", proconfig = nullif(ARRAY(
   SELECT regexp_replace(one, '^flightmode[.](default_tablespace=)', '\\1') FROM unnest(proconfig[3:]) AS one), '{{}}')

@@ -88,12 +88,18 @@ class PgUpgrade:
         return self._run_temporary_server(self._old, "old_server.log", _OLD_SERVER)
 
     async def finish_user_archive(self) -> None:
-        """Let the user's archive_command store what the planned stop did not wait for.  Raises the same."""
-        old = self._old
+        """Let the user's archive_command store what the planned stop did not wait for.  Raises the same.
+
+        Once this has ended, a repetition does nothing: the WAL may disable functions by then.
+        """
+        old, done = self._old, self._space.home / "user-archive-finished"
+        if await run_in_thread(done.exists):
+            return
         mode = await run_as_postgres(old, (str(old.bin_dir / "postgres"), "-C", "archive_mode", f"-D{old.data_dir}"))
         if mode.strip() != "off":
             async with self._run_temporary_server(old, "old_server.log", _ARCHIVING_SERVER):
                 pass  # A server that stops waits for its archiver.
+        await run_in_thread(durable_file_operations.write_durably, old, done, "")
 
     @asynccontextmanager
     async def _run_temporary_server(self, of: PostgresConfig, log: str, more: str) -> AsyncIterator[PostgresConfig]:

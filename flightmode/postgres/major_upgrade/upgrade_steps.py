@@ -161,8 +161,7 @@ class LocalMajorUpgrade:
         end, size = Lsn.parse(notes.checkpoint), int(control["Bytes per WAL segment"])
         identifier = control["Database system identifier"]
         upgraded = StanzaUpgrade(time.time(), old.pg_major, new.pg_major, timeline, int(end), size, identifier)
-        if not is_again:
-            await upgrade.finish_user_archive()
+        await upgrade.finish_user_archive()
         async with upgrade.run_old_server() as served:
             await _shut_out_user_code(served, is_again=is_again)
             with_statistics = await gather_facts.may_keep_statistics(served)
