@@ -5,13 +5,14 @@ from contextlib import suppress
 import psycopg
 import pytest
 
+from flightmode.errors import RequestWrong
 from flightmode.model.replication_origins import TABLE_LOCKS
 from flightmode.parts.staging.postgres.demote_roles_grant_logins import revoke_superuser_access
 from flightmode.parts.staging.postgres.demote_superuser_objects import (
     CREATE_OWNER,
     NOTES,
     demote_objects,
-    drop_untrusted_triggers,
+    stop_unchecked_calls,
 )
 from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
 from flightmode.postgres import replication_origins
@@ -57,6 +58,12 @@ ALTER EXTENSION unaccent ADD FUNCTION helper; ALTER EXTENSION unaccent ADD FUNCT
 CREATE EXTENSION pg_trgm; CREATE EXTENSION citext; CREATE EXTENSION earthdistance CASCADE;
 CREATE TABLE towns (name citext UNIQUE, lat float8); CREATE INDEX ON towns USING gin (small(name) gin_trgm_ops);
 CREATE INDEX ON towns USING gist (ll_to_earth(lat, 0));
+CREATE FUNCTION setting(name) RETURNS text IMMUTABLE STRICT LANGUAGE internal AS 'show_config_by_name';
+CREATE DOMAIN version AS text DEFAULT peek('PG_VERSION'); CREATE TABLE versions (one version);
+CREATE VIEW peeked AS SELECT peek('PG_VERSION'); CREATE FUNCTION wrapped() RETURNS text RETURN peek('PG_VERSION');
+CREATE AGGREGATE peeks(text) (sfunc = textcat, stype = text, finalfunc = peek);
+CREATE TYPE file AS (path text); CREATE FUNCTION size(file) RETURNS int LANGUAGE internal AS 'pg_backend_pid';
+CREATE CAST (file AS int) WITH FUNCTION size;
 CREATE FOREIGN DATA WRAPPER far; CREATE SERVER far FOREIGN DATA WRAPPER far; CREATE FOREIGN TABLE far () SERVER far;
 CREATE ROLE flightmode_definer ROLE ada; GRANT SET ON PARAMETER session_replication_role TO ada;
 CREATE EVENT TRIGGER audit ON ddl_command_start EXECUTE FUNCTION note_ddl(); ALTER EVENT TRIGGER audit ENABLE ALWAYS;
@@ -86,6 +93,11 @@ WAYS = {
         "SELECT to_regrole('pg_monitor') IS NULL",
     ),
     "untrusted language": ("SELECT peek('PG_VERSION') <> ''",),
+    "its domain": ("INSERT INTO versions DEFAULT VALUES RETURNING one <> ''",),
+    "its view": ("SELECT peek <> '' FROM peeked",),
+    "its wrapper": ("SELECT wrapped() <> ''",),
+    "its aggregate": ("SELECT peeks('PG_VERSION') <> ''",),
+    "its cast": ("SELECT ROW('a')::file::int > 0",),
     "false IMMUTABLE": ("SELECT pure('PG_VERSION') <> ''",),
     "extension's function": ("SELECT helper() = 'postgres'",),
     "extension's compiled function": ("SELECT compiled() = 'postgres'",),
@@ -132,11 +144,11 @@ async def test_no_object_lends_the_superusers_rights(machine: Machine) -> None:
         assert [name for name, way in WAYS.items() if not await succeeds(link, *way)] == [], "each works at first"
         await revoke_superuser_access(link)
         await link.execute(CREATE_OWNER.encode())
-        found = await demote_objects(config, "postgres") | await drop_untrusted_triggers(config, "postgres")
+        found = await demote_objects(config, "postgres") | await stop_unchecked_calls(config, "postgres")
         assert {kind: {name for each, name in found if each == kind} for kind in NOTES} == {
             "definer": {"who", "stamp", "refresh", "helper", "compiled", "dblink_connect_u"},
             "event": {"audit"},
-            "untrusted": {"peek", "given", "stamp", "pure"},
+            "untrusted": {"peek", "given", "stamp", "pure", "setting", "size"},
             "trigger": {"stamp"},
         }
         assert [name for name, way in WAYS.items() if await succeeds(link, *way)] == []
@@ -144,3 +156,38 @@ async def test_no_object_lends_the_superusers_rights(machine: Machine) -> None:
         await link.execute(CREATE_OWNER.encode())
         await demote_objects(config, "postgres")
         assert [each for each in HARMLESS if not await succeeds(link, each)] == []
+
+
+CALLERS = """
+SET search_path = public; CREATE ROLE ada;
+CREATE FUNCTION compare(int, int) RETURNS int LANGUAGE internal AS 'btint4cmp';
+CREATE FUNCTION same(int, int) RETURNS bool LANGUAGE internal AS 'int4eq';
+CREATE OPERATOR === (function = same, leftarg = int, rightarg = int);
+CREATE OPERATOR CLASS mine FOR TYPE int USING btree AS OPERATOR 1 <, OPERATOR 3 =, FUNCTION 1 compare(int, int);
+CREATE TYPE word; CREATE FUNCTION word_in(cstring) RETURNS word STRICT LANGUAGE internal AS 'textin';
+CREATE FUNCTION word_out(word) RETURNS cstring STRICT LANGUAGE internal AS 'textout';
+CREATE TYPE word (input = word_in, output = word_out, like = text);
+CREATE FUNCTION lexize(internal, internal, internal, internal) RETURNS internal LANGUAGE internal AS 'dsimple_lexize';
+CREATE TEXT SEARCH TEMPLATE plain (lexize = lexize);
+CREATE FUNCTION advise(internal) RETURNS internal LANGUAGE internal AS 'textlike_support';
+CREATE FUNCTION advised() RETURNS int SUPPORT advise RETURN 1;
+CREATE FUNCTION add(int, int) RETURNS int LANGUAGE internal AS 'int4pl';
+CREATE AGGREGATE total(int) (sfunc = add, stype = int); ALTER EXTENSION plpgsql ADD AGGREGATE total(int);
+CREATE FUNCTION on_ddl() RETURNS event_trigger LANGUAGE c AS 'plpgsql', 'plpgsql_call_handler';
+CREATE EVENT TRIGGER on_ddl ON table_rewrite EXECUTE FUNCTION on_ddl();
+"""
+
+
+async def test_an_object_that_calls_a_revoked_function_without_a_check_is_refused(machine: Machine) -> None:
+    config = (await machine.primary()).config
+    await run_psql_script(config, "postgres", f"{CALLERS} {CREATE_OWNER}")
+    assert {("untrusted", "word_in"), ("event", "on_ddl")} <= await demote_objects(config, "postgres")
+    assert (await run_psql_script(config, "postgres", "SET ROLE ada; SELECT 'runs'::public.word")).strip() == "runs"
+    with pytest.raises(RequestWrong, match="Drop these objects in the scrub file") as refusal:
+        await stop_unchecked_calls(config, "postgres")
+    named = ("===", "mine", "type public.word", "template public.plain", "advised()", "total(integer)")
+    assert [each for each in named if each not in refusal.value.message] == []
+    scrub = """SET search_path = public; ALTER EXTENSION plpgsql ADD FUNCTION add; DROP TYPE word CASCADE;
+    DROP FUNCTION compare, same, lexize, advise CASCADE"""
+    await run_psql_script(config, "postgres", scrub)
+    assert await stop_unchecked_calls(config, "postgres") == set()

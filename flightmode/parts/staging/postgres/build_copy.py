@@ -176,7 +176,7 @@ class StagingCopyBuilder:
         if requests.scrub is not None:
             notes += await self._scrub(requests.scrub, scrub.choose_database(theirs, requests.database))
         for database in await list_databases(config, templates=True):
-            demoted |= await demote_superuser_objects.drop_untrusted_triggers(config, database)
+            demoted |= await demote_superuser_objects.stop_unchecked_calls(config, database)
             last = roles.NO_FILE_FUNCTIONS + remove_production_secrets.OLD_ROWS
             await remove_production_secrets.run_psql_script(config, database, last)
         for kind, told in demote_superuser_objects.NOTES.items():

@@ -7,6 +7,7 @@ ANALYZE, and its triggers in a cascade.  An aggregate may call what its owner ma
 import os
 from typing import Final
 
+from flightmode.errors import RequestWrong
 from flightmode.parts.staging.postgres.demote_roles_grant_logins import MIGHTY
 from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
 from flightmode.postgres.settings import PostgresConfig
@@ -52,7 +53,7 @@ AND NOT (provolatile = 'i' AND {_IS_ALIAS})) AS untrusted"""
 """These act as the server's system user, even if an ordinary role owns them.  Nothing checks an IMMUTABLE."""
 _DEMOTE: Final = rf"""
 UPDATE pg_event_trigger SET evtenabled = 'D'
-WHERE evtenabled <> 'D' AND evtfoid NOT IN (SELECT oid FROM pg_proc WHERE prolang = 13)
+WHERE evtenabled <> 'D' AND evtfoid NOT IN (SELECT oid FROM pg_proc AS p WHERE prolang = 13 AND NOT {_IN_NO_EXTENSION})
 RETURNING 'event:' || encode(namesend(evtname), 'hex');
 SELECT 'definer:' || encode(namesend(proname), 'hex') {_FUNCTIONS} AND prosecdef;
 SELECT format('ALTER ROUTINE %s SECURITY INVOKER', oid::regprocedure)
@@ -84,6 +85,20 @@ SELECT format('DROP TRIGGER %I ON %s', tgname, tgrelid::regclass) FROM pg_trigge
 WHERE tgparentid = 0 AND tgfoid IN (SELECT oid FROM {_UNTRUSTED}) \gexec
 """
 """A trigger needs no right to its function, and the table's owner could enable a disabled one."""
+_UNCHECKED_CALLERS: Final = f"""
+SELECT 'caller:' || encode(textsend(pg_describe_object(classid, objid, 0)), 'hex')
+FROM pg_depend AS d JOIN {_UNTRUSTED} ON (refclassid, refobjid) = ('pg_proc'::regclass, untrusted.oid)
+WHERE CASE classid
+  WHEN 'pg_proc'::regclass THEN
+    objid IN (SELECT oid FROM pg_proc WHERE prosupport = refobjid OR prokind = 'a' AND proowner IN {MIGHTY})
+  WHEN 'pg_type'::regclass THEN objid IN (SELECT oid FROM pg_type WHERE typtype <> 'd')
+  ELSE classid <> ALL ('{{pg_attrdef, pg_cast, pg_class, pg_constraint, pg_event_trigger, pg_policy, pg_rewrite,
+    pg_statistic_ext, pg_trigger}}'::regclass[]) END;
+"""
+"""The objects for which PostgreSQL calls a revoked function without a check of EXECUTE.
+
+Such are types, operators, operator classes and text search parsers.  It lists the harmless kinds, so that an unknown
+one is refused.  Those have expressions, which are checked, or are triggers.  An aggregate is checked as its owner."""
 
 
 async def demote_objects(config: PostgresConfig, database: str) -> set[tuple[str, str]]:
@@ -94,11 +109,19 @@ async def demote_objects(config: PostgresConfig, database: str) -> set[tuple[str
     return _parse_names(await run_psql_script(config, database, _DEMOTE))
 
 
-async def drop_untrusted_triggers(config: PostgresConfig, database: str) -> set[tuple[str, str]]:
+async def stop_unchecked_calls(config: PostgresConfig, database: str) -> set[tuple[str, str]]:
     """Drop the triggers that call a revoked function.  Return them like `demote_objects`.
 
     Call it after the scrub, which may need them to overwrite values that they have derived.
+    Raises RequestWrong if another object still calls one.  To drop that could drop columns too.
     """
+    if callers := _parse_names(await run_psql_script(config, database, _UNCHECKED_CALLERS)):
+        text = (
+            f"in the database {database!r}, any role could run a function in an untrusted language through "
+            f"{', '.join(sorted(repr(name) for _, name in callers))}. "
+            "Drop these objects in the scrub file, or make their functions part of an extension"
+        )
+        raise RequestWrong(text, hint="flightmode staging up --help")
     return _parse_names(await run_psql_script(config, database, _DROP_TRIGGERS))
 
 
