@@ -62,6 +62,16 @@ def record_left_secrets(path: Path, name: str) -> None:
     write_record(left_secrets_record_path(path, name), f"{time.time()}\n")
 
 
+def refuse_name_of_old_disk(path: Path, name: str) -> None:
+    """Raise RequestWrong if a new node of this name would make the API obey an old certificate again."""
+    if (record := left_secrets_record_path(path, name)).exists():
+        text = (
+            f"the old disk of {name} has a certificate with this name, and the API would obey it again: give the new "
+            f"node a different name, or first run `flightmode secrets renew`. If that disk was erased, delete {record}"
+        )
+        raise RequestWrong(text, hint="flightmode node replace --help")
+
+
 def list_left_secrets_records(path: Path) -> list[Path]:
     """Return the records of all machines that have left with secrets which still work."""
     return sorted((path.parent / _ROOM).glob("*.secrets"))

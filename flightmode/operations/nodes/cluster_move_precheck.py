@@ -9,6 +9,7 @@ from flightmode.operations.checks.missing_locales import check_locales
 from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
+from flightmode.operations.local.unfinished_node_replacements import refuse_name_of_old_disk
 from flightmode.operations.nodes.reinstall import check_etcd_version, load_desired_host, probe_nodes
 from flightmode.operations.nodes.replace import issue_node_credentials
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
@@ -30,6 +31,8 @@ async def check_move_target(
     next_exchange(cluster_dir.config.nodes, target.nodes, "")
     taken = {canonical_host(each.host) for each in cluster_dir.config.nodes.values()}
     new = [name for name in target.nodes if name not in cluster_dir.config.nodes]
+    for name in new:
+        refuse_name_of_old_disk(cluster_dir.path, name)
     coming = [name for name in new if canonical_host(target.nodes[name].host) not in taken]
     then = ClusterDir(target, cluster_dir.path)
     for name in coming:

@@ -38,6 +38,7 @@ from flightmode.operations.local.unfinished_node_replacements import (
     mark_replaced,
     old_ca_path,
     record_left_secrets,
+    refuse_name_of_old_disk,
     reinstall_record_path,
     replace_record_path,
     require_nothing_pending,
@@ -148,7 +149,8 @@ class NodeReplacer:
             if record.stem in cluster_dir.config.nodes:
                 await finish_reinstall(cluster_dir, record.stem, self._access, wait_s=self._wait_s, report=self._report)
             else:
-                # Another node replaces it after all.
+                # Another node replaces it after all.  The machine that answers now may have a fresh disk.
+                record_left_secrets(self._path, record.stem)
                 record.unlink()
         gone = self._list_outgoing_nodes(cluster_dir)
         for record in list_replace_records(self._path):
@@ -175,7 +177,9 @@ class NodeReplacer:
         and accept its new host key."""
         login = ssh_login_of(self.cluster_dir)
         forget_host_key(login.known_hosts, self.cluster_dir.config.nodes[name].host, login.port)
+        record_left_secrets(self._path, name)
         await self.finish_pending()
+        warn_of_left_secrets(name, self._report)
 
     def _is_incoming_node(self, name: str) -> bool:
         """Whether it is the incoming node of the unfinished replacement."""
@@ -207,12 +211,8 @@ class NodeReplacer:
         if exchange.name in begun:
             text = f"{exchange.name} is being removed: give the new node a different name"
             raise RequestWrong(text, hint="flightmode node replace --help")
-        if left_secrets_record_path(self._path, exchange.name).exists():
-            text = (
-                f"the old disk of {exchange.name} has a certificate with this name, and the API would obey it "
-                "again: give the new node a different name, or first run `flightmode secrets renew`"
-            )
-            raise RequestWrong(text, hint="flightmode node replace --help")
+        if exchange.name not in cluster_dir.config.nodes:
+            refuse_name_of_old_disk(self._path, exchange.name)
         for name, node in {**before, **cluster_dir.config.nodes}.items():
             if canonical_host(node.host) == canonical_host(exchange.settings.host):
                 text = f"{node.host} is the address of {name}: the new machine needs a different address"

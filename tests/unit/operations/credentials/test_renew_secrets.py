@@ -128,7 +128,9 @@ async def test_a_failure_of_the_backups_or_of_the_check_is_no_success(start: Sta
     toml, world = start()
     old, passphrase = list_own_secrets(toml, world), world.read_secret("ams", "backup-passphrase")
     world.worker_fails = "prepare"
+    record_left_secrets(toml, "earlier")
     (left,) = await renew(toml, world)
+    assert list_left_secrets_records(toml), "the old disk still has the backups' passphrase"
     assert "did not answer" in left.text
     assert (toml.parent / "secrets" / "backup-passphrase").read_text().strip() == passphrase
     world.worker_fails, refusing = "", world.answers["cache"]

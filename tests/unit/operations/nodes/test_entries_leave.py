@@ -101,4 +101,5 @@ async def test_a_move_drops_an_application_machine_only_when_a_new_one_serves(to
     entries.down = set()
     await move(toml, target, world)
     assert world.told[-3:] == ["drain old", "provision ams fra wit new", "undrain old"]
+    assert [each.name for each in toml.parent.glob("leaving/*")] == ["old.secrets"]
     assert read_config_text(toml) == target

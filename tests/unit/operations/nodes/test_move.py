@@ -10,6 +10,7 @@ from flightmode.errors import ConfigInvalid, HostUnfit, RequestWrong, StepFailed
 from flightmode.model.member import NodeKind
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
 from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.operations.local.unfinished_node_replacements import record_left_secrets
 from flightmode.operations.nodes.move_cluster import move_cluster
 from flightmode.pki import CertificateAuthority
 from flightmode.pki.private_files import replace_file_text
@@ -65,6 +66,14 @@ async def test_no_node_is_removed_while_the_application_cannot_reach_its_success
     with pytest.raises(HostUnfit, match=r"web .* can't reach vie .* on 5432/tcp"):
         await move(toml, elsewhere(before), world)
     assert world.told == []
+
+
+async def test_the_name_of_an_old_disk_is_refused_before_the_first_replacement(toml: Path) -> None:
+    before, world = read_config_text(toml), World()
+    record_left_secrets(toml, "ber")
+    with pytest.raises(RequestWrong, match="the old disk of ber"):
+        await move(toml, elsewhere(before), world)
+    assert (world.told, read_config_text(toml)) == ([], before)
 
 
 async def test_a_move_that_was_cut_off_goes_on(toml: Path) -> None:
