@@ -1,19 +1,25 @@
 """Clones and restored servers get their own tablespaces, and share none with live data."""
 
+import asyncio
+import os
 import shutil
+import signal
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from flightmode.backup.restorable_periods import earliest_restore_time
+from flightmode.backup.restore_plan import plan_restore
 from flightmode.errors import MomentUnreachable
 from flightmode.model.backup_archive import BackupKind
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
+from flightmode.parts.staging.postgres.build_copy import StagingCopyBuilder
 from flightmode.postgres.datadir.relocate_tablespaces import read_tablespace_dirs
 from flightmode.postgres.restore.run_superuser_queries import query_catalogs
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.steward.backups.restore_and_replay import Recoverer
 from tests.integration.postgres_server import Machine, Node
 from tests.integration.test_postgres_replication import follows_again
 from tests.integration.test_restore import Scene, scene
@@ -157,10 +163,80 @@ async def test_a_bare_machine_lends_a_new_tablespace_to_one_restore_at_a_time(sc
 
         await second.start_scratch_server(late_s)
         await second.scratch.move_into_data_dir()
-        assert list_files(place) == ["notes"]
         await second.scratch.remove()
+        assert [each.name for each in place.iterdir() if not each.match("PG_*")] == ["notes"]
         (settled,) = read_tablespace_dirs(scene.primary.config.data_dir.with_name("bare")).values()
+        assert settled == place
         assert any(each.stat().st_size for each in settled.glob("PG_*/*/*"))
     finally:
         await first.scratch.remove()
         await second.scratch.remove()
+
+
+async def test_a_staging_copy_leaves_no_rows_in_a_directory_of_a_bare_machine(scene: Scene) -> None:
+    place, _, late_s = await fill_and_drop_space(scene)
+    config = scene.primary.config
+    bare = replace(config, data_dir=config.data_dir.with_name("bare"))
+    copy = StagingCopyBuilder(bare, bare.data_dir.with_name("staging"), bare.user)
+    copy.prepare_directory()
+    try:
+        with pytest.raises(MomentUnreachable, match="brief is newer than the last backup"):
+            await replace(scene.restoring, scratch=copy.scratch).start_scratch_server(late_s)
+    finally:
+        copy.remove()
+    assert list_files(place) == []
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root has more rights than PostgreSQL's user")
+async def test_root_claims_and_empties_no_directory_that_postgres_cannot_change(scene: Scene) -> None:
+    place, _, late_s = await fill_and_drop_space(scene)
+    os.chown(place, 0, 0)
+    restoring = restore_on_bare_machine(scene, "one")
+    room = restoring.scratch.room
+    try:
+        with pytest.raises(MomentUnreachable, match="brief is newer than the last backup"):
+            await restoring.start_scratch_server(late_s)
+        assert list_files(place) == []
+        await restoring.scratch.reset_directories()
+        (place / "PG_other").mkdir()
+        (place / "flightmode.restoring").symlink_to(room)
+        (room / "flightmode.restoring-0").symlink_to(place)
+        with pytest.raises(PermissionError):
+            await restoring.scratch.remove()
+        assert (place / "PG_other").exists()
+    finally:
+        (place / "flightmode.restoring").unlink(missing_ok=True)
+        await restoring.scratch.remove()
+
+
+async def test_a_tablespace_that_was_made_while_a_backup_waited_to_begin_is_restored(scene: Scene) -> None:
+    """Its record is in the backup's first segment, before the checkpoint at which the replay begins."""
+    primary, restoring = scene.primary, scene.restoring
+    assert isinstance(restoring.archive, PgBackRest)
+    ((checkpointer,),) = await primary.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+    waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'CheckpointStart'"
+    os.kill(checkpointer, signal.SIGSTOP)
+    try:
+        backup = asyncio.create_task(restoring.archive.back_up(BackupKind.INCREMENTAL))
+        await until(lambda: primary.sql(waiting), "the backup to wait for its checkpoint")
+        await space(primary, "fast")
+        await primary.sql("CREATE TABLE orders TABLESPACE fast AS SELECT generate_series(1, 100) AS id")
+    finally:
+        os.kill(checkpointer, signal.SIGCONT)
+    await backup
+    first_s = earliest_restore_time((await restoring.archive.read_contents()).usable_backups[-1])
+    await until(scene.now_s, "the backup's last second to end", holds=lambda x: x >= first_s)
+    moment_s = await scene.now_s()
+    await primary.sql("DELETE FROM orders")
+    await restoring.start_scratch_server(moment_s)
+    assert await count_restored_orders(restoring) == 100
+
+
+async def test_a_restore_of_the_newest_moment_names_the_tablespace_that_ends_it(scene: Scene) -> None:
+    place, _, late_s = await fill_and_drop_space(scene)
+    with pytest.raises(MomentUnreachable):
+        await scene.restoring.start_scratch_server(late_s)
+    recoverer = Recoverer(scene.restoring.archive, scene.restoring.scratch, lambda _: None)
+    with pytest.raises(MomentUnreachable, match="brief is newer than the last backup"):
+        await recoverer.recover(plan_restore(await scene.restoring.read_backup_catalog(), None))
+    assert list_files(place) == []

@@ -14,6 +14,7 @@ from typing import Final
 
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
+from flightmode.process.drop_root_file_rights import limit_thread_to_user
 
 _LINKS: Final = "pg_tblspc"
 _VERSIONS: Final = "PG_*"
@@ -68,13 +69,15 @@ def _list_claims(room: Path) -> set[Path]:
     return {each for each in places if os.path.realpath(each / _CLAIM) == os.path.realpath(room)}
 
 
-def release_tablespace_dirs(data_dir: Path, room: Path) -> None:
+def release_tablespace_dirs(config: PostgresConfig, room: Path) -> None:
     """End the claims of a stopped restore.  Delete its files there, unless they have become the node's data."""
-    for place in _list_claims(room):
-        if str(place) not in _list_used_dirs(data_dir):
-            for each in place.glob(_VERSIONS):
-                shutil.rmtree(each)
-        (place / _CLAIM).unlink()
+    # PostgreSQL's user can change the links.
+    with limit_thread_to_user(config.uid, config.gid, reads_all=True):
+        for place in _list_claims(room):
+            if str(place) not in _list_used_dirs(config.data_dir):
+                for each in place.glob(_VERSIONS):
+                    shutil.rmtree(each)
+            (place / _CLAIM).unlink()
 
 
 def _list_used_dirs(data_dir: Path) -> set[str]:
@@ -86,22 +89,21 @@ def _list_used_dirs(data_dir: Path) -> set[str]:
 def move_restored_tablespaces(config: PostgresConfig, restored: Path, data_dir: Path) -> None:
     """Move the tablespaces of a stopped, restored server to their final place beside `data_dir`.
 
-    A claimed directory may hold other files, which stay.  On another disk, the tablespace stays too.
+    A tablespace in a claimed directory stays there.  That may be another mount, even of the same disk.
     """
     for number, place in read_tablespace_dirs(restored).items():
-        if place.stat().st_dev != restored.stat().st_dev:
+        if not place.resolve().is_relative_to(restored.parent.resolve()):
             continue
         home = data_dir.with_name(f"{data_dir.name}.spaces") / number
-        settled = home / f"flightmode-{secrets.token_hex(8)}"
-        for each in (home.parent, home, settled):
+        for each in (home.parent, home):
             each.mkdir(mode=0o700, exist_ok=True)
             durable_file_operations.chown_to_postgres(config, each)
-        for each in list(place.glob(_VERSIONS)):
-            each.rename(settled / each.name)
+        settled = home / f"flightmode-{secrets.token_hex(8)}"
         link = restored / _LINKS / number
+        place.rename(settled)
         link.unlink()
         link.symlink_to(settled)
-        for each in (settled, home, link.parent):
+        for each in (home, link.parent):
             durable_file_operations.sync_directory(each)
 
 

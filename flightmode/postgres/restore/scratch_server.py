@@ -10,7 +10,6 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -45,7 +44,7 @@ from flightmode.postgres.system import durable_file_operations, postmaster
 from flightmode.postgres.system.bin_dir import expected_bin_dir, find_bin_dir
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWritePosition
-from flightmode.postgres.wal.tablespace_records import TablespaceGate
+from flightmode.postgres.wal.tablespace_records import TablespaceGate, read_replay_start
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.process.file_lock import try_lock_file
 from flightmode.process.symlink_safe_path import GuardedPath
@@ -71,9 +70,14 @@ _NO_CHECKSUMS: Final = "SELECT data_page_checksum_version = 0 FROM pg_control_in
 class ScratchServer:
     """The restored data below `room`, and their server."""
 
-    def __init__(self, config: PostgresConfig, room: Path, least_free: float = _LEAST_FREE) -> None:
-        """`config` is that of this node's own server, whose programs and system user are reused."""
-        self._own, self._least_free = config, least_free
+    def __init__(
+        self, config: PostgresConfig, room: Path, least_free: float = _LEAST_FREE, *, stays_in_room: bool = False
+    ) -> None:
+        """`config` is that of this node's own server, whose programs and system user are reused.
+
+        With `stays_in_room`, it claims no tablespace directory, even on a node without data.
+        """
+        self._own, self._least_free, self._stays_in_room = config, least_free, stays_in_room
         room = GuardedPath(room)
         self.room: Path = room
         self.data_dir = room / "data"
@@ -154,7 +158,7 @@ class ScratchServer:
         """
         await asyncio.to_thread(lambda: self._use_major_version(read_major_version(self.data_dir)))
         await asyncio.to_thread(self._remove_restore_settings)
-        gate = TablespaceGate(partial(relocate_tablespaces.claim_tablespace_dir, self._own.data_dir, self.room))
+        gate = TablespaceGate(self._claim_tablespace_dir, await asyncio.to_thread(read_replay_start, self.data_dir))
         spool = WalSpool(self._config, self.spool, gate)
         try:
             await spool.serve_until_recovered(serve, self._start_with_settings(replay.recovery_settings(target)))
@@ -171,6 +175,11 @@ class ScratchServer:
         stop = (await self.read_wal_position()).history.ancestors[-1].end
         dropped = tuple(name for (name,) in await query_catalogs(self._config, "template1", _HALF_DROPPED))
         return RecoveryOutcome(spool.reached_lsn(stop), replay.last_commit_wall_s(await self._read_log()), dropped)
+
+    def _claim_tablespace_dir(self, place: Path) -> bool:
+        if self._stays_in_room:
+            return False
+        return relocate_tablespaces.claim_tablespace_dir(self._own.data_dir, self.room, place)
 
     async def read_commits(self, segment: Path) -> list[WalCommit]:
         """Return the commits and rollbacks in a fetched segment, and delete it."""
@@ -359,7 +368,7 @@ class ScratchServer:
         durable_file_operations.remove(durable_file_operations.unfinished_marker_path(self._own.data_dir))
         self.data_dir.rename(self._own.data_dir)
         durable_file_operations.sync_directory(self._own.data_dir.parent)
-        relocate_tablespaces.release_tablespace_dirs(self._own.data_dir, self.room)
+        relocate_tablespaces.release_tablespace_dirs(self._own, self.room)
 
     async def remove(self) -> None:
         """Stop it, and delete the restored data.  May be repeated."""
@@ -372,7 +381,7 @@ class ScratchServer:
             self.data_dir.rename(self.room / f"{self.data_dir.name}.removed-{time.time_ns()}")
         for each in self.room.glob(f"{self.data_dir.name}*"):
             postmaster.kill_all_processes(each)
-        relocate_tablespaces.release_tablespace_dirs(self._own.data_dir, self.room)
+        relocate_tablespaces.release_tablespace_dirs(self._own, self.room)
         shutil.rmtree(self.room, ignore_errors=True)
 
 

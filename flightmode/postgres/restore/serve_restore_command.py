@@ -16,6 +16,7 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.wal.spanning_record import WalTail, find_wal_tail
 from flightmode.postgres.wal.tablespace_records import TablespaceGate
+from flightmode.process.drop_root_file_rights import limit_thread_to_user
 
 COMMAND: Final = "echo %f >../wal/asks && read ready <../wal/answers && mv ../wal/next %p 2>&-"
 """Runs in the data directory.  It fails if no file is handed over, which means "not stored"."""
@@ -69,7 +70,9 @@ class WalSpool:
             durable_file_operations.write_durably(self._config, place, found)
         elif found is not None:
             self._tail = find_wal_tail(found, self._tail)
-            self._gate.cut_segment(found)
+            # PostgreSQL's user can put a link there, and the WAL can name any directory.
+            with limit_thread_to_user(self._config.uid, self._config.gid):
+                self._gate.cut_segment(found)
             found.rename(place)
 
     def reached_lsn(self, stop: Lsn) -> Lsn:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.lsn import WAL_PAGE_BYTES
+from flightmode.model.lsn import NOWHERE, WAL_PAGE_BYTES, Lsn
 from flightmode.postgres.wal.spanning_record import PAGE_HEADER, page_header_bytes
 
 _CREATE: Final = re.compile(rb"\x05(?<=\0\x05)\0\0.{4}(?:\xff.|\xfe.{4}).{4}(/[^\0]{0,1024})\0", re.DOTALL)
@@ -21,13 +21,23 @@ _MANAGER_AT: Final = 17
 _LONGEST: Final = 1100
 _LENGTH: Final = struct.Struct("=I")
 _ALIGNED: Final = 8
+_START: Final = re.compile(rb"^START WAL LOCATION: (\S+)", re.MULTILINE)
+
+
+def read_replay_start(data_dir: Path) -> Lsn:
+    """Return the LSN at which a restored backup's replay begins.  The first recovery renames the label."""
+    for label in (data_dir / "backup_label", data_dir / "backup_label.old"):
+        if label.exists() and (found := _START.search(label.read_bytes())):
+            return Lsn.parse(found[1].decode())
+    return NOWHERE
 
 
 class TablespaceGate:
     """Lets one recovery see only the tablespaces whose directories `claim` gets for it."""
 
-    def __init__(self, claim: Callable[[Path], bool]) -> None:
-        self._claim = claim
+    def __init__(self, claim: Callable[[Path], bool], start: Lsn = NOWHERE) -> None:
+        """A record before `start` is never replayed: the backup has its tablespace."""
+        self._claim, self._start = claim, start
         self._page_before: dict[int, bytes] = {}
         """The page before the last segment and the next, by their addresses.  A server may ask twice."""
         self.refused: Path | None = None
@@ -42,8 +52,11 @@ class TablespaceGate:
             file.seek(0)
             for begin in range(0, size, WAL_PAGE_BYTES):
                 page = file.read(WAL_PAGE_BYTES)
+                if PAGE_HEADER.unpack_from(page)[3] != address + begin:
+                    # PostgreSQL reads no further.  The rest is zeros, or left over in a recycled file.
+                    return
                 for offset, place in _find_created_tablespaces(before, page):
-                    if not self._claim(place):
+                    if address + begin + offset >= self._start and not self._claim(place):
                         self.refused = self.refused or place
                         file.truncate(max(begin + offset, 0))
                         file.truncate(size)
@@ -54,7 +67,9 @@ class TablespaceGate:
 
 def _find_created_tablespaces(before: bytes, page: bytes) -> Iterator[tuple[int, Path]]:
     """Yield the offset and the directory of each such record that ends in `page`.  Negative: it begins in `before`."""
-    carried, header = before[-_LONGEST:], page_header_bytes(page)
+    # After a crash, a page can begin with a new record although the one before it is unfinished.
+    is_continued = PAGE_HEADER.unpack_from(page)[4] > 0
+    carried, header = before[-_LONGEST:] if is_continued else b"", page_header_bytes(page)
     for match in _CREATE.finditer(carried + page[header:]):
         start = match.start() - _MANAGER_AT - len(carried)
         if start >= 0 and _is_record_start(page, header + start):

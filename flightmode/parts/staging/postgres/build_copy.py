@@ -84,7 +84,7 @@ class StagingCopyBuilder:
         """`config` is that of this node's own server.  `user` is the copy's system user."""
         self._own, self.room, self.user = config, room, user
         self.home = room / HOME
-        self.scratch = ScratchServer(config, self.home)
+        self.scratch = ScratchServer(config, self.home, stays_in_room=True)
 
     @property
     def _restored_config(self) -> PostgresConfig:

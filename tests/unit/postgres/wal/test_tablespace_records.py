@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.postgres.wal.tablespace_records import TablespaceGate
+from flightmode.model.lsn import Lsn
+from flightmode.postgres.wal.tablespace_records import TablespaceGate, read_replay_start
 
 PAGE = 8192
 SIZE = 2 * PAGE
@@ -55,3 +56,28 @@ def test_the_segment_that_completes_a_refused_record_is_erased_each_time(tmp_pat
 def test_a_row_that_looks_like_the_record_is_left_alone(tmp_path: Path) -> None:
     first, _ = build_segments(build_heap_record(400, CREATE))
     assert pass_segment(TablespaceGate(lambda _: False), tmp_path, first) == first
+
+
+@pytest.mark.parametrize("label", ["backup_label", "backup_label.old"])
+@pytest.mark.parametrize(("start", "is_refused"), [(400, True), (408, False)])
+def test_only_a_record_from_the_start_of_the_backup_on_is_refused(
+    tmp_path: Path, label: str, start: int, *, is_refused: bool
+) -> None:
+    first, _ = build_segments(build_heap_record(360), CREATE)
+    (tmp_path / label).write_text(f"START WAL LOCATION: {Lsn(SIZE + start)} (file 000000010000000000000001)\n")
+    gate = TablespaceGate(lambda _: False, read_replay_start(tmp_path))
+    assert (pass_segment(gate, tmp_path, first) != first) is is_refused
+
+
+def test_an_old_page_of_a_recycled_file_is_left_alone(tmp_path: Path) -> None:
+    first, _ = build_segments(build_heap_record(PAGE - 40), CREATE)
+    recycled = bytearray(first)
+    struct.pack_into("=Q", recycled, PAGE + 8, PAGE)
+    assert pass_segment(TablespaceGate(lambda _: False), tmp_path, bytes(recycled)) == recycled
+
+
+def test_a_record_that_a_crash_left_unfinished_is_left_alone(tmp_path: Path) -> None:
+    first, _ = build_segments(build_heap_record(PAGE - 72), CREATE)
+    after_crash, _ = build_segments(build_heap_record(PAGE - 40), build_heap_record(48))
+    wal = first[:PAGE] + after_crash[PAGE:]
+    assert pass_segment(TablespaceGate(lambda _: False), tmp_path, wal) == wal
