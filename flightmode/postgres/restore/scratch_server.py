@@ -158,7 +158,8 @@ class ScratchServer:
         """
         await asyncio.to_thread(lambda: self._use_major_version(read_major_version(self.data_dir)))
         await asyncio.to_thread(self._remove_restore_settings)
-        gate = TablespaceGate(self._claim_tablespace_dir, await asyncio.to_thread(read_replay_start, self.data_dir))
+        start = await asyncio.to_thread(read_replay_start, self.data_dir)
+        gate = TablespaceGate(self._claim_tablespace_dir, start, self.data_dir / "pg_wal")
         spool = WalSpool(self._config, self.spool, gate)
         try:
             await spool.serve_until_recovered(serve, self._start_with_settings(replay.recovery_settings(target)))

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
+from flightmode.model.backup_archive import WalSegment
 from flightmode.model.lsn import NOWHERE, WAL_PAGE_BYTES, Lsn
 from flightmode.postgres.wal.spanning_record import PAGE_HEADER, page_header_bytes
 
@@ -35,9 +36,9 @@ def read_replay_start(data_dir: Path) -> Lsn:
 class TablespaceGate:
     """Lets one recovery see only the tablespaces whose directories `claim` gets for it."""
 
-    def __init__(self, claim: Callable[[Path], bool], start: Lsn = NOWHERE) -> None:
+    def __init__(self, claim: Callable[[Path], bool], start: Lsn = NOWHERE, pg_wal: Path | None = None) -> None:
         """A record before `start` is never replayed: the backup has its tablespace."""
-        self._claim, self._start = claim, start
+        self._claim, self._start, self._pg_wal = claim, start, pg_wal
         self._page_before: dict[int, bytes] = {}
         """The page before the last segment and the next, by their addresses.  A server may ask twice."""
         self.refused: Path | None = None
@@ -47,7 +48,7 @@ class TablespaceGate:
         """Erase a fetched segment from the first refused record on.  Segments must come in the order of replay."""
         with segment.open("r+b") as file:
             address, size = PAGE_HEADER.unpack(file.read(PAGE_HEADER.size))[3], file.seek(0, os.SEEK_END)
-            before = self._page_before.get(address, b"")
+            before = self._page_before.get(address) or self._read_kept_page(address, size)
             self._page_before = {address: before}
             file.seek(0)
             for begin in range(0, size, WAL_PAGE_BYTES):
@@ -63,6 +64,12 @@ class TablespaceGate:
                         return
                 before = page
             self._page_before[address + size] = before
+
+    def _read_kept_page(self, address: int, size: int) -> bytes:
+        """Return the page before a segment from pg_wal.  After a failed fetch, the server uses its earlier copy."""
+        number = WalSegment(0, address // size - 1).file_name(size)[8:]
+        kept = sorted(self._pg_wal.glob(f"????????{number}")) if self._pg_wal else []
+        return kept[-1].read_bytes()[-WAL_PAGE_BYTES:] if kept else b""
 
 
 def _find_created_tablespaces(before: bytes, page: bytes) -> Iterator[tuple[int, Path]]:

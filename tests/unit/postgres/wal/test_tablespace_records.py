@@ -53,6 +53,12 @@ def test_the_segment_that_completes_a_refused_record_is_erased_each_time(tmp_pat
     assert [pass_segment(gate, tmp_path, second) for _ in range(2)] == [bytes(SIZE)] * 2
 
 
+def test_a_record_that_begins_in_the_servers_own_copy_is_refused_too(tmp_path: Path) -> None:
+    first, second = build_segments(build_heap_record(SIZE - 96), CREATE)
+    (tmp_path / "000000020000000000000001").write_bytes(first)
+    assert pass_segment(TablespaceGate(lambda _: False, pg_wal=tmp_path), tmp_path, second) == bytes(SIZE)
+
+
 def test_a_row_that_looks_like_the_record_is_left_alone(tmp_path: Path) -> None:
     first, _ = build_segments(build_heap_record(400, CREATE))
     assert pass_segment(TablespaceGate(lambda _: False), tmp_path, first) == first
