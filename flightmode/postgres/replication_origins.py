@@ -41,9 +41,9 @@ SELECT pg_replication_origin_create(name) FROM unnest(%s::text[]) AS name
 WHERE pg_replication_origin_oid(name) IS NULL
 """
 _USABLE: Final = """
-SELECT oid, (SELECT count(*) = 5 FROM pg_proc WHERE pronamespace = 'pg_catalog'::regnamespace
+SELECT oid, (SELECT count(*) = 6 FROM pg_proc WHERE pronamespace = 'pg_catalog'::regnamespace
   AND proname IN ('flightmode_take_origin', 'flightmode_set_token', 'flightmode_leave_origin',
-    'flightmode_mark_table_lock', 'flightmode_find_table_lock')
+    'flightmode_mark_table_lock', 'flightmode_find_table_lock', 'flightmode_trusts_origin')
   AND proacl IS NULL AND prosecdef
   AND (proname <> 'flightmode_take_origin' OR strpos(prosrc, 'session_user') > 0))
 FROM pg_database WHERE datname = current_database()
@@ -66,28 +66,27 @@ Our origins are at 0/1, or above `_OWNED`.  A subscriber's has no position befor
 _MARK: Final = f"coalesce(pg_replication_origin_progress('{TABLE_LOCKS}', false) - '0/0', 0)"
 _REST_MINUTES: Final = 65
 """Longer than the highest `proxy.hold_for_s`, after which no proxy looks for a token."""
+_ROLE: Final = "(SELECT oid::int8 FROM pg_authid WHERE rolname = session_user)"
+_STATES: Final = (
+    f"pg_replication_origin, greatest(pg_replication_origin_progress(roname, false) - '{_OWNED}', 0) AS state"
+)
 _TAKE: Final = f"""
 CREATE OR REPLACE FUNCTION pg_catalog.flightmode_take_origin() RETURNS oid {_AS_OWNER}
 SET lock_timeout = '1s' AS $$
 DECLARE
-  own numeric := (SELECT oid::int8 FROM pg_authid WHERE rolname = session_user);
+  own numeric := {_ROLE};
   this_minute numeric := floor(extract(epoch FROM clock_timestamp()) / 60);
-  waits bool := current_setting('synchronous_standby_names') <> '';
-  one record; taken oid; is_claim bool;
+  one record; taken oid;
 BEGIN
   IF current_setting('wal_level') = 'logical' OR pg_replication_origin_session_is_setup() THEN RETURN NULL; END IF;
   BEGIN
     LOCK pg_replication_origin IN SHARE UPDATE EXCLUSIVE MODE;
-    FOR one IN SELECT roident, roname, state, div(state, {1 << 32}) AS rests_since
-      FROM pg_replication_origin, greatest(pg_replication_origin_progress(roname, false) - '{_OWNED}', 0) AS state
+    FOR one IN SELECT roident, roname, state, div(state, {1 << 32}) AS rests_since FROM {_STATES}
       WHERE roname ~ '^flightmode_[0-9]+$' AND roname <> '{TABLE_LOCKS}'
       ORDER BY state <> own, state % {1 << 32} <> own, state <> 0, state < {1 << 32}, state, roident
     LOOP BEGIN
-      is_claim := one.state <> own;
-      EXIT WHEN is_claim AND waits
-        AND NOT EXISTS (SELECT FROM pg_stat_get_wal_senders() WHERE sync_state IN ('sync', 'quorum'));
       IF one.state % {1 << 32} IN (0, own) OR one.rests_since BETWEEN 1 AND this_minute - {_REST_MINUTES} THEN
-        IF is_claim THEN PERFORM pg_replication_origin_advance(one.roname, '{_OWNED}'::pg_lsn + own); END IF;
+        IF one.state <> own THEN PERFORM pg_replication_origin_advance(one.roname, '{_OWNED}'::pg_lsn + own); END IF;
         PERFORM pg_replication_origin_session_setup(one.roname);
         taken := one.roident;
         EXIT;
@@ -99,18 +98,19 @@ BEGIN
     RAISE 'The origin outlasts this error, and the lock does not.';
   EXCEPTION WHEN OTHERS THEN IF taken IS NULL THEN RETURN NULL; END IF;
   END;
-  PERFORM pg_replication_origin_xact_setup('0/1', date_trunc('second', now()) + interval '1 microsecond');
-  IF is_claim AND waits THEN
-    PERFORM pg_current_xact_id();
-    PERFORM set_config('synchronous_commit', 'on', true)
-      WHERE current_setting('synchronous_commit') IN ('off', 'local');
-  END IF;
+  PERFORM pg_replication_origin_xact_setup('0/1', now());
   RETURN taken;
+END $$;
+CREATE OR REPLACE FUNCTION pg_catalog.flightmode_trusts_origin(oid) RETURNS bool STRICT {_AS_OWNER} AS $$
+BEGIN
+  RETURN NOT EXISTS (SELECT FROM {_STATES}
+    WHERE roident = $1 AND state % {1 << 32} NOT IN (0, {_ROLE}));
 END $$;"""
 """An origin belongs to one role.  Another role could give its own commit the token of a lost one.
 
-The origin's position holds the role's OID, so a standby knows it too.  The transaction that claims an origin gets
-an ID, which makes its commit wait for the standby.  Its time is odd, and so no token.
+The origin's position holds the role's OID.  A claim is in the WAL before each commit under it, so a server that
+has the commit knows who made it.  A failover may lose a claim, and another role may then get the origin.  So the
+proxy believes a commit's time only if `flightmode_trusts_origin` finds no other owner.
 
 A role that finds no origin writes the minute into the upper half of the others' free origins.  It may claim
 one that its owner has not taken for `_REST_MINUTES` since.

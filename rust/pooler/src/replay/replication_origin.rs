@@ -33,7 +33,9 @@ const TAKE: &str = "DO $$ BEGIN
         AND NOT (ALLOWS_SLOTS)
     THEN PERFORM set_config('flightmode.origin', concat(flightmode_take_origin()), true); END IF;
 END $$";
+/// `TAKE` may wait a moment for a lock. A role's short timeout would then fail the login.
 const BEFORE_TAKE: &str = "SELECT \
+    pg_catalog.set_config('statement_timeout', '0', true), \
     pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true), \
     pg_catalog.set_config('role', 'none', true), \
     pg_catalog.set_config('flightmode.origin', '', true)";

@@ -2,7 +2,8 @@
 //!
 //! Only transaction IDs decide that, because no two clocks agree. But a crash loses the last IDs,
 //! and the new primary gives them out again. So an ID counts only up to a *witness*: a commit that
-//! the lost server had shown, and that the new primary has too.
+//! the lost server had shown, and that the new primary has too. Another role could repeat a lost
+//! commit's ID and time, so a commit under its origin is no witness.
 
 use std::collections::VecDeque;
 
@@ -60,12 +61,13 @@ impl SeenCommits {
 }
 
 /// The query for the highest ID among the witnesses that a server has. It gives NULL for none.
-pub fn build_last_xid_query(witnesses: &[SeenCommit]) -> String {
+/// `is_trusted` is a condition on the commit's `roident`.
+pub fn build_last_xid_query(witnesses: &[SeenCommit], is_trusted: &str) -> String {
     let write = |one: &SeenCommit| format!(", ({}, {})", one.xid, format_timestamp("timestamptz", one.micros));
     let rows = witnesses.iter().map(write).collect::<Vec<_>>().concat();
     format!(
-        "SELECT max(x) FROM (VALUES (3::int8, NULL::timestamptz){rows}) AS witnesses (x, at) \
-         WHERE pg_xact_commit_timestamp(xid(x::text::xid8)) = at"
+        "SELECT max(x) FROM (VALUES (3::int8, NULL::timestamptz){rows}) AS witnesses (x, at), \
+         pg_xact_commit_timestamp_origin(xid(x::text::xid8)) AS c WHERE c.timestamp = at AND {is_trusted}"
     )
 }
 

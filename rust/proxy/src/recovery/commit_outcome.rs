@@ -6,7 +6,7 @@ use std::time::Duration;
 use flightmode_pooler::replay::commit::CommitToken;
 use flightmode_pooler::replay::format_timestamp;
 
-use crate::server::{ServerConn, AS_LOGIN};
+use crate::server::{replication_origin, ServerConn, AS_LOGIN};
 
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -33,14 +33,14 @@ pub async fn wait_for_backend_exit(server: &mut ServerConn, pid: u32, started: i
 /// Searches the commit records from transaction ID `floor` on for the token. Call
 /// `wait_for_backend_exit` first.
 ///
-/// `None` if the server can't tell: a commit has no time, has the token under another origin, or
-/// has its blurred form. The status is read before the time, because a commit sets them in the
-/// other order.
+/// `None` if the server can't tell: a commit has no time, has the token under another origin or
+/// under one that another role owns now, or has its blurred form. The status is read before the
+/// time, because a commit sets them in the other order.
 pub async fn has_committed(server: &mut ServerConn, of: CommitToken, floor: u64) -> io::Result<Option<bool>> {
     let [token, blurred] = [of.micros, of.inexact_time()].map(|micros| format_timestamp("timestamptz", micros));
-    let origin = of.origin;
+    let (origin, is_trusted) = (of.origin, replication_origin::find_trust_condition(server).await?);
     let sql = format!(
-        "SELECT bool_or(c.timestamp = {token} AND roident = {origin}), \
+        "SELECT bool_or(c.timestamp = {token} AND roident = {origin} AND {is_trusted}), \
          bool_or(c.timestamp IS NULL OR (c.timestamp = {token} AND roident <> 0) \
          OR (c.timestamp = {blurred} AND roident <> 0)) \
          FROM (SELECT x FROM (SELECT generate_series({floor}::int8, \

@@ -5,7 +5,7 @@ use std::io;
 use flightmode_pooler::replay::xid_horizon::{build_last_xid_query, XidBounds};
 
 use super::InterruptedUnit;
-use crate::server::ServerConn;
+use crate::server::{replication_origin, ServerConn};
 
 /// `None` if nothing is proven, or if the proxies can set no marks on this server.
 pub async fn find_bounds(server: &mut ServerConn, unit: &InterruptedUnit) -> io::Result<Option<XidBounds>> {
@@ -20,7 +20,8 @@ pub async fn find_bounds(server: &mut ServerConn, unit: &InterruptedUnit) -> io:
     } else {
         let mut witnesses = unit.witnesses.clone();
         witnesses.extend([first, last].iter().filter_map(|one| one.last_commit));
-        let answer = (server.query_as_login_user(&build_last_xid_query(&witnesses))).await?;
+        let is_trusted = replication_origin::find_trust_condition(server).await?;
+        let answer = (server.query_as_login_user(&build_last_xid_query(&witnesses, is_trusted))).await?;
         let highest = answer.last_row().and_then(|[xid]| xid.parse::<u64>().ok());
         // A server that has just started shows no last commit. It may be lost next.
         let own = (server.recorder.as_mut()).and_then(|new| new.backend.horizon.as_mut());

@@ -44,6 +44,16 @@ pub async fn identify_server(server: &mut ServerConn, life: u64, takes: bool, no
     }
 }
 
+/// Returns the SQL condition that no other role can have chosen the time of a commit under the
+/// origin `roident`. The functions of an older release know no owners.
+pub async fn find_trust_condition(server: &mut ServerConn) -> io::Result<&'static str> {
+    let is_older = "SELECT to_regproc('pg_catalog.flightmode_trusts_origin') IS NULL";
+    Ok(match server.query_as_login_user(is_older).await?.last_row() {
+        Some([is_older]) if is_older == "t" => "true",
+        _ => "pg_catalog.flightmode_trusts_origin(roident)",
+    })
+}
+
 /// Takes an origin for a primary that has none, and waits for the result.
 pub async fn acquire_origin(server: &mut ServerConn, now_s: f64) -> io::Result<()> {
     let lacks = |backend: BackendInfo| backend.process.is_some() && backend.origin.is_err();

@@ -235,6 +235,33 @@ def test_a_second_holder_with_the_lost_id_is_noticed(major: str) -> None:
 
 
 @slow
+def test_another_role_cannot_hide_a_second_holder_by_repeating_its_lost_commit(major: str) -> None:
+    """The same ID with the same time on both servers would prove that no lower ID was given out again."""
+
+    def commit_as_other() -> object:
+        with rig.server.connect(user="other") as direct:
+            direct.execute("SELECT flightmode_take_origin()")
+            direct.execute("SELECT flightmode_set_token('0/1', '2020-01-01'), pg_current_xact_id()")
+            return direct.execute("SELECT xid, timestamp FROM pg_last_committed_xact()").fetchall()
+
+    with start_pair(major) as rig, rig.wire() as wire, rig.wire() as onlooker:
+        standby = rig.servers[1]
+        rig.replicate(standby)
+        standby.promote()
+        until_blocking(lambda: not standby.in_recovery, "the standby is promoted")
+        say(wire, "BEGIN", TOUCH)
+        lost = commit_as_other()
+        say(onlooker, "BEGIN", ORDER, "ROLLBACK")
+        rig.proxy.no_primary()
+        rig.server.kill()
+        rig.server = standby
+        rig.create("BEGIN", TOUCH, "ROLLBACK")
+        assert commit_as_other() == lost
+        rig.proxy.primary(standby.name)
+        assert say(wire, "COMMIT") == REFUSED
+
+
+@slow
 def test_vacuum_on_the_new_primary_hides_no_second_holder(major: str) -> None:
     with start_pair(major) as rig, rig.wire() as wire, rig.wire() as other:
         say(wire, "BEGIN", TOUCH)

@@ -6,7 +6,7 @@ from postgres_servers import Server
 
 from flightmode.postgres.replication_origins import FUNCTIONS
 from tests.integration.proxy.replay.link import Loss
-from tests.integration.proxy.replay.rig import COMMITTED, ORDER, RETRY, Rig, cluster, first, say
+from tests.integration.proxy.replay.rig import COMMITTED, INSERTED, ORDER, RETRY, Rig, cluster, say
 from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
@@ -25,9 +25,10 @@ def can_take(server: Server, role: str) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("major", ["15", "18"])
-def test_another_role_cannot_forge_the_token_of_a_lost_commit(major: str) -> None:
+@pytest.mark.parametrize("is_claim_lost", [False, True])
+def test_another_role_cannot_forge_the_token_of_a_lost_commit(major: str, is_claim_lost: bool) -> None:
     """Every role sees the token on the old primary. The client would be told COMMIT, without its row."""
-    with cluster(major, "fra") as rig, rig.wire() as wire:
+    with cluster(major, "fra") as rig:
         old, new = rig.servers
 
         def fail_over_and_forge() -> None:
@@ -40,16 +41,20 @@ def test_another_role_cannot_forge_the_token_of_a_lost_commit(major: str) -> Non
             new.sql(f"SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roident <> {origin}")
             with new.connect(user="other") as direct:
                 has_origin = direct.execute(TAKE).fetchall() == [(origin,)]
-                for _ in range(5 if has_origin else 0):
+                for _ in range(20 if has_origin else 0):
                     direct.execute("SELECT flightmode_set_token('0/1', %s), pg_current_xact_id()", (token,))
             rig.proxy.primary(new.name)
 
-        say(wire, ORDER, "DELETE FROM orders")
-        rig.replicate(new)
-        new.stop()
-        say(wire, "BEGIN", ORDER)
-        rig.link.lose(Loss(b"COMMIT", "answered", fail_over_and_forge))
-        rig.assert_true(say(wire, "COMMIT"))
+        if is_claim_lost:
+            new.stop()
+        with rig.wire() as wire:
+            say(wire, ORDER, "DELETE FROM orders")
+            if not is_claim_lost:
+                rig.replicate(new)
+                new.stop()
+            say(wire, "BEGIN", ORDER)
+            rig.link.lose(Loss(b"fm_token", "answered", fail_over_and_forge))
+            rig.assert_true(say(wire, "COMMIT"))
 
 
 @pytest.mark.slow
@@ -71,24 +76,36 @@ def test_an_origin_goes_to_another_role_only_after_a_rest() -> None:
 
 
 @pytest.mark.slow
-def test_only_the_first_use_of_an_origin_waits_for_the_standby() -> None:
-    """A new primary must know the owner. Without a standby, a reader gets no origin and does not wait."""
-    with cluster("15", "fra") as rig:
-        server, standby = rig.servers
-        server.sql("ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
-        in_sync = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'sync'"
-        until_blocking(lambda: first(server, in_sync), "commits wait", equals=1)
-        waits = "SELECT pg_current_xact_id_if_assigned() IS NOT NULL, current_setting('synchronous_commit')"
-        for expected in ((True, "on"), (False, "off")):
-            with server.connect(user="app") as direct:
-                direct.execute("SET synchronous_commit = off")
-                with direct.transaction():
-                    direct.execute(TAKE)
-                    assert direct.execute(waits).fetchall() == [expected]
-                direct.execute("SELECT flightmode_leave_origin()")
-        standby.stop()
-        until_blocking(lambda: first(server, in_sync), "the standby is gone", equals=0)
-        assert [can_take(server, role) for role in ("app", "other")] == [True, False]
+def test_a_role_trusts_each_origin_that_no_other_role_owns() -> None:
+    """A session from before an upgrade holds an origin without an owner. Origin 0 stands for none."""
+    distrusted = "SELECT array_agg(n) FROM generate_series(0, 128) AS n WHERE NOT flightmode_trusts_origin(n)"
+    with cluster("15") as rig:
+        for role, expected in (("app", None), ("other", [1]), ("app", [2])):
+            assert can_take(rig.server, role)
+            with rig.server.connect(user=role) as direct:
+                assert direct.execute(distrusted).fetchall() == [(expected,)]
+
+
+@pytest.mark.slow
+def test_a_reader_gets_an_origin_without_a_standby_and_takes_no_id() -> None:
+    """It must not wait in the first second after a failover. An ID would cost others their replay."""
+    next_id = "SELECT pg_snapshot_xmax(pg_current_snapshot())"
+    with cluster("15") as rig:
+        rig.server.sql("ALTER SYSTEM SET synchronous_standby_names = 'gone'", "SELECT pg_reload_conf()")
+        until_blocking(lambda: rig.value("SHOW synchronous_standby_names"), "commits wait", equals="gone")
+        before = rig.value(next_id)
+        assert can_take(rig.server, "app")
+        assert rig.value(next_id) == before
+
+
+@pytest.mark.slow
+def test_a_short_statement_timeout_fails_no_login_that_waits_for_the_origins(rig: Rig) -> None:
+    rig.server.sql("ALTER ROLE app SET statement_timeout = '500ms'")
+    with rig.server.connect() as direct, direct.transaction():
+        direct.execute("LOCK pg_replication_origin IN SHARE UPDATE EXCLUSIVE MODE")
+        with rig.wire() as wire:
+            assert say(wire, ORDER) == INSERTED
+        assert not can_take(rig.server, "other"), "two roles must not claim at once"
 
 
 def test_a_role_cannot_take_the_origin_of_a_subscription(rig: Rig) -> None:
@@ -114,7 +131,7 @@ def test_a_role_cannot_touch_an_origin_that_has_a_position(rig: Rig) -> None:
 def test_the_functions_of_an_older_release_still_find_an_outcome(rig: Rig) -> None:
     """They set no marks, so no block is replayed."""
     rig.server.sql(
-        "DROP FUNCTION flightmode_mark_table_lock, flightmode_find_table_lock",
+        "DROP FUNCTION flightmode_mark_table_lock, flightmode_find_table_lock, flightmode_trusts_origin",
         "CREATE OR REPLACE FUNCTION pg_catalog.flightmode_set_token(pg_lsn, timestamptz)"
         " RETURNS void LANGUAGE internal STRICT AS 'pg_replication_origin_xact_setup'",
     )
