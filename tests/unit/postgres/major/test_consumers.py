@@ -48,6 +48,7 @@ def stopped_primary(home: Path, notes: MajorUpgradeNotes, last_record: str) -> L
     config, span = config_in(home), f"--timeline=2 --start={BEFORE} --end={END}"
     programs = {
         "pg_controldata": f'echo "{CONTROL}"',
+        "postgres": '[ "$1 $2" = "-C archive_mode" ] && echo off',
         "pg_waldump": f'[ "$2 $3 $4" = "{span}" ] && echo "{last_record}"',
     }
     fill(config.bin_dir, {name: f"#!/bin/sh\n{text}" for name, text in programs.items()})
