@@ -1,18 +1,34 @@
 """Each role may call the functions of the origins. None can harm a subscriber or another role with them."""
 
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 import psycopg
 import pytest
 from postgres_servers import Server
 
 from flightmode.postgres.replication_origins import FUNCTIONS
 from tests.integration.proxy.replay.link import Loss
-from tests.integration.proxy.replay.rig import COMMITTED, INSERTED, ORDER, RETRY, Rig, cluster, say
+from tests.integration.proxy.replay.rig import COMMITTED, INSERTED, ORDER, RETRY, UNKNOWN, Rig, cluster, say
 from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 
 TAKE = "SELECT flightmode_take_origin()"
-ONLY_ONE = "SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname <> 'flightmode_0'"
+DROP_ORIGINS = "SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin"
+ONLY_ONE = f"{DROP_ORIGINS} WHERE roname <> 'flightmode_0'"
+
+
+@contextmanager
+def pause_proxy(rig: Rig) -> Iterator[None]:
+    process = rig.proxy.process
+    assert process is not None
+    process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        process.send_signal(signal.SIGCONT)
 
 
 def can_take(server: Server, role: str) -> bool:
@@ -30,19 +46,23 @@ def test_another_role_cannot_forge_the_token_of_a_lost_commit(major: str, is_cla
     """Every role sees the token on the old primary. The client would be told COMMIT, without its row."""
     with cluster(major, "fra") as rig:
         old, new = rig.servers
+        forged: list[object] = []
 
         def fail_over_and_forge() -> None:
             with old.connect(user="other") as direct:
                 ((token, origin),) = direct.execute("SELECT timestamp, roident FROM pg_last_committed_xact()")
             rig.proxy.no_primary()
-            old.kill()
-            new.start()
-            rig.promote(new)
-            new.sql(f"SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roident <> {origin}")
-            with new.connect(user="other") as direct:
-                has_origin = direct.execute(TAKE).fetchall() == [(origin,)]
-                for _ in range(20 if has_origin else 0):
-                    direct.execute("SELECT flightmode_set_token('0/1', %s), pg_current_xact_id()", (token,))
+            # The proxy also logs in to a standby. It would race for the origin.
+            with pause_proxy(rig):
+                old.kill()
+                new.start()
+                rig.promote(new)
+                new.sql(f"{DROP_ORIGINS} WHERE roident <> {origin}")
+                with new.connect(user="other") as direct:
+                    has_origin = direct.execute(TAKE).fetchall() == [(origin,)]
+                    for _ in range(20 if has_origin else 0):
+                        direct.execute("SELECT flightmode_set_token('0/1', %s), pg_current_xact_id()", (token,))
+                        forged.append(token)
             rig.proxy.primary(new.name)
 
         if is_claim_lost:
@@ -54,7 +74,9 @@ def test_another_role_cannot_forge_the_token_of_a_lost_commit(major: str, is_cla
                 new.stop()
             say(wire, "BEGIN", ORDER)
             rig.link.lose(Loss(b"fm_token", "answered", fail_over_and_forge))
-            rig.assert_true(say(wire, "COMMIT"))
+            answer = say(wire, "COMMIT")
+            rig.assert_true(answer)
+            assert (bool(forged), answer == UNKNOWN) == (is_claim_lost, is_claim_lost)
 
 
 @pytest.mark.slow
