@@ -187,7 +187,8 @@ async def test_an_object_that_calls_a_revoked_function_without_a_check_is_refuse
         await stop_unchecked_calls(config, "postgres")
     named = ("===", "mine", "type public.word", "template public.plain", "advised()", "total(integer)")
     assert [each for each in named if each not in refusal.value.message] == []
-    scrub = """SET search_path = public; ALTER EXTENSION plpgsql ADD FUNCTION add; DROP TYPE word CASCADE;
+    scrub = """SET search_path = public; ALTER EXTENSION plpgsql ADD FUNCTION add;
+    ALTER SCHEMA public OWNER TO ada; SET ROLE ada; DROP TYPE word CASCADE;
     DROP FUNCTION compare, same, lexize, advise CASCADE"""
     await run_psql_script(config, "postgres", scrub)
     assert await stop_unchecked_calls(config, "postgres") == set()

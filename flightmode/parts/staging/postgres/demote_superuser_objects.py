@@ -119,7 +119,8 @@ async def stop_unchecked_calls(config: PostgresConfig, database: str) -> set[tup
         text = (
             f"in the database {database!r}, any role could run a function in an untrusted language through "
             f"{', '.join(sorted(repr(name) for _, name in callers))}. "
-            "Drop these objects in the scrub file, or make their functions part of an extension"
+            "Drop these objects in the scrub file, if an ordinary role owns them or their schema. "
+            "Or make their functions part of an extension in production"
         )
         raise RequestWrong(text, hint="flightmode staging up --help")
     return _parse_names(await run_psql_script(config, database, _DROP_TRIGGERS))
