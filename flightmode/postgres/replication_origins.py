@@ -31,23 +31,26 @@ _STOCK: Final = """
 SELECT pg_is_in_recovery(), pg_postmaster_start_time()::text,
   (SELECT count(*) FROM pg_replication_origin WHERE roname = ANY (%s::text[]))
 """
-_DATABASES: Final = """
-SELECT oid, namesend(datname) FROM pg_database
-WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate ORDER BY oid
+_DATABASE_KEY: Final = "CASE WHEN datistemplate THEN -oid::int8 ELSE oid::int8 END"
+"""A template may become an ordinary database, which then needs the functions.  So its key changes."""
+_DATABASES: Final = f"""
+SELECT {_DATABASE_KEY}, namesend(datname) FROM pg_database
+WHERE datallowconn AND datconnlimit <> -2 ORDER BY datistemplate, oid
 """
-"""A session in a template would be in the way of CREATE DATABASE."""
 CREATE: Final = """
 SELECT pg_replication_origin_create(name) FROM unnest(%s::text[]) AS name
 WHERE pg_replication_origin_oid(name) IS NULL
 """
-_USABLE: Final = """
-SELECT oid, (SELECT count(*) = 6 FROM pg_proc WHERE pronamespace = 'pg_catalog'::regnamespace
+_UP_TO_DATE: Final = f"""
+SELECT {_DATABASE_KEY}, datistemplate AND to_regproc('pg_catalog.flightmode_take_origin') IS NULL
+OR (SELECT count(*) = 6 FROM pg_proc WHERE pronamespace = 'pg_catalog'::regnamespace
   AND proname IN ('flightmode_take_origin', 'flightmode_set_token', 'flightmode_leave_origin',
     'flightmode_mark_table_lock', 'flightmode_find_table_lock', 'flightmode_trusts_origin')
   AND proacl IS NULL AND prosecdef
   AND (proname <> 'flightmode_take_origin' OR strpos(prosrc, 'session_user') > 0))
 FROM pg_database WHERE datname = current_database()
 """
+"""A template gets no functions.  But it may have an older release's, which give a role any origin of the cluster."""
 _AS_OWNER: Final = "LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp"
 _OWNED: Final = "80000000/0"
 """No WAL reaches this position.  Those from here on name an origin's owner: see `_TAKE`."""
@@ -183,7 +186,7 @@ class OriginInventory:
     """When its postmaster started."""
     has_origins: bool
     databases: dict[int, str]
-    """The databases that clients use, by OID.  The names are kept like file names."""
+    """The databases that accept connections, by `_DATABASE_KEY`.  The names are kept like file names."""
 
 
 class ReplicationOrigins:
@@ -199,7 +202,7 @@ class ReplicationOrigins:
         async with local_connection(self._config) as link:
             ((recovers, started, count),) = await fetch_rows(link, _STOCK, (list(NAMES),), within_s=_ANSWER_S)
             rows = await fetch_rows(link, _DATABASES, within_s=_ANSWER_S)
-        databases = {oid: os.fsdecode(name) for oid, name in rows}
+        databases = {key: os.fsdecode(name) for key, name in rows}
         return None if recovers else OriginInventory(started, count == len(NAMES), databases)
 
     async def read_node_capacity(self, node: str) -> OriginCapacity:
@@ -223,12 +226,12 @@ class ReplicationOrigins:
             await fetch_rows(link, CREATE, (list(NAMES),), within_s=_ANSWER_S)
 
     async def create_functions(self, database: str) -> int:
-        """Let every role of a database use our origins.  May be repeated.
+        """Let every role of a database use our origins.  In a template, only replace older functions.
 
-        Returns the OID of the database that has this name now.
+        May be repeated.  Returns the `_DATABASE_KEY` of the database that has this name now.
         """
         async with open_short_session(self._config, database) as link:
-            ((oid, is_usable),) = await query_rows(link, _USABLE)
-            if not is_usable:
+            ((key, is_up_to_date),) = await query_rows(link, _UP_TO_DATE)
+            if not is_up_to_date:
                 await query_rows(link, FUNCTIONS)
-        return int(oid)
+        return int(key)

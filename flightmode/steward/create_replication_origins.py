@@ -40,7 +40,7 @@ class OriginsDuty:
         """`room` asks a node's server.  By default, `server` does that over the network."""
         self._server, self._room, self._log = server, room or server.read_node_capacity, log
         self._done: set[int] = set()
-        """The OIDs of the databases that have the functions."""
+        """The keys of the databases that are up to date."""
         self._started = ""
         """A server that has restarted may have been rewound or restored, and may lack them."""
         self._told: tuple[str, ...] = ()
@@ -80,8 +80,8 @@ class OriginsDuty:
             self._log.info("created the replication origins of the proxies", count=ORIGINS)
         self._done &= stock.databases.keys() if stock.started == self._started else set()
         self._started, left = stock.started, [*self._untracked]
-        for oid, name in stock.databases.items():
-            if oid in self._done:
+        for key, name in stock.databases.items():
+            if key in self._done:
                 continue
             try:
                 self._done.add(await self._server.create_functions(name))

@@ -123,6 +123,27 @@ async def test_every_database_but_the_templates_gets_the_functions_once(machine:
 
 
 @pytest.mark.slow
+async def test_a_template_keeps_no_older_function_that_takes_any_origin(machine: Machine) -> None:
+    ams = await machine.primary(peers=())
+    keep, shop = keeper(ams), shop_on(ams)
+    older = (
+        "CREATE FUNCTION pg_catalog.flightmode_take_origin() RETURNS oid LANGUAGE plpgsql SECURITY DEFINER AS"
+        " $$BEGIN PERFORM pg_replication_origin_session_setup('flightmode_0'); RETURN 1; END$$"
+    )
+    await shop.psql("CREATE DATABASE model IS_TEMPLATE true", "CREATE DATABASE plain IS_TEMPLATE true")
+    await shop.psql(older, database="model")
+    assert await keep.ensure_origins() == ()
+    assert await ams.sql("SELECT flightmode_take_origin()") == [(1,)]
+    as_app = ("SET SESSION AUTHORIZATION app", "DO $$BEGIN ASSERT flightmode_take_origin() = 2; END$$")
+    await shop.psql(*as_app, database="model")
+    with pytest.raises(PostgresError, match="does not exist"):
+        await shop.psql(*as_app, database="plain")
+    await shop.psql("ALTER DATABASE plain IS_TEMPLATE false")
+    assert await keep.ensure_origins() == ()
+    await shop.psql("SELECT flightmode_take_origin()", database="plain")
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("is_older", [False, pytest.param(True, marks=pytest.mark.slow)])
 async def test_default_privileges_leave_no_trace_of_the_functions_in_a_dump(machine: Machine, is_older: bool) -> None:
     ams = await machine.primary(peers=())
