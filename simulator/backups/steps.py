@@ -319,7 +319,7 @@ class Steps:
         data = await restores.restore(parent, "outside", wall_s)
         if data is None:
             return None
-        while new_cluster_ancestry(parent.ancestry, world.wall_s(), 0.0, wall_s)[-1].stanza in world.stanzas:
+        if any(each.ancestry[-1].wall_s > world.wall_s() - 1 for each in (self.cluster, *self.others)):
             # Two clusters of one second get one name.  pgBackRest refuses the second, which then rings (FM903).
             await self._sleep(1)
         # pg_resetwal gives it a system identifier of its own, and begins a new segment.
