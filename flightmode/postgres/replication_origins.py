@@ -4,7 +4,14 @@ import os
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.replication_origins import NAMES, TABLE_LOCKS, OriginCapacity, origin_limit_setting
+from flightmode.model.replication_origins import (
+    NAMES,
+    OLD_NAMES,
+    PREFIX,
+    TABLE_LOCKS,
+    OriginCapacity,
+    origin_limit_setting,
+)
 from flightmode.postgres.datadir.initdb_clone_rewind import connect_to_peer
 from flightmode.postgres.limits.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.settings import MONITOR, PostgresConfig, member_slot_name
@@ -28,9 +35,13 @@ SELECT current_setting(%s)::int, current_setting('track_commit_timestamp')::bool
 """Only a logical consumer's connection has a database.  It replays no WAL.  Nor does the witness,
 whose sender logs in over the Unix socket."""
 _STOCK: Final = """
-SELECT pg_is_in_recovery(), pg_postmaster_start_time()::text,
-  (SELECT count(*) FROM pg_replication_origin WHERE roname = ANY (%s::text[]))
+SELECT pg_is_in_recovery(), pg_postmaster_start_time()::text, ARRAY(SELECT roname FROM pg_replication_origin)
 """
+_RENAME: Final = """
+UPDATE pg_replication_origin SET roname = new_name FROM unnest(%s::text[], %s::text[]) AS names (old_name, new_name)
+WHERE roname = old_name AND pg_replication_origin_oid(new_name) IS NULL
+"""
+"""An origin keeps its ID, and so its place in each server's memory."""
 _DATABASE_KEY: Final = "CASE WHEN datistemplate THEN -oid::int8 ELSE oid::int8 END"
 """A template may become an ordinary database, which then needs the functions.  So its key changes."""
 _DATABASES: Final = f"""
@@ -47,10 +58,10 @@ OR (SELECT count(*) = 6 FROM pg_proc WHERE pronamespace = 'pg_catalog'::regnames
   AND proname IN ('flightmode_take_origin', 'flightmode_set_token', 'flightmode_leave_origin',
     'flightmode_mark_table_lock', 'flightmode_find_table_lock', 'flightmode_trusts_origin')
   AND proacl IS NULL AND prosecdef
-  AND (proname <> 'flightmode_take_origin' OR strpos(prosrc, 'session_user') > 0))
+  AND (proname <> 'flightmode_take_origin' OR strpos(prosrc, '{PREFIX}') > 0))
 FROM pg_database WHERE datname = current_database()
 """
-"""A template gets no functions.  But it may have an older release's, which give a role any origin of the cluster."""
+"""A template gets no functions.  But it may have an older release's, which its copies would inherit."""
 _AS_OWNER: Final = "LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp"
 _OWNED: Final = "80000000/0"
 """No WAL reaches this position.  Those from here on name an origin's owner: see `_TAKE`."""
@@ -85,7 +96,7 @@ BEGIN
   BEGIN
     LOCK pg_replication_origin IN SHARE UPDATE EXCLUSIVE MODE;
     FOR one IN SELECT roident, roname, state, div(state, {1 << 32}) AS rests_since FROM {_STATES}
-      WHERE roname ~ '^flightmode_[0-9]+$' AND roname <> '{TABLE_LOCKS}'
+      WHERE roname ~ '^{PREFIX}[0-9]+$' AND roname <> '{TABLE_LOCKS}'
       ORDER BY state <> own, state % {1 << 32} <> own, state <> 0, state < {1 << 32}, state, roident
     LOOP BEGIN
       IF one.state % {1 << 32} IN (0, own) OR one.rests_since BETWEEN 1 AND this_minute - {_REST_MINUTES} THEN
@@ -185,8 +196,10 @@ class OriginInventory:
     started: str
     """When its postmaster started."""
     has_origins: bool
+    """Whether all origins exist, under their names or their `OLD_NAMES`."""
     databases: dict[int, str]
     """The databases that accept connections, by `_DATABASE_KEY`.  The names are kept like file names."""
+    needs_rename: bool = False
 
 
 class ReplicationOrigins:
@@ -200,10 +213,12 @@ class ReplicationOrigins:
     async def read_inventory(self) -> OriginInventory | None:
         """Return what the server has, or None if it is a standby."""
         async with local_connection(self._config) as link:
-            ((recovers, started, count),) = await fetch_rows(link, _STOCK, (list(NAMES),), within_s=_ANSWER_S)
+            ((recovers, started, found),) = await fetch_rows(link, _STOCK, within_s=_ANSWER_S)
             rows = await fetch_rows(link, _DATABASES, within_s=_ANSWER_S)
         databases = {key: os.fsdecode(name) for key, name in rows}
-        return None if recovers else OriginInventory(started, count == len(NAMES), databases)
+        missing = {old for old, new in zip(OLD_NAMES, NAMES, strict=True) if new not in found}
+        needs_rename = not missing.isdisjoint(found)
+        return None if recovers else OriginInventory(started, missing.issubset(found), databases, needs_rename)
 
     async def read_node_capacity(self, node: str) -> OriginCapacity:
         """Ask the running server of one of `nodes`."""
@@ -219,6 +234,11 @@ class ReplicationOrigins:
         values = (origin_limit_setting(self.pg_major), list(NAMES), slots, ours)
         ((places, tracks, others, strangers),) = await fetch_rows(link, _ROOM, values, within_s=_ANSWER_S)
         return OriginCapacity(places, tracks, others, tuple(strangers))
+
+    async def rename(self) -> None:
+        """Give the origins of an older release their `NAMES`, in one transaction."""
+        async with open_short_session(self._config) as link:
+            await fetch_rows(link, _RENAME, (list(OLD_NAMES), list(NAMES)), within_s=_ANSWER_S)
 
     async def create(self) -> None:
         """Create the missing origins in one transaction.  Check `model.origins.obstacles` first."""

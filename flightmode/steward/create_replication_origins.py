@@ -68,6 +68,8 @@ class OriginsDuty:
         if stock is None:
             return ("this node's PostgreSQL is not promoted yet",)
         self._rounds += 1
+        if stock.needs_rename:
+            await self._server.rename()
         if stock.has_origins:
             if self._untracked or stock.started != self._started or not self._rounds % _ASKS_EVERY:
                 rooms = {name: await self._read_origin_capacity(name) for name in self._server.nodes}

@@ -10,10 +10,10 @@ from psycopg import sql
 from flightmode.errors import PostgresError
 from flightmode.model.backup_archive import BackupKind
 from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.replication_origins import NAMES, ORIGINS, origin_limit_setting
+from flightmode.model.replication_origins import NAMES, OLD_NAMES, ORIGINS, origin_limit_setting
 from flightmode.operations.backups.restore_beside_cluster import RestoreTarget
 from flightmode.postgres import replication_origin_limit
-from flightmode.postgres.replication_origins import ReplicationOrigins
+from flightmode.postgres.replication_origins import CREATE, ReplicationOrigins
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.wal.waldump import SegmentReader
@@ -27,7 +27,7 @@ from tests.wait import until
 pytestmark = pytest.mark.integration
 
 COUNT = "SELECT count(*) FROM pg_replication_origin"
-TAKE = "SELECT pg_replication_origin_session_setup('flightmode_7')"
+TAKE = "SELECT pg_replication_origin_session_setup('flightmode_proxy_7')"
 MARK = "SELECT pg_replication_origin_xact_setup('0/11', '2001-02-03 04:05:06+00')"
 """The time is far from now, so that code which took it for the commit's time would fail."""
 
@@ -128,7 +128,7 @@ async def test_a_template_keeps_no_older_function_that_takes_any_origin(machine:
     keep, shop = keeper(ams), shop_on(ams)
     older = (
         "CREATE FUNCTION pg_catalog.flightmode_take_origin() RETURNS oid LANGUAGE plpgsql SECURITY DEFINER AS"
-        " $$BEGIN PERFORM pg_replication_origin_session_setup('flightmode_0'); RETURN 1; END$$"
+        " $$BEGIN PERFORM pg_replication_origin_session_setup('flightmode_proxy_0'); RETURN 1; END$$"
     )
     await shop.psql("CREATE DATABASE model IS_TEMPLATE true", "CREATE DATABASE plain IS_TEMPLATE true")
     await shop.psql(older, database="model")
@@ -141,6 +141,29 @@ async def test_a_template_keeps_no_older_function_that_takes_any_origin(machine:
     await shop.psql("ALTER DATABASE plain IS_TEMPLATE false")
     assert await keep.ensure_origins() == ()
     await shop.psql("SELECT flightmode_take_origin()", database="plain")
+
+
+@pytest.mark.slow
+async def test_the_older_function_of_a_closed_database_finds_no_origin(machine: Machine) -> None:
+    ams = await machine.primary(peers=())
+    shop, ids = shop_on(ams), "SELECT roname, roident FROM pg_replication_origin ORDER BY roident"
+    older = (
+        "CREATE FUNCTION pg_catalog.flightmode_take_origin() RETURNS void LANGUAGE sql SECURITY DEFINER AS $$SELECT"
+        " pg_replication_origin_session_setup(min(roname)) FROM pg_replication_origin"
+        " WHERE roname ~ '^flightmode_[0-9]+$'$$"
+    )
+    has_origin = "SELECT flightmode_take_origin(); DO $$BEGIN ASSERT pg_replication_origin_session_is_setup(); END$$"
+    await shop.psql("CREATE DATABASE closed", CREATE.replace("%s", f"ARRAY{list(OLD_NAMES)}"))
+    await shop.psql(older, has_origin, database="closed")
+    await shop.psql(
+        "ALTER DATABASE closed ALLOW_CONNECTIONS false", "SELECT pg_create_physical_replication_slot('mine')"
+    )
+    before = await ams.sql(ids)
+    assert await keeper(ams).ensure_origins() == (), "a rename needs no room, so a stranger's slot is no obstacle"
+    assert await ams.sql(ids) == [(name, number) for name, (_, number) in zip(NAMES, before, strict=True)]
+    await shop.psql("ALTER DATABASE closed ALLOW_CONNECTIONS true", has_origin)
+    with pytest.raises(PostgresError, match="assertion failed"):
+        await shop.psql(has_origin, database="closed")
 
 
 @pytest.mark.slow

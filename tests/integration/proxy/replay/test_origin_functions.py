@@ -17,7 +17,7 @@ pytestmark = pytest.mark.integration
 
 TAKE = "SELECT flightmode_take_origin()"
 DROP_ORIGINS = "SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin"
-ONLY_ONE = f"{DROP_ORIGINS} WHERE roname <> 'flightmode_0'"
+ONLY_ONE = f"{DROP_ORIGINS} WHERE roname <> 'flightmode_proxy_0'"
 
 
 @contextmanager
@@ -82,8 +82,8 @@ def test_another_role_cannot_forge_the_token_of_a_lost_commit(major: str, is_cla
 @pytest.mark.slow
 def test_an_origin_goes_to_another_role_only_after_a_rest() -> None:
     age = (
-        "SELECT pg_replication_origin_advance('flightmode_0',"
-        " pg_replication_origin_progress('flightmode_0', false) - {} * 4294967296)"
+        "SELECT pg_replication_origin_advance('flightmode_proxy_0',"
+        " pg_replication_origin_progress('flightmode_proxy_0', false) - {} * 4294967296)"
     )
     with cluster("15") as rig:
         server = rig.server
