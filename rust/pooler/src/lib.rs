@@ -34,15 +34,12 @@
 //! - [`transaction`]: what a client would lose with its server
 //! - [`replay`]: finds out whether an interrupted transaction has committed, or runs it again
 //! - [`routines`]: what the functions and triggers of a database can do
-//! - [`hidden_writes`]: which reads may write
-//! - [`name_hash`]: hashes the names in SQL
 //! - [`id_map`]: a map with a cheap hash
 
 #![forbid(unsafe_code)]
 
 pub mod aborted_transaction;
 pub mod guc;
-pub mod hidden_writes;
 pub mod hold;
 pub mod id_map;
 pub mod invalidation;
@@ -50,7 +47,6 @@ pub mod keep_warnings;
 pub mod lexer;
 pub mod listen_client;
 pub mod listen_pool;
-pub mod name_hash;
 pub mod pending_replies;
 pub mod pool;
 pub mod prepared;

@@ -161,6 +161,13 @@ impl PendingReplies {
         self.owed.iter().filter(is_ready).count()
     }
 
+    /// How many messages of the last request the server still answers, without its Sync or query.
+    pub fn pending_step_count(&self) -> usize {
+        let sent = (self.owed.iter().rev().skip(1)).filter(|(_, whose)| *whose != Requester::Local);
+        let steps = sent.take_while(|(step, _)| !step.ends_with_ready());
+        steps.filter(|(step, _)| *step != RequestKind::CopyEnd).count()
+    }
+
     /// Whether the server may serve another client.
     pub fn can_release_server(&self) -> bool {
         self.status == TxStatus::Idle && self.is_idle()

@@ -254,10 +254,12 @@ pub struct Preparation {
 
 /// Which of the proxy's own statements a server has (see `replay`).
 #[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct OwnStatements {
     pub has_token: bool,
     pub has_watch: bool,
     pub has_cursor: bool,
+    pub has_read_proof: bool,
 }
 
 /// The prepared statements on one server.

@@ -6,6 +6,7 @@
 //! - [`recording`]: records what a unit has sent and seen
 //! - [`commit`]: puts a token into a commit record, and holds the answer until the commit is over
 //! - [`warning_cursor`]: turns warnings on at the very end of a transaction
+//! - [`read_proof`]: asks whether a read has written
 //! - [`replication_origin`]: takes the replication origin that a token needs, and notes transaction
 //!   IDs
 //! - [`script`]: reads a recording, and decides whether it may run again
@@ -32,6 +33,7 @@ pub mod commit;
 pub mod generated_uuids;
 pub mod key_locks;
 pub mod obstacles;
+pub mod read_proof;
 pub mod reason;
 pub mod recording;
 pub mod replication_origin;

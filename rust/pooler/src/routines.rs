@@ -10,7 +10,6 @@
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
-use crate::hidden_writes::HiddenWrites;
 use crate::lexer::{tokenize, Token};
 use crate::row_access::{opens_cursor, reads_tables, stores_values, takes_locks};
 use crate::statement::table_locks::body_locks_table;
@@ -60,7 +59,6 @@ pub struct RowAccess {
 pub struct Routines {
     traits: HashMap<Vec<u8>, u16>,
     has_any_effects: bool,
-    hidden_writes: HiddenWrites,
     /// What a table or a view can do, so that no call in a statement shows it.
     unseen: u16,
     /// The columns whose value takes a key, for each table with keys. An empty name stands for any.
@@ -72,8 +70,6 @@ impl Routines {
     pub fn new<'a>(rows: impl Iterator<Item = [&'a [u8]; 3]>) -> Self {
         let mut users: HashMap<Vec<u8>, Vec<Vec<u8>>> = HashMap::new();
         let (mut this, mut found, mut owners) = (Self::default(), Vec::new(), Vec::new());
-        let rows: Vec<_> = rows.collect();
-        this.hidden_writes = HiddenWrites::new(&rows);
         for [kind, name, text] in rows {
             let name = normalize_name(name);
             match kind {
@@ -94,7 +90,6 @@ impl Routines {
                     this.has_any_effects |= own & EFFECT != 0;
                     found.push((name, own));
                 }
-                b"r" | b"s" | b"f" | b"w" => (),
                 b"i" | b"c" => {
                     let write = if kind == b"i" {
                         WriteKind::Insert
@@ -143,11 +138,6 @@ impl Routines {
     /// Whether any function or table of a user may have such an effect.
     pub fn has_any_effects(&self) -> bool {
         self.has_any_effects
-    }
-
-    /// Whether a statement of this SQL looks like a read, but may write.
-    pub fn hides_write(&self, text: &ClassifiedSql) -> bool {
-        self.hidden_writes.is_in(&text.read_names)
     }
 
     /// Whether this SQL may lock a table against others, by itself, in a function or in a trigger.

@@ -6,10 +6,6 @@
 --   u  the name uses the function or table that the text names
 --   i  an INSERT into that table holds a key if it gives the column in the text a value
 --   c  the same for an UPDATE. An empty text says that each such statement holds one
---   r  a read of the name runs the function, or reads the table, that the text names
---   s  the same for a call of the name
---   f  the function may take a row, so `row.name` calls it
---   w  the function's SQL-standard body writes
 -- The name * stands for every statement. This query takes no lock on a user's table.
 -- The planner can't estimate the lists below, and a nested loop over two of them takes minutes.
 SET LOCAL enable_nestloop = off;
@@ -42,18 +38,6 @@ WITH functions AS (
     UNION SELECT inhparent, inhrelid FROM pg_inherits
     UNION SELECT confrelid, conrelid FROM pg_constraint
         WHERE confdeltype IN ('c', 'n', 'd') OR confupdtype IN ('c', 'n', 'd')
-    UNION SELECT aggfnoid::oid, unnest(ARRAY[aggtransfn, aggfinalfn]::oid[]) FROM pg_aggregate
-        WHERE aggfnoid::oid >= 16384
-    UNION SELECT 0, oprcode::oid FROM pg_operator WHERE oid >= 16384
-    UNION SELECT 0, castfunc FROM pg_cast WHERE oid >= 16384
-), read_uses (owner, used) AS (
-    SELECT owner, found[1]::oid FROM (
-        SELECT ev_class, ev_action::text FROM pg_rewrite WHERE ev_class >= 16384 AND ev_type = '1'
-        UNION ALL SELECT polrelid, polqual::text FROM pg_policy
-        UNION ALL SELECT 0, conbin::text FROM pg_constraint WHERE oid >= 16384 AND contypid <> 0
-        UNION ALL SELECT oid, concat(prosqlbody, proargdefaults) FROM pg_proc WHERE oid >= 16384
-    ) AS queries (owner, tree),
-        regexp_matches(tree, ':(?:funcid|opfuncid|aggfnoid|winfnoid|relid) ([0-9]+)', 'g') AS found
     UNION SELECT aggfnoid::oid, unnest(ARRAY[aggtransfn, aggfinalfn]::oid[]) FROM pg_aggregate
         WHERE aggfnoid::oid >= 16384
     UNION SELECT 0, oprcode::oid FROM pg_operator WHERE oid >= 16384
@@ -109,13 +93,6 @@ UNION ALL SELECT 't', name, concat(CASE WHEN tree ~ ':hasForUpdate true|:command
         UNION ALL SELECT oid, prosqlbody::text FROM functions WHERE prosqlbody IS NOT NULL AND is_users
     ) AS queries (owner, tree) JOIN names ON oid = owner
 UNION ALL SELECT kind, t.name, k.name FROM key_uses k JOIN tables t ON t.oid = owner
-UNION ALL SELECT DISTINCT CASE WHEN f.oid IS NULL THEN 'r' ELSE 's' END, a.name, b.name
-    FROM read_uses JOIN names a ON a.oid = owner JOIN names b ON b.oid = used LEFT JOIN functions f ON f.oid = owner
-    WHERE a.name <> b.name AND used <> 0
-UNION ALL SELECT 'f', name, '' FROM functions JOIN pg_type t ON t.oid = proargtypes[0]
-    WHERE is_users AND typtype IN ('c', 'd', 'p')
-UNION ALL SELECT 'w', name, '' FROM functions
-    WHERE is_users AND prosqlbody::text ~ ':hasForUpdate true|:commandType [2-6]'
 UNION ALL SELECT DISTINCT 'u', a.name, b.name
     FROM uses JOIN names a ON a.oid = owner JOIN names b ON b.oid = used
     WHERE a.name <> b.name AND used <> 0

@@ -17,7 +17,6 @@ use std::rc::Rc;
 use crate::invalidation::{find_invalidation, Invalidation};
 use crate::lexer::{tokenize, LexError, Token};
 use crate::listen_client::{parse_listen, parse_unlisten, Channel};
-use crate::name_hash::{hash_names, NameHash};
 use crate::transaction::Effect;
 pub use function_calls::find_pins_in_body;
 use function_calls::{add_calls, DATA};
@@ -141,13 +140,11 @@ pub struct ParsedSql {
     pub statements: Vec<Statement>,
     /// The functions that it calls, except for the harmless built-in ones.
     pub calls: Vec<Rc<[u8]>>,
-    /// The names in the statements that look like reads.
-    pub read_names: Vec<NameHash>,
     /// It is one statement that only reads or changes rows, so it can't commit by itself.
     pub is_data: bool,
     /// Like `is_data`, but it may also change the session, as with an advisory lock.
     pub fits_in_block: bool,
-    /// It would give another answer if it were a simple query with a token before it.
+    /// It would give another answer if it were a simple query, and the proxy sent it another way.
     pub needs_own_start: bool,
     /// It may write, and no LOCK or SET TRANSACTION before that must precede the snapshot.
     pub writes_at_once: bool,
@@ -167,7 +164,6 @@ pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, Lex
     let all = tokenize(sql, standard_strings)?;
     let (mut statements, mut calls, mut is_data) = (Vec::new(), Vec::new(), false);
     let (mut writes_at_once, mut locks, mut fits_in_block) = (None, false, false);
-    let mut read_names = Vec::new();
     if has_sql_body(&all) {
         // The lexer can't tell where the body ends, so the statements can't be separated.
         statements.push(Statement {
@@ -180,9 +176,6 @@ pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, Lex
             let one = classify_statement(words);
             if one.effect == Effect::MayWrite {
                 add_calls(words, &mut calls);
-            } else if one.effect == Effect::LooksRead {
-                read_names.reserve(words.len());
-                read_names.extend(hash_names(words));
             }
             if one.is_write_or_mode() {
                 writes_at_once.get_or_insert(words[0].is_any_keyword(&DATA) || words[0].is_any_keyword(&WRITERS));
@@ -197,15 +190,14 @@ pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, Lex
             statements.push(one);
         }
     }
-    // In a lone simple query, `now()` is equal to it.
-    let asks_start = |token: &Token| token.is_name("statement_timestamp");
+    // In a lone simple query, `now()` is equal to that time, and a parameter is an error.
+    let asks_start = |token: &Token| token.is_name("statement_timestamp") || matches!(token, Token::Parameter(_));
     let needs_no_id = |name: &Rc<[u8]>| NEED_NO_ID.iter().any(|one| one.as_bytes() == &**name);
     let takes_id = !calls.iter().any(needs_no_id);
     let allows_query_before = allows_query_before(split_statements(&all));
     Ok(ParsedSql {
         statements,
         calls,
-        read_names,
         is_data: is_data && takes_id,
         // It would list the cursor of the proxy.
         fits_in_block: fits_in_block && takes_id && !all.iter().any(|token| token.is_name("pg_cursors")),

@@ -20,7 +20,6 @@ use foldhash::fast::RandomState;
 use crate::aborted_transaction::{find_exit_command, ExitCommand};
 use crate::keep_warnings::rewrite_to_keep_warnings;
 use crate::lexer::{is_word_byte, LexError};
-use crate::name_hash::NameHash;
 use crate::sequences::mentions_lastval_or_currval;
 use crate::statement::{classify_sql, Statement, StatementKind};
 use crate::transaction::Effect;
@@ -43,8 +42,6 @@ pub struct ClassifiedSql {
     pub asks_value: bool,
     /// The functions that it calls and that may be a user's (see `routines`).
     pub calls: Vec<Rc<[u8]>>,
-    /// The names in its reads (see `hidden_writes`).
-    pub read_names: Vec<NameHash>,
     /// It is one statement that can run in a group after a token (see `replay::commit`).
     pub is_data: bool,
     /// It writes, and a check may go before it inside a transaction (see
@@ -70,7 +67,6 @@ impl ClassifiedSql {
             mutes: false,
             asks_value: false,
             calls: Vec::new(),
-            read_names: Vec::new(),
             is_data: false,
             writes_at_once: false,
             locks_table: false,
@@ -129,7 +125,6 @@ fn classify_parse_uncached(sql: &[u8], standard_strings: bool) -> Result<Classif
         statements,
         exit,
         calls: read.calls,
-        read_names: read.read_names,
         is_data: read.is_data,
         writes_at_once: read.writes_at_once,
         locks_table: read.locks_table,
@@ -145,7 +140,6 @@ fn classify_query_uncached(sql: &[u8], standard_strings: bool) -> Result<Classif
     Ok(ClassifiedSql {
         statements: read.statements,
         calls: read.calls,
-        read_names: read.read_names,
         is_data: read.is_data && !read.needs_own_start,
         writes_at_once: read.writes_at_once,
         locks_table: read.locks_table,

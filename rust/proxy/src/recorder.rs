@@ -10,6 +10,7 @@ use bytes::BytesMut;
 use flightmode_pooler::guc::SettingValues;
 use flightmode_pooler::prepared::ServerStatements;
 use flightmode_pooler::replay::commit::{CommitKind, CommitToken, TrackedCommit};
+use flightmode_pooler::replay::read_proof::{ReadProof, RepliesAhead};
 use flightmode_pooler::replay::recording::{Recording, SharedByteCount};
 use flightmode_pooler::replay::replication_origin::OriginCheck;
 use flightmode_pooler::replay::xid_horizon::XidHorizon;
@@ -52,14 +53,17 @@ pub struct Recorder {
     pub backend: BackendInfo,
     pub recording: Recording,
     pub commit: TrackedCommit,
+    pub proof: ReadProof,
+    /// The previous unit has only read. Any other may have deallocated the proof's statement.
+    follows_read: bool,
     /// The check whose answer comes first in the server's output.
     pub check: Option<OriginCheck>,
     /// The client's settings when the unit began.
     pub settings: Rc<SettingValues>,
-    /// The bytes in the server's `unread` that `commit` has released.
+    /// The bytes in the server's `unread` that `commit` or `proof` has released.
     pub released: usize,
     pub committed: CommitSent,
-    /// The last request has committed, and the proxy would have seen a warning about that.
+    /// The proxy would have seen a warning about the last request's commit, or it has only read.
     pub is_heard: bool,
     /// The previous unit has committed without a token, so this one may too.
     pub follows_unmarked: bool,
@@ -82,6 +86,8 @@ impl Recorder {
             backend: BackendInfo::UNKNOWN,
             recording: Recording::new(used),
             commit: TrackedCommit::default(),
+            proof: ReadProof::default(),
+            follows_read: false,
             check: None,
             settings: Rc::default(),
             released: 0,
@@ -103,6 +109,7 @@ impl Recorder {
             if !Rc::ptr_eq(&self.settings, settings) {
                 self.settings = Rc::clone(settings);
             }
+            self.follows_read = self.proof.take_outcome();
             self.follows_unmarked = self.committed == CommitSent::WithoutToken;
             (self.committed, self.is_watched) = (CommitSent::NotYet, false);
             (self.xid, self.horizon, self.mark) = (None, None, LockMark::Needless);
@@ -146,6 +153,31 @@ impl Recorder {
         self.replace_unsent(unsent);
         self.released = 0;
         self.committed = token.map_or(CommitSent::WithoutToken, |_| CommitSent::WithToken);
+    }
+
+    /// Queues a read's `last` message with a proof.
+    pub fn prove_read(
+        &mut self,
+        last: &[u8],
+        ahead: RepliesAhead,
+        unsent: &mut BytesMut,
+        prepared: &mut ServerStatements,
+    ) {
+        let is_first = std::mem::take(&mut self.follows_read) && ahead.requests == 0;
+        let is_prepared = std::mem::take(&mut prepared.own.has_read_proof) && is_first;
+        self.proof.write_end(last, ahead, is_prepared, &mut self.scratch);
+        unsent.extend_from_slice(&self.scratch);
+        self.scratch.clear();
+        self.scratch.shrink_to(REUSED);
+        self.released = 0;
+    }
+
+    /// Takes the proof's replies out of the server's output.
+    pub fn filter_read(&mut self, unread: &mut BytesMut, prepared: &mut ServerStatements) {
+        self.proof.filter_output(unread, self.released);
+        self.released = unread.len();
+        self.is_heard = self.proof.has_only_read();
+        prepared.own.has_read_proof = self.is_heard;
     }
 
     /// Ends the exchange in flight, because no reply is outstanding.

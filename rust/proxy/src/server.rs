@@ -495,6 +495,7 @@ impl ServerConn {
         let (mut left, mut owed) = (inside, ready);
         if let Some(recorder) = &mut self.recorder {
             self.unread.extend_from_slice(&recorder.commit.take_unread());
+            self.unread.extend_from_slice(&recorder.proof.take_unread());
             owed += usize::from(recorder.check.is_some());
             owed += recorder.commit.own_ready_count();
         }

@@ -149,15 +149,17 @@ def client(port: int, **parameters: str) -> Iterator[Wire]:
 
 
 class ShamWire(Wire):
-    """A fake server's side. It answers what the proxy adds to a commit, so a script sees only the query."""
+    """A fake server's side. It answers what the proxy adds to a commit or a read, so a script sees only the query."""
 
-    after_answer = b""
+    after_answer = before_ready = b""
 
     def next(self) -> Message:
         while True:
             tag, body = super().next()
             if tag == "E" and body.startswith(b"fm_declare"):
                 return self._unwrap_query()
+            if tag == "P" and body.startswith(b"\0SELECT") and b"fm_read" in self.unread:
+                return self._unwrap_read(body)
             if b"pg_logical_emit_message" in body:
                 self.send(READY_IDLE)
             elif b"fm_declare" not in body and b"fm_warnings" not in body:
@@ -165,7 +167,15 @@ class ShamWire(Wire):
 
     def send(self, *messages: bytes) -> None:
         after, self.after_answer = self.after_answer, b""
-        super().send(*messages, after)
+        proof, self.before_ready = self.before_ready, b""
+        super().send(b"".join(messages).replace(READY_IDLE, proof + READY_IDLE, 1), after)
+
+    def _unwrap_read(self, parsed: bytes) -> Message:
+        while super().next()[0] != "S":
+            """Skip the rest of the group."""
+        self.send(frame(b"1"), frame(b"2"))
+        self.before_ready = frame(b"C", b"SELECT 0\0")
+        return "Q", parsed[1:-2]
 
     def _unwrap_query(self) -> Message:
         said: list[Message] = []

@@ -52,13 +52,26 @@ impl Session {
         }
     }
 
+    /// Whether the unit looks like a read outside a block. It may still commit a write.
+    pub fn is_lone_read(&self) -> bool {
+        matches!(self.activity(), ClientActivity::Read { .. }) && self.unit.effect() == Effect::LooksRead
+    }
+
+    /// Whether a `read_proof` can end the request that was just sent.
+    pub fn allows_read_proof(&self, is_query: bool) -> bool {
+        let mut all = self.sql_in_flight().flat_map(|text| &text.statements);
+        let is_one = || self.sql_in_flight().last().is_some_and(|text| text.fits_in_block);
+        // The proof would take the snapshot of a new block. And a query is sent as a group of its own.
+        !all.any(|one| one.said == StatementKind::Begin)
+            && (!is_query || (self.replies.pending_step_count() == 0 && is_one()))
+    }
+
     /// How the messages in flight commit, if they are one whole request that `TrackedCommit` takes.
-    /// `hides_write`: they look like a read, but may write.
-    pub fn commit_kind(&self, hides_write: bool) -> Option<CommitKind> {
+    pub fn commit_kind(&self) -> Option<CommitKind> {
         let is_one = self.replies.pending_ready_count() == 1 && !self.replies.is_in_group();
         let is_plain = is_one && self.opened.is_none();
         let texts = self.running.iter().map(|running| &*running.text);
-        is_plain.then(|| self.find_commit_kind(texts, hides_write)).flatten()
+        is_plain.then(|| self.find_commit_kind(texts)).flatten()
     }
 
     /// Whether only a COMMIT is in flight, in a failed block or outside a block.
@@ -72,14 +85,10 @@ impl Session {
 
     /// Like `commit_kind`, for a request on the fast path.
     pub fn round_commit_kind(&self, round: &FastRequest) -> Option<CommitKind> {
-        self.find_commit_kind(std::iter::once(&*round.text), false)
+        self.find_commit_kind(std::iter::once(&*round.text))
     }
 
-    fn find_commit_kind<'a>(
-        &self,
-        mut texts: impl Iterator<Item = &'a ClassifiedSql> + Clone,
-        hides_write: bool,
-    ) -> Option<CommitKind> {
+    fn find_commit_kind<'a>(&self, mut texts: impl Iterator<Item = &'a ClassifiedSql> + Clone) -> Option<CommitKind> {
         match self.replies.tx_status() {
             TxStatus::Open => {
                 let only = (texts.next()?, texts.next());
@@ -89,7 +98,7 @@ impl Session {
                 (one.said == StatementKind::Commit && !one.chains).then_some(CommitKind::Commit)
             }
             TxStatus::Idle => {
-                let writes = hides_write || texts.clone().any(|text| text.effect() == Effect::MayWrite);
+                let writes = texts.clone().any(|text| text.effect() == Effect::MayWrite);
                 (writes && texts.all(|text| text.fits_in_block)).then_some(CommitKind::Alone)
             }
             TxStatus::Failed => None,

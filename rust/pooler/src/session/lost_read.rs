@@ -71,6 +71,7 @@ impl Session {
                 | StatementKind::Sets(_)
                 | StatementKind::SetConfig(_)) => {
                     needs_right |= said.parts().iter().any(changes_transaction_mode);
+                    is_alone |= !is_open && one.effect == Effect::LooksRead;
                 }
                 // This is SHOW.
                 StatementKind::Other if one.effect == Effect::ReadOnly => needs_right = true,

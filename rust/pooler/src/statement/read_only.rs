@@ -31,13 +31,21 @@ pub fn classify_effect(words: &[Token]) -> Effect {
 }
 
 /// Like `classify_effect`, for a SELECT whose `set_config` calls the proxy follows. Those calls
-/// write nothing.
+/// write nothing. But any other name or operator may, as in a read.
 pub fn effect_of_set_config(words: &[Token]) -> Effect {
     let is_harmless = |at: usize| words[at].is_name("set_config") || is_harmless_call(words, at);
-    if (0..words.len()).all(is_harmless) {
+    let is_plain = |word: &Token| match word {
+        Token::Word(_) => word.is_any_keyword(&["select", "pg_catalog", "set_config", "true", "false", "null"]),
+        Token::Sign(sign) => b"(),.".contains(sign),
+        Token::Quoted(_) | Token::Values => false,
+        _ => true,
+    };
+    if !(0..words.len()).all(is_harmless) {
+        Effect::MayWrite
+    } else if words.iter().all(is_plain) {
         Effect::ReadOnly
     } else {
-        Effect::MayWrite
+        Effect::LooksRead
     }
 }
 

@@ -1,7 +1,8 @@
 //! Holds the last message of a unit back while the proxy does something on its server.
 //!
-//! - It *confirms* each commit that was not heard (see `pooler::replay::warning_cursor`). It commits
-//!   a record of its own. A standby that has this record has the client's commit too.
+//! - It *confirms* each commit that was not heard (see `pooler::replay::warning_cursor` and
+//!   `read_proof`). It commits a record of its own. A standby that has this record has the
+//!   client's commit too.
 //! - It reads the catalog after a commit, if a client has changed a function or a trigger.
 //! - It sets the mark for a table lock, if the unit has left no room for it (see `table_locks`).
 //!
@@ -104,25 +105,26 @@ pub fn write_unconfirmed_error() -> Vec<u8> {
 
 impl Relay {
     /// Whether a request must leave the fast path, because it may need a mark or an epilogue.
-    pub(super) fn may_need_epilogue(&self, text: &ClassifiedSql) -> bool {
+    pub(super) fn may_need_epilogue(&self, text: &ClassifiedSql, is_query: bool) -> bool {
         (self.pool.routines.is_outdated() && text.effect() == Effect::MayWrite)
             || self.pool.routines.get().locks_table(text)
             || replay::owes_lock_mark(&self.phase)
             || (self.session.replies().tx_status() == TxStatus::Idle
-                && self.pool.may_hide_write(text, self.shard.now_s()))
+                && text.effect() == Effect::LooksRead
+                && is_query
+                && !text.fits_in_block)
     }
 
     /// Whether the messages in flight look like a read outside a block, but may commit a write.
-    pub(super) fn is_reading_with_write(&self) -> bool {
+    pub(super) fn may_hide_write(&self) -> bool {
         let can_write = |held: &HeldServer| held.right == AccessMode::Writes && !held.server.is_standby;
-        matches!(self.session.activity(), ClientActivity::Read { .. })
-            && self.phase.server().is_some_and(can_write)
-            && (self.session.sql_in_flight()).any(|text| self.pool.may_hide_write(text, self.shard.now_s()))
+        self.session.is_lone_read() && self.phase.server().is_some_and(can_write)
     }
 
     /// Notes a whole request that was just queued.
-    pub(super) fn track_request(&mut self, ends_with_sync: bool, hides_write: bool) {
-        let commits = hides_write || matches!(self.session.activity(), ClientActivity::Write | ClientActivity::Commit);
+    pub(super) fn track_request(&mut self, ends_with_sync: bool) {
+        let commits =
+            self.may_hide_write() || matches!(self.session.activity(), ClientActivity::Write | ClientActivity::Commit);
         let is_primary = (self.phase.server()).is_some_and(|held| !held.server.is_standby);
         self.epilogue.has_commit = commits && is_primary;
         self.epilogue.sync = if ends_with_sync {

@@ -131,9 +131,9 @@ impl Relay {
         self.on_client_message(raw);
         match tag {
             b'S' | b'Q' | b'F' => {
-                let hides_write = self.is_reading_with_write();
-                replay::track_commit(self, hides_write);
-                self.track_request(tag == b'S', hides_write);
+                replay::track_commit(self);
+                replay::prove_read(self, raw);
+                self.track_request(tag == b'S');
             }
             b'c' | b'f' => self.track_copy_end(),
             _ => (),

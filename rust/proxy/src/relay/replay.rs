@@ -14,9 +14,12 @@ mod start_recovery;
 
 use flightmode_pooler::hold::ClientActivity;
 use flightmode_pooler::replay::commit::{is_one_request, CommitKind, CommitProgress, TokenRefusal};
+use flightmode_pooler::replay::read_proof::RepliesAhead;
 use flightmode_pooler::replay::replication_origin::{take_answer, CheckAnswer, CheckFailure, OriginCheck};
+use flightmode_pooler::replay::split_messages;
 use flightmode_pooler::session::FastRequest;
 use flightmode_pooler::transaction::Effect;
+use flightmode_wire::frame::Peer;
 use flightmode_wire::server::TxStatus;
 
 use super::{AccessMode, HeldServer, Phase, Relay};
@@ -35,13 +38,13 @@ pub fn active_recorder(phase: &mut Phase) -> Option<&mut Recorder> {
     held.server.recorder.as_deref_mut()
 }
 
-/// Whether a tracked commit is in flight. The client's next request waits for its answer.
+/// Whether a tracked commit or a proof is in flight. The client's next request waits for its answer.
 pub fn is_committing(phase: &Phase) -> bool {
     let recorder = phase.server().and_then(|held| held.server.recorder.as_ref());
-    recorder.is_some_and(|one| one.commit.is_running())
+    recorder.is_some_and(|one| one.commit.is_running() || one.proof.is_running())
 }
 
-/// Whether the last request has committed with its warnings on.
+/// Whether the last request has committed with its warnings on, or has surely written nothing.
 pub fn is_commit_heard(phase: &Phase) -> bool {
     let recorder = phase.server().and_then(|held| held.server.recorder.as_ref());
     recorder.is_some_and(|one| one.is_heard)
@@ -55,7 +58,7 @@ pub fn holds_requests(relay: &Relay) -> bool {
 }
 
 /// Tracks the request that was just queued, if it commits and has a fitting shape.
-pub fn track_commit(relay: &mut Relay, hides_write: bool) {
+pub fn track_commit(relay: &mut Relay) {
     let Some(held) = relay.phase.server_mut() else {
         return;
     };
@@ -68,11 +71,11 @@ pub fn track_commit(relay: &mut Relay, hides_write: bool) {
     let is_first = moment == ClientActivity::Commit || !recorder.recording.has_executed();
     let is_last = (relay.source.whole_messages().next()).is_none_or(|next| next[0] == b'X');
     let fits = is_whole && held.right == AccessMode::Writes && !server.is_standby && is_one_request(&server.unsent);
-    match relay.session.commit_kind(hides_write).filter(|_| fits) {
+    match relay.session.commit_kind().filter(|_| fits) {
         Some(kind) => {
             let is_plain = kind == CommitKind::Commit || relay.session.sql_in_flight().all(|text| text.is_data);
             let is_portable = relay.session.can_change_server() && relay.subscriber.is_none();
-            let allows_token = !hides_write && is_first && is_last && is_plain && is_portable;
+            let allows_token = is_first && is_last && is_plain && is_portable;
             held.has_unnamed &= server.unsent.first() != Some(&b'Q');
             recorder.track_commit(kind, allows_token, &mut server.unsent, &mut server.prepared);
         }
@@ -83,6 +86,32 @@ pub fn track_commit(relay: &mut Relay, hides_write: bool) {
         }
         _ => (),
     }
+}
+
+/// Adds a proof to the read whose `last` message was just queued. Without one, its commit is confirmed.
+pub fn prove_read(relay: &mut Relay, last: &[u8]) {
+    if last[0] == b'F' || !relay.may_hide_write() || !relay.session.allows_read_proof(last[0] == b'Q') {
+        return;
+    }
+    let replies = relay.session.replies();
+    let Some(held) = relay.phase.server_mut().filter(|held| !held.is_in_setup()) else {
+        return;
+    };
+    let server = &mut *held.server;
+    // The session drops a query that an error has skipped.
+    let is_queued = server.unsent.ends_with(last) && !replies.is_in_group() && !replies.is_skipping();
+    let (Some(recorder), true) = (&mut server.recorder, is_queued) else {
+        return;
+    };
+    let ahead = RepliesAhead {
+        bytes: held.passing.map_or(0, |(left, _)| left),
+        requests: replies.pending_ready_count().saturating_sub(1),
+        steps: replies.pending_step_count(),
+    };
+    held.has_unnamed &= last[0] != b'Q';
+    server.prepared.own.has_read_proof &= !relay.session.is_deallocating();
+    server.unsent.truncate(server.unsent.len() - last.len());
+    recorder.prove_read(last, ahead, &mut server.unsent, &mut server.prepared);
 }
 
 /// Puts a check before the messages of an exchange, if one is needed. Call it before they are sent.
@@ -189,6 +218,7 @@ pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
     recorder.on_sent(said, relay.session.settings().shared_values());
     let at = recorder.unsent.take();
     let may_write = plain.after == TxStatus::Idle && plain.text.effect() == Effect::MayWrite;
+    let is_lone_read = plain.after == TxStatus::Idle && plain.text.effect() == Effect::LooksRead;
     if let Some(kind) = relay.session.round_commit_kind(plain).filter(|_| !server.is_standby) {
         acquire_buffer(&mut server.unsent);
         server.unsent.extend_from_slice(said);
@@ -196,6 +226,18 @@ pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
         recorder.track_commit(kind, allows_token, &mut server.unsent, &mut server.prepared);
     } else if may_write {
         recorder.committed = CommitSent::WithoutToken;
+    } else if is_lone_read && !server.is_standby {
+        let (mut steps, mut last) = (0, said);
+        for (at, message) in split_messages(Peer::Client, said).enumerate() {
+            (steps, last) = (at, message);
+        }
+        let ahead = RepliesAhead {
+            steps,
+            ..RepliesAhead::default()
+        };
+        acquire_buffer(&mut server.unsent);
+        server.unsent.extend_from_slice(&said[..said.len() - last.len()]);
+        recorder.prove_read(last, ahead, &mut server.unsent, &mut server.prepared);
     }
     let checked = at.filter(|at| wants_check(relay, *at, may_write, plain.text.writes_at_once));
     let Some(server) = relay.phase.server_mut().map(|held| &mut *held.server) else {
@@ -212,10 +254,10 @@ pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
     }
 }
 
-/// Hides the answer to a check, and holds that to a commit back. Returns whether the server has
+/// Hides the answer to a check or a proof, and holds that to a commit back. Returns whether the server has
 /// output for the session.
 pub fn filter_server_output(relay: &mut Relay) -> bool {
-    let is_busy = |one: &Recorder| one.check.is_some() || one.commit.is_running();
+    let is_busy = |one: &Recorder| one.check.is_some() || one.commit.is_running() || one.proof.is_running();
     if !active_recorder(&mut relay.phase).is_some_and(|one| is_busy(one)) {
         return true;
     }
@@ -225,6 +267,9 @@ pub fn filter_server_output(relay: &mut Relay) -> bool {
     let Some(server) = relay.phase.server_mut().map(|held| &mut *held.server) else {
         return true;
     };
+    if let Some(recorder) = (server.recorder.as_mut()).filter(|one| one.proof.is_running()) {
+        recorder.filter_read(&mut server.unread, &mut server.prepared);
+    }
     let Some(recorder) = (server.recorder.as_mut()).filter(|one| one.commit.is_running()) else {
         return !server.unread.is_empty();
     };

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use flightmode_pooler::routines::{Routines, QUESTION};
-use flightmode_pooler::statement_cache::ClassifiedSql;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -40,9 +39,6 @@ pub struct RoutineCache {
     /// Many clients lose their servers at once. One reading serves them all.
     queue: Mutex<()>,
     first_login_s: Cell<Option<f64>>,
-    /// When a read last asked for a reading.
-    asked_s: Cell<Option<f64>>,
-    first_read_s: Cell<Option<f64>>,
 }
 
 impl RoutineCache {
@@ -67,23 +63,6 @@ impl RoutineCache {
 }
 
 impl ServerPool {
-    /// Whether SQL that looks like a read may write. Each read may, while the last reading is too
-    /// old. It then asks for a new one.
-    pub fn may_hide_write(&self, text: &ClassifiedSql, now_s: f64) -> bool {
-        if text.read_names.is_empty() {
-            return false;
-        }
-        let (known, reading) = (&self.routines, self.routines.reading.get());
-        let first_s = known.first_read_s.get().unwrap_or(now_s);
-        known.first_read_s.set(Some(first_s));
-        let is_old = now_s >= reading.map_or(first_s, |one| one.began_s) + FRESH_S;
-        if is_old && known.asked_s.get().is_none_or(|asked_s| now_s >= asked_s + FRESH_S) {
-            known.asked_s.set(Some(now_s));
-            self.replay.wants_routines.set(true);
-        }
-        is_old || (reading.is_some() && known.is_outdated()) || known.routines.borrow().hides_write(text)
-    }
-
     /// Whether the pool's knowledge is recent enough to pin by it.
     pub fn has_fresh_routines(&self, server: &ServerConn, now_s: f64) -> bool {
         let is_fresh = |one: CatalogRead| now_s < one.began_s + FRESH_S && one.changes == self.routines.changes.get();

@@ -237,6 +237,7 @@ impl Session {
                 FromServer::ParameterDescription(&[0, 0]).write(out);
                 FromServer::NoData.write(out);
             }
+            FromClient::Execute { portal: b"fm_read", .. } => FromServer::CommandComplete(b"SELECT 0").write(out),
             FromClient::Execute { .. } => {
                 let sql = std::mem::take(&mut self.sql);
                 self.run(&sql, out);

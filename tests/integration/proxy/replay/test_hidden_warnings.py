@@ -1,19 +1,18 @@
 """A commit that no standby has confirmed is no success, whatever has turned its warning off."""
 
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.integration.proxy.frames import FLUSH, SYNC, Wire, bind, execute, extended, parse, query, words
+from tests.integration.proxy.frames import FLUSH, SYNC, bind, execute, extended, parse, query, words
 from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import ORDER, Rig, say
+from tests.integration.proxy.replay.standby_wait import QUIET, WAITS, await_standbys, cancel_waits
 from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
 
-QUIET = "SET LOCAL client_min_messages = error"
 DEFINE = "CREATE FUNCTION quiet() RETURNS {} LANGUAGE plpgsql AS $$BEGIN {}; RETURN NULL; END$$"
 TRIGGER = (
     DEFINE.format("trigger", QUIET) + "; CREATE CONSTRAINT TRIGGER quiet AFTER INSERT ON orders"
@@ -69,30 +68,6 @@ SHAPES = HEARD | {
     "next_work": (["BEGIN", ORDER], query("COMMIT; BEGIN; SELECT 3")),
 }
 """The requests before a commit, and its messages. Those in `HEARD` cost no second commit."""
-SNEAK = f"""
-CREATE FUNCTION sneak(int) RETURNS int LANGUAGE plpgsql AS $$BEGIN {ORDER}; {QUIET}; RETURN 1; END$$;
-CREATE TABLE one AS SELECT 1 AS a;
-"""
-VIEW = 'CREATE VIEW inner_view AS SELECT sneak(1); CREATE VIEW "Outer" AS TABLE inner_view'
-READS = {
-    "view": (VIEW, query('SELECT * FROM "Outer"')),
-    "group": (VIEW, extended('SELECT * FROM "Outer"')),
-    "several": (VIEW, query("TABLE inner_view; SELECT 2")),
-    "operator": ("CREATE OPERATOR <-> (RIGHTARG = int, FUNCTION = sneak)", query("SELECT <-> 1")),
-    "domain": ("CREATE DOMAIN odd AS int CHECK (sneak(VALUE) = 1)", query("SELECT 1::odd")),
-    "policy": (
-        "ALTER TABLE one ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;"
-        " CREATE POLICY p ON one USING (sneak(a) = 1)",
-        query("TABLE one"),
-    ),
-    "field": ("CREATE FUNCTION b(one) RETURNS int RETURN sneak(1)", query("SELECT one.b FROM one")),
-    "known_name": (
-        "CREATE FUNCTION lower(int) RETURNS int AS 'SELECT sneak(1)' LANGUAGE sql",
-        query("SELECT lower(1)"),
-    ),
-}
-"""What prepares each read that writes, and its messages."""
-WAITS = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 
 
 @pytest.fixture
@@ -100,23 +75,6 @@ def rig(rig: Rig) -> Iterator[Rig]:
     rig.server.sql("ALTER ROLE app SET synchronous_commit = on")
     yield rig
     await_standbys(rig, "")
-
-
-def await_standbys(rig: Rig, names: str) -> None:
-    """Commits use the value that the checkpointer has read, and it reloads before a checkpoint."""
-    rig.server.sql(f"ALTER SYSTEM SET synchronous_standby_names = '{names}'")
-    rig.server.sql("SELECT pg_reload_conf()")
-    until_blocking(lambda: rig.value("SHOW synchronous_standby_names") == names, "it is reloaded")
-    rig.server.sql("CHECKPOINT")
-
-
-def cancel_waits(rig: Rig, wire: Wire) -> list[str]:
-    """Cancel each wait for the standby at once, also the proxy's own, and return the answer."""
-    with ThreadPoolExecutor(1) as reader:
-        answer = reader.submit(wire.until_ready)
-        until_blocking(lambda: rig.rows(WAITS), "the commit waits")
-        until_blocking(lambda: not rig.rows(WAITS) and answer.done(), "the commit is answered")
-    return words(answer.result())
 
 
 @pytest.mark.parametrize(
@@ -225,45 +183,6 @@ def test_the_cursor_of_the_proxy_does_not_outlast_a_commit(rig: Rig, mode: str) 
             say(wire, "SELECT 1", *before)
             wire.ask(last)
             assert say(wire, "SELECT FROM pg_cursors")[-2] == "SELECT 0"
-
-
-@slow
-@pytest.mark.parametrize("mode", ["strict", "off"])
-@pytest.mark.parametrize("way", READS)
-def test_a_read_that_writes_hides_nothing(rig: Rig, way: str, mode: str) -> None:
-    setup, read = READS[way]
-    rig.start(replay=mode)
-    with rig.wire() as wire:
-        assert say(wire, SNEAK, setup, "SELECT 1")[-1] == "I"
-        assert wire.ask(read)[-2:] == ["SELECT 1", "I"]
-        await_standbys(rig, "nobody")
-        wire.send(read)
-        assert cancel_waits(rig, wire)[-2:] == ["08007", "I"]
-
-
-@slow
-def test_a_view_that_was_made_elsewhere_hides_nothing_once_the_catalog_is_due(rig: Rig) -> None:
-    with rig.wire() as wire:
-        say(wire, "SELECT 1")
-        rig.create(SNEAK, VIEW)
-        is_due = "usename = 'app' AND state_change < now() - interval '{} s'"
-        for age_s in (10, 20, 30):
-            rig.until_backends(is_due.format(age_s))
-        await_standbys(rig, "nobody")
-        for _ in ("old reading", "new reading"):
-            wire.send(query("TABLE inner_view"))
-            assert cancel_waits(rig, wire)[-2:] == ["08007", "I"]
-
-
-@slow
-def test_a_read_of_a_table_with_a_writing_trigger_gets_no_cursor(rig: Rig) -> None:
-    rig.create(SNEAK, VIEW, TRIGGER.replace(QUIET, "PERFORM sneak(1)"), "CREATE VIEW plain AS TABLE orders")
-    with rig.wire() as wire:
-        say(wire, "SELECT 1")
-        cursor = rig.link.lose(Loss(b"fm_declare", "unsent"))
-        assert say(wire, "SELECT count(*) FROM orders", "TABLE plain")[-2:] == ["SELECT 0", "I"]
-    rig.link.losses.remove(cursor)
-    assert cursor.times == 0
 
 
 @slow

@@ -135,7 +135,7 @@ impl Relay {
         // With statement pooling, BEGIN must take the slow path, which refuses it.
         plain.filter(|plain| {
             (plain.after == TxStatus::Idle || self.pool.mode.get() != PoolMode::Statement)
-                && !self.may_need_epilogue(&plain.text)
+                && !self.may_need_epilogue(&plain.text, asked.way == RequestForm::Query)
         })
     }
 
@@ -175,7 +175,7 @@ impl Relay {
     pub(super) fn end_round(&mut self) -> bool {
         let may_commit = |held: &HeldServer| match &held.work {
             ServerWork::Round(PendingRound { plain, .. }) => {
-                plain.after == TxStatus::Idle && plain.text.effect() == Effect::MayWrite && !held.server.is_standby
+                plain.after == TxStatus::Idle && plain.text.effect() != Effect::ReadOnly && !held.server.is_standby
             }
             _ => false,
         };
@@ -262,6 +262,6 @@ impl Relay {
             held.server.recorder = recorder;
         }
         release_buffer(&mut said);
-        self.track_request(way != RequestForm::Query, false);
+        self.track_request(way != RequestForm::Query);
     }
 }
