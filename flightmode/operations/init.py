@@ -26,6 +26,7 @@ from flightmode.operations.local.gitignore import ignore_secrets
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.pki import CertificateAuthority, app_certificates, create_missing_secrets
 from flightmode.pki.private_files import APPS, CLIENTS, write_private, write_public
+from flightmode.pki.revocation import issue_node_certificate
 from flightmode.postgres.adopt.obstacles import AdoptableServer, inspect_for_adoption
 from flightmode.postgres.system.environment import ENVIRONMENT, render_environment_file
 from flightmode.provision.adopt_inspect import inspect_remote_postgres
@@ -227,9 +228,8 @@ def _issue_certificates(directory: Path, config: Config, *, renew: bool) -> None
         authority.save(home)
     apps = app_certificates.load_or_create_apps_ca(directory)
     for name, node in config.nodes.items():
-        tls = directory / "nodes" / name / "tls"
-        authority.issue_node(name, [node.host]).save(tls, "node")
-        write_public(tls / APPS, apps.pem)
+        issue_node_certificate(authority, directory, name, node.host)
+        write_public(directory / "nodes" / name / "tls" / APPS, apps.pem)
     for name in config.provision.apps:
         app_certificates.renew_app_certificate(directory, name)
     for part in load_hooks(CredentialHooks, config):

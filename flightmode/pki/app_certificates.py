@@ -5,21 +5,16 @@ have their own CA, which the nodes' API trusts and etcd doesn't.  In an older cl
 certificates from the cluster's CA until `reissue_without_etcd`.
 """
 
-import datetime
 from dataclasses import replace
-from datetime import UTC
 from pathlib import Path
 from typing import Final
 
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-
-from flightmode.pki.authority import CA_DAYS, CertificateAuthority
+from flightmode.pki.authority import CertificateAuthority
 from flightmode.pki.certificate_checks import is_signed_by_cluster_ca, read_certificate
 from flightmode.pki.private_files import APPS, write_public
+from flightmode.pki.revocation import revoke_at_etcd
 
 _STEM: Final = "client"
-_RETIRED: Final = "retired.crl"
 
 
 def load_or_create_apps_ca(home: Path, before: bytes = b"") -> CertificateAuthority:
@@ -62,7 +57,7 @@ def reissue_without_etcd(home: Path, name: str) -> None:
     """Issue a certificate without access to etcd, and revoke an old one that had it."""
     apps = load_or_create_apps_ca(home)
     if has_etcd_access(home, name):
-        revoke_certificate(home, read_certificate(_app_tls_dir(home, name) / f"{_STEM}.crt"))
+        revoke_at_etcd(home, read_certificate(_app_tls_dir(home, name) / f"{_STEM}.crt"))
     issue_and_save_certificate(apps, CertificateAuthority.load(home / "ca"), name, _app_tls_dir(home, name))
 
 
@@ -78,35 +73,6 @@ def has_etcd_access(home: Path, name: str) -> bool:
     if not (tls / f"{_STEM}.crt").exists():
         return False
     return is_signed_by_cluster_ca(tls, _STEM)
-
-
-def read_revocation_list(home: Path) -> bytes | None:
-    """Return etcd's certificate revocation list in DER.
-
-    Returns None if there is none, as in every cluster that began with two CAs.
-    """
-    path = home / "ca" / "apps" / _RETIRED
-    return path.read_bytes() if path.exists() else None
-
-
-def revoke_certificate(home: Path, certificate: x509.Certificate) -> None:
-    """Add a certificate to etcd's revocation list."""
-    cluster, before, now = (
-        CertificateAuthority.load(home / "ca"),
-        read_revocation_list(home),
-        datetime.datetime.now(UTC),
-    )
-    numbers = {certificate.serial_number}
-    if before is not None:
-        numbers |= {each.serial_number for each in x509.load_der_x509_crl(before)}
-    builder = x509.CertificateRevocationListBuilder(
-        cluster.certificate.subject, now, now + datetime.timedelta(days=CA_DAYS)
-    )
-    for number in sorted(numbers):
-        one = x509.RevokedCertificateBuilder(number, now).build()
-        builder = builder.add_revoked_certificate(one)
-    signed = builder.sign(cluster.key, hashes.SHA256())
-    write_public(home / "ca" / "apps" / _RETIRED, signed.public_bytes(serialization.Encoding.DER))
 
 
 def _app_tls_dir(home: Path, name: str) -> Path:

@@ -24,6 +24,7 @@ from flightmode.model.staging_site import StagingSite
 from flightmode.pki.password_change_log import CHANGES
 from flightmode.pki.passwords import API_TOKEN, BOTH
 from flightmode.pki.private_files import APPS, CLIENTS
+from flightmode.pki.revoked_serials import REVOKED
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision.distribute_node_secrets import OF_THE_ENTRY, list_withheld_secrets
 from flightmode.provision.kept_memory import SYSTEM_SLICE_DROP_IN
@@ -378,7 +379,9 @@ def unit_files(units: Mapping[str, str]) -> list[DesiredFile]:
     ]
 
 
-_READ_ANEW = frozenset((OWN_HOOK, *(f"secrets/{name}" for name in (*OWN.values(), SECRET, CHANGES, ORDER_KEY))))
+_READ_ANEW = frozenset(
+    (OWN_HOOK, *(f"secrets/{name}" for name in (*OWN.values(), SECRET, CHANGES, ORDER_KEY, REVOKED)))
+)
 """Changes to these files take effect without a restart."""
 
 

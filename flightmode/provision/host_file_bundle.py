@@ -27,6 +27,8 @@ from flightmode.pki.passwords import API_TOKEN, read_secret
 from flightmode.pki.postgres_and_proxy_certificates import read_service_certificates
 from flightmode.pki.private_files import APPS, CLIENTS
 from flightmode.pki.renewal_hint import add_renewal_hint
+from flightmode.pki.revocation import read_revocation_list
+from flightmode.pki.revoked_serials import REVOKED, read_serials, render_serials
 from flightmode.pki.signing_keys import read_or_create_order_keys
 from flightmode.provision.app_login_passwords import login_password_files
 from flightmode.provision.desired_state import HostBundle
@@ -81,10 +83,12 @@ def _load_node_bundle(config: Config, toml: Path, name: str) -> HostBundle:
         files |= login_password_files(config, home) | _read_api_token(config, home / "secrets")
         files[f"secrets/{ORDER_KEY}"] = read_or_create_order_keys(home).render_file().encode()
     files |= _read_alert_addresses(config, home / "secrets")
+    if revoked := read_serials(home / "secrets" / REVOKED):
+        files[f"secrets/{REVOKED}"] = render_serials(revoked).encode()
     return HostBundle(
         {"flightmode.toml": decode_text_file(toml.read_bytes()).encode(), **files},
         frozenset(app for app in config.provision.apps if app_certificates.has_etcd_access(home, app)),
-        app_certificates.read_revocation_list(home),
+        read_revocation_list(home),
     )
 
 

@@ -149,7 +149,7 @@ def etcd_unit(config: Config, node: str, user: str, *, retired: bool = False) ->
     `retired` says whether there is a certificate revocation list.
     """
     argv = etcd_argv(config, node, _ETCD_DATA, _ETCD_TLS)
-    argv += [f"--client-crl-file={RETIRED}"] if retired else []
+    argv += [f"--client-crl-file={RETIRED}", f"--peer-crl-file={RETIRED}"] if retired else []
     command = " ".join(["/usr/bin/etcd", *map(quote_argument, argv[1:])])
     environment = "".join(f"Environment={name}={value}\n" for name, value in etcd_environment(config, node).items())
     return f"""[Unit]

@@ -5,21 +5,25 @@ command of docs/tutorial/three-servers.md (`Page`).
 """
 
 import asyncio
+import http.client
+import ssl
 import time
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from typing import Any
 
 import pytest
 
 from chaos.storage import BUCKET
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.pki import client_context
 from flightmode.repository.pgbackrest_settings import KEY, KEY_ID
 from tests.contract.notify_servers import NtfyServer
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 from tests.hosts.test_all_is_lost import STORAGE, knows_storage
 from tests.hosts.tutorial import Page
 from tests.integration.object_storage import SECRETS, ObjectStorage
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 pytestmark = [
     pytest.mark.hosts,
@@ -134,13 +138,26 @@ async def the_standby_burns_down(me: Founder, page: Page, application: ProxiedWo
     assert wrong_key.status == 77
     assert "FM803" in wrong_key.out
     await silence_of(me, lost)
+    old_disk = client_context(me.toml.parent / "nodes" / lost / "tls", "node")
+    assert await asyncio.to_thread(is_admitted, me, me.primary, old_disk)
     await asyncio.to_thread(page.types, "flightmode init cluster --renew")
     replaced = await asyncio.to_thread(
         page.types, "flightmode node replace fra --config cluster/flightmode.toml", {"fra": lost}
     )
     assert "the cluster is healthy" in replaced.out
+    assert [await asyncio.to_thread(is_admitted, me, name, old_disk) for name in NODES] == [False] * 3
     await acknowledged(application, 20)
     return f"replaced in {replaced.took_s:.0f} s"
+
+
+def is_admitted(me: Founder, name: str, tls: ssl.SSLContext) -> bool:
+    """Whether that node's API shows its status to this certificate."""
+    node = load_cluster_dir(me.toml).contacts[name]
+    with closing(http.client.HTTPSConnection(node.host, node.port, timeout=WAIT_S, context=tls)) as api:
+        api.request("GET", "/status")
+        reply = api.getresponse()
+        assert reply.status == 200 or b"was revoked" in reply.read()
+        return reply.status == 200
 
 
 async def it_comes_back_with_an_old_disk(me: Founder, application: ProxiedWorkload) -> None:

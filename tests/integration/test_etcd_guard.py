@@ -7,7 +7,7 @@ import ssl
 import time
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -22,11 +22,13 @@ from flightmode.api.server.socket import bind
 from flightmode.config import Config, parse_config
 from flightmode.config.etcd_command import etcd_argv, etcd_initial_cluster
 from flightmode.config.reference_docs import render_sample_config
+from flightmode.daemon.api import build_access_control
 from flightmode.daemon.proxy_api_check import list_unreachable_nodes
 from flightmode.errors import StoreRefused, StoreUnknown
 from flightmode.model.deputy_certificate_names import deputy_common_name
 from flightmode.pki import CertificateAuthority, app_certificates, client_context, server_context
-from flightmode.pki.private_files import APPS, write_public
+from flightmode.pki.private_files import APPS, make_private_directory, write_public
+from flightmode.pki.revocation import issue_node_certificate, read_revocation_list, revoke_node_certificates
 from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
@@ -42,6 +44,7 @@ pytestmark = [
 ]
 HOST = "127.0.0.1"
 NAMES = frozenset(("operator", "ams"))
+JSON = {"Content-Type": "application/json"}
 
 
 def text(words: str) -> str:
@@ -107,8 +110,9 @@ async def place(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Place
     write_public(base / "ams" / APPS, app_certificates.load_or_create_apps_ca(base).pem)
     apps = app_certificates.load_or_create_apps_ca(base)
     app_certificates.issue_and_save_certificate(apps, authority, deputy_common_name("anna"), base / "deputy")
+    make_private_directory(base / "secrets")
     refused = base / "retired.crl"
-    refused.write_bytes(app_certificates.read_revocation_list(base) or b"")
+    refused.write_bytes(read_revocation_list(base) or b"")
     listening = bind(HOST, 0)
     ports = {"etcd_client_port": free_port(), "etcd_peer_port": free_port()}
     nodes = {
@@ -118,7 +122,7 @@ async def place(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Place
     }
     config = parse_config(render_sample_config({"cluster": {"name": "main"}, "nodes": nodes}))
     argv = etcd_argv(config, "ams", base / "data", base / "ams")
-    argv += [f"--client-crl-file={refused}"]
+    argv += [f"--client-crl-file={refused}", f"--peer-crl-file={refused}"]
     alone = etcd_initial_cluster(config).partition(",")[0]
     with (base / "etcd.log").open("wb") as log:
         etcd = await asyncio.create_subprocess_exec(
@@ -126,7 +130,7 @@ async def place(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Place
         )
     here = Place(config, base, f"https://{HOST}:{listening.getsockname()[1]}")
     store = here.store("ams")
-    access = AccessControl(None, NAMES, apps=frozenset(["web"]))
+    access = replace(build_access_control(config, None, base / "secrets"), apps=frozenset(["web"]))
     app = make_app(Face(), store, "main", access, store.make_proxy_relay("main"))
     tls = server_context(base / "ams", client_required=False)
     serving = asyncio.create_task(ApiServer(app, listening, tls).run())
@@ -174,6 +178,30 @@ async def test_the_raft_port_speaks_with_nodes_only(place: Place, path: str, who
     with pytest.raises((aiohttp.ClientError, ConnectionError)):
         await post(place.peer_url + path, {}, place.context(who))
     assert (await post(place.peer_url + path, {}, place.context("ams")))[0] > 0
+
+
+@pytest.mark.asyncio(loop_scope="module")
+async def test_the_certificate_of_a_replaced_node_opens_nothing_without_a_restart(place: Place) -> None:
+    home, tls = place.tls, place.tls / "nodes" / "fra" / "tls"
+    doors = (f"{place.client_url}/v3/cluster/member/list", f"{place.peer_url}/version")
+    issue_node_certificate(CertificateAuthority.load(home / "ca"), home, "fra", HOST)
+    old = client_context(tls, "node")
+    async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(WAIT_S)) as kept:
+
+        async def order(context: ssl.SSLContext) -> tuple[bool, bool]:
+            async with kept.post(f"{place.api_url}/switchover", data="[", ssl=context, headers=JSON) as reply:
+                return reply.status in (401, 403), "was revoked" in await reply.text()
+
+        assert await order(old) == (False, False)
+        assert [(await post(url, {}, old))[0] for url in doors] == [200, 405]
+        revoke_node_certificates(home, "fra", new_host=HOST)
+        (home / "retired.crl").write_bytes(read_revocation_list(home) or b"")
+        new = client_context(tls, "node")
+        assert (await order(old), await order(new)) == ((True, True), (False, False))
+    for url in doors:
+        with pytest.raises((aiohttp.ClientError, ConnectionError)):
+            await post(url, {}, old)
+        assert (await post(url, {}, new))[0] > 0
 
 
 @pytest.mark.asyncio(loop_scope="module")

@@ -19,8 +19,8 @@ from postgres_servers import HOST, Server, give
 
 from flightmode.errors import WitnessWalUnavailable
 from flightmode.model.witness_wal import FetchedWal
-from flightmode.pki.app_certificates import revoke_certificate
 from flightmode.pki.authority import CertificateAuthority
+from flightmode.pki.revocation import revoke_at_etcd
 from flightmode.witness_wal.commands import directory_source
 from flightmode.witness_wal.fetch import fetch_wal
 from tests.integration.wal_program import NAME, ROW, WalRig, kill_process, read_position, read_value, start_wal_rig
@@ -249,9 +249,9 @@ def test_a_revoked_certificate_is_refused_although_it_has_a_node_s_name(rig: Wal
     rig.start_store("--crl-file", rig.base / "ca" / "apps" / "retired.crl")
     rig.write_order(rig.ams)
     rig.await_flush(rig.ams)
-    revoke_certificate(rig.base, x509.load_pem_x509_certificate((rig.base / "wit-tls" / "node.crt").read_bytes()))
+    revoke_at_etcd(rig.base, x509.load_pem_x509_certificate((rig.base / "wit-tls" / "node.crt").read_bytes()))
     fetch(rig)
-    revoke_certificate(rig.base, x509.load_pem_x509_certificate((rig.base / "ams-tls" / "node.crt").read_bytes()))
+    revoke_at_etcd(rig.base, x509.load_pem_x509_certificate((rig.base / "ams-tls" / "node.crt").read_bytes()))
     with pytest.raises(WitnessWalUnavailable, match="does not know this certificate"):
         fetch(rig)
 

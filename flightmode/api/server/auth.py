@@ -8,7 +8,7 @@ could make skip the CORS preflight, so those are refused.
 """
 
 import hmac
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
@@ -89,6 +89,8 @@ class AccessControl:
     """The secret that all nodes share.  It signs links, and gives the metrics token."""
     has_public_status: bool = True
     """False: strangers only get what a load balancer needs."""
+    read_revoked: Callable[[], Container[int]] = frozenset
+    """Returns the serial numbers of the certificates that no longer count."""
 
     @property
     def link_secrets(self) -> tuple[str, ...]:
@@ -124,16 +126,22 @@ class AccessControl:
         caller = next((each for each in callers if each.kind in kinds), None)
         if caller is None:
             offered = kinds if self.token is not None else kinds - {CallerKind.TOKEN}
+            if self._is_revoked(request):
+                raise NotAllowed("this certificate was revoked, because its node was replaced")
             raise _build_denied_error(callers[0], _read_client_certificate(request)[0], offered)
         if changes and caller.kind is not CallerKind.TOKEN:
             _reject_cross_site(request)
         request.state.caller = caller
 
+    def _is_revoked(self, request: "Request") -> bool:
+        serial = request.scope.get("extensions", {}).get("tls", {}).get("client_cert_serial")
+        return serial is not None and int(serial, 16) in self.read_revoked()
+
     def _identify_callers(self, request: "Request") -> Iterator[ApiCaller]:
         """Yield everything that the request proves."""
         name, fingerprint = _read_client_certificate(request)
         kind = self.classify_certificate(name, fingerprint)
-        if kind is not CallerKind.ANYBODY:
+        if kind is not CallerKind.ANYBODY and not self._is_revoked(request):
             yield ApiCaller(kind, str(name).removeprefix(PROXY_OF))
         if self.token is not None and _has_bearer(request, self.token):
             host = request.client.host if request.client else "somewhere"

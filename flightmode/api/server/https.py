@@ -125,10 +125,11 @@ class PeerProtocol(H11Protocol):
 
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
-        name = common_name(transport.get_extra_info("peercert"))
+        peer = transport.get_extra_info("peercert")
+        name, serial = common_name(peer), peer["serialNumber"] if peer else None
         der = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
         fingerprint = None if der is None else fingerprint_of(der)
-        tls = {"client_cert_name": name, "client_cert_fingerprint": fingerprint}
+        tls = {"client_cert_name": name, "client_cert_fingerprint": fingerprint, "client_cert_serial": serial}
         self.app = _ClientCertMiddleware(self.app, tls, self.knows(name, fingerprint), self.door, self.guest)
         self._silent_s = self.loop.time()
         self.guest.speaker = self

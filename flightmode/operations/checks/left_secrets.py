@@ -12,7 +12,7 @@ def advise_on_left_secrets(toml: Path) -> Iterator[FlightCheck]:
     """Yield a line for each.  None is a NO-GO, because only the operator knows whether the disk was erased."""
     for record in list_left_secrets_records(toml):
         text = (
-            f"the old disk of {record.stem} has a certificate and secrets that still work: renew them. "
+            f"the old disk of {record.stem} has secrets that still work: renew them. "
             f"If that disk was erased, delete {record}"
         )
         yield FlightCheck("secrets", True, text, f"flightmode secrets renew --config {shell_quote(toml)}", advice=True)

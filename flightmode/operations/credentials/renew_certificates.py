@@ -24,6 +24,7 @@ from flightmode.operations.rollout.trust_new_ca import report_remaining_commands
 from flightmode.pki import BEFORE, RENEWAL, CertificateAuthority, app_certificates
 from flightmode.pki.certificate_checks import is_expired
 from flightmode.pki.private_files import APPS, write_public
+from flightmode.pki.revocation import issue_node_certificate
 from flightmode.provision.apply import plan_all_hosts
 
 _SHOWS_WITHIN_S: Final = 3.0
@@ -147,7 +148,7 @@ def issue_certificates(cluster_dir: ClusterDir) -> None:
         raise BundleMissing(f"{home}/ca/ca.key is missing: certificates can't be issued without it")
     authority, apps = (CertificateAuthority.load(home / "ca"), app_certificates.load_or_create_apps_ca(home))
     for name, node in cluster_dir.config.nodes.items():
-        authority.issue_node(name, [node.host]).save(home / "nodes" / name / "tls", "node")
+        issue_node_certificate(authority, home, name, node.host)
         write_public(home / "nodes" / name / "tls" / APPS, apps.trusted_ca_pem)
     for name in cluster_dir.config.provision.apps:
         app_certificates.renew_app_certificate(home, name)

@@ -35,6 +35,7 @@ from flightmode.operations.local.unfinished_node_replacements import (
 )
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.operations.rollout.trust_new_ca import report_remaining_commands
+from flightmode.pki.revocation import revoke_node_certificates
 from flightmode.provision.apply import plan_all_hosts, run_plans
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
@@ -88,6 +89,7 @@ async def begin_reinstall(
         await check_new_machine(access, cluster_dir, name, others, report)
         if status is not None:
             gone = find_member_id(known, name)
+            replace_old_certificate(cluster_dir, name, report)
             write_record(record, _NONE if gone is None else f"{gone:x}")
     await finish_reinstall(cluster_dir, name, access, wait_s=wait_s, report=report)
 
@@ -139,10 +141,19 @@ async def finish_reinstall(
     report_lost_nodes(cluster_dir, lost, report)
 
 
+def replace_old_certificate(cluster_dir: ClusterDir, name: str, report: Report) -> None:
+    """Revoke the certificate on this node's old disk, and issue another.  The next `provision` installs both."""
+    key = cluster_dir.home / "ca" / "ca.key"
+    if key.exists():
+        revoke_node_certificates(cluster_dir.home, name, new_host=cluster_dir.config.nodes[name].host)
+    else:
+        report(Caution(f"{key} is missing, so {name} keeps its certificate. The one on its old disk stays valid."))
+
+
 def warn_of_left_secrets(name: str, report: Report) -> None:
     """Say that a machine has left the cluster without giving its secrets back."""
     text = (
-        f"The old disk of {name} has secrets of this cluster, which still work. Its certificate is not revoked. "
+        f"The old disk of {name} has secrets of this cluster, which still work. "
         "Unless that disk was erased, run `flightmode secrets renew`, and revoke what it lists."
     )
     report(Caution(text))

@@ -52,6 +52,7 @@ from flightmode.operations.nodes.reinstall import (
     list_reachable_apps,
     load_desired_host,
     read_etcd_member_id,
+    replace_old_certificate,
     report_lost_nodes,
     warn_of_left_secrets,
 )
@@ -62,6 +63,7 @@ from flightmode.operations.rollout.rolling_update import SWITCHOVER_WITHIN_S
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
 from flightmode.pki import CertificateAuthority
 from flightmode.pki.private_files import replace_file_text
+from flightmode.pki.revocation import issue_node_certificate, revoke_node_certificates
 from flightmode.polling import Poll
 from flightmode.provision.apply import plan_all_hosts, run_plans
 from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
@@ -178,6 +180,7 @@ class NodeReplacer:
         login = ssh_login_of(self.cluster_dir)
         forget_host_key(login.known_hosts, self.cluster_dir.config.nodes[name].host, login.port)
         record_left_secrets(self._path, name)
+        replace_old_certificate(self.cluster_dir, name, self._report)
         await self.finish_pending()
         warn_of_left_secrets(name, self._report)
 
@@ -254,6 +257,7 @@ class NodeReplacer:
         for name in gone:
             await self._wait_until_out_of_sync_set(name)
             await self._uninstall_outgoing(old, name)
+            revoke_node_certificates(cluster_dir.home, name)
         await clear_old_etcd_state(self._access, cluster_dir, newcomers, report=self._report)
         extra = {name: (build_join_drop_in(member, known, cluster_dir.config),) for name, member in newcomers.items()}
         await self._access.provision(
@@ -448,7 +452,6 @@ def issue_node_credentials(new: ClusterDir, name: str) -> None:
 
     Always reissues, because an earlier run may have used another address.
     """
-    home = new.home
-    node, tls = new.config.nodes[name], home / "nodes" / name / "tls"
-    CertificateAuthority.load(home / "ca").issue_node(name, [node.host]).save(tls, "node")
+    home, node = new.home, new.config.nodes[name]
+    issue_node_certificate(CertificateAuthority.load(home / "ca"), home, name, node.host)
     copy_secrets_to_node_dir(home, name, node.kind)

@@ -116,7 +116,7 @@ def test_etcd_lets_in_an_application_with_a_certificate_of_before_until_it_gets_
     CertificateAuthority.load(home / "ca").issue_client("web").save(home / "apps/web/tls", "client")
     assert flightmode(capsys, "init", home, "--renew").status == 0
     before = load_host_bundle(config, toml, "ams")
-    assert (before.let_into_etcd, before.retired) == ({"web"}, None)
+    assert (before.let_into_etcd, list(x509.load_der_x509_crl(before.retired or b""))) == ({"web"}, [])
     of_before = (home / "apps/web/tls/client.crt").read_bytes()
     assert "10.0.0.9 } tcp dport { 2379 }" in render_node_firewall(config, "ams", before.let_into_etcd)
 

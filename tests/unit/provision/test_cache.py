@@ -192,7 +192,7 @@ def test_the_witness_gets_no_key_to_the_data_and_certificates_are_renewed(
 
     secret = (home / "secrets/cache").read_text().strip()
     words = {"secret": secret, **{name: account_password(home, name) for name in ACCOUNTS}}
-    held = b"".join(each.content for each in host("wit").files).decode()
+    held = b"".join(each.content for each in host("wit").files).decode("latin-1")
     assert [name for name, word in words.items() if word in held] == ["sentinel", "watcher"]
     assert text_of(host("wit"), "secrets/cache-watcher").strip() == words["watcher"]
     before = host("ams")

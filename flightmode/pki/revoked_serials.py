@@ -1,0 +1,29 @@
+"""The serial numbers of the node certificates that have left the cluster.
+
+It is a file among the secrets, so `provision` brings it to every node, and `regain` finds it there.
+The API reads it at each request, so a change needs no restart.
+"""
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from flightmode.errors import FileMissing, shell_quote
+
+REVOKED: Final = "revoked-certificates"
+
+
+def read_serials(path: Path) -> set[int]:
+    """Read one hexadecimal number a line.  A missing file has none.  Raises FileMissing if it is damaged."""
+    try:
+        return {int(each, 16) for each in path.read_text("utf-8-sig").split()}
+    except FileNotFoundError:
+        return set()
+    except ValueError:
+        text = f"{path} is damaged: each line must be a serial number in hexadecimal"
+        raise FileMissing(text, hint=f"sensible-editor {shell_quote(path)}") from None
+
+
+def render_serials(serials: Iterable[int]) -> str:
+    """Return the text that `read_serials` reads."""
+    return "".join(f"{each:x}\n" for each in sorted(serials))
