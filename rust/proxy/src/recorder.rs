@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use flightmode_pooler::guc::SettingValues;
 use flightmode_pooler::prepared::ServerStatements;
 use flightmode_pooler::replay::commit::{CommitKind, CommitToken, TrackedCommit};
-use flightmode_pooler::replay::read_proof::{ReadProof, RepliesAhead};
+use flightmode_pooler::replay::read_proof::{ProofPlace, ReadProof, RepliesAhead};
 use flightmode_pooler::replay::recording::{Recording, SharedByteCount};
 use flightmode_pooler::replay::replication_origin::OriginCheck;
 use flightmode_pooler::replay::xid_horizon::XidHorizon;
@@ -105,11 +105,12 @@ impl Recorder {
     }
 
     pub fn on_sent(&mut self, bytes: &[u8], settings: &Rc<SettingValues>) {
+        let has_proved = self.proof.take_prepared();
         if self.recording.is_empty() {
             if !Rc::ptr_eq(&self.settings, settings) {
                 self.settings = Rc::clone(settings);
             }
-            self.follows_read = self.proof.take_outcome();
+            self.follows_read = has_proved;
             self.follows_unmarked = self.committed == CommitSent::WithoutToken;
             (self.committed, self.is_watched) = (CommitSent::NotYet, false);
             (self.xid, self.horizon, self.mark) = (None, None, LockMark::Needless);
@@ -159,13 +160,14 @@ impl Recorder {
     pub fn prove_read(
         &mut self,
         last: &[u8],
+        place: ProofPlace,
         ahead: RepliesAhead,
         unsent: &mut BytesMut,
         prepared: &mut ServerStatements,
     ) {
         let is_first = std::mem::take(&mut self.follows_read) && ahead.requests == 0;
         let is_prepared = std::mem::take(&mut prepared.own.has_read_proof) && is_first;
-        self.proof.write_end(last, ahead, is_prepared, &mut self.scratch);
+        self.proof.write_end(last, place, ahead, is_prepared, &mut self.scratch);
         unsent.extend_from_slice(&self.scratch);
         self.scratch.clear();
         self.scratch.shrink_to(REUSED);

@@ -74,6 +74,8 @@ pub struct Relay {
     pub was_held_s: f64,
     /// When the client last sent something.
     pub heard_s: f64,
+    /// When to look whether a client has left, while its requests wait behind a read.
+    hangup_check: Option<Timer>,
     /// How often the current statement hit a stale plan.
     pub stale_plans: u32,
     /// How often the current statement was rerun because its server was lost.
@@ -203,7 +205,7 @@ impl Relay {
         if let Poll::Ready(Some(event)) = self.events.poll_recv(cx) {
             return Poll::Ready(WakeReason::Event(event));
         }
-        if let Some(woken) = self.poll_timers(cx) {
+        if let Some(woken) = self.poll_timers(cx).or_else(|| self.poll_hangup(cx)) {
             return Poll::Ready(woken);
         }
         let (limit, stalled) = (self.buffer_limit(), self.must_pause_reading());

@@ -2,8 +2,8 @@
 //!
 //! A view, a policy, an operator or a cast can make any read write, and hide the warning of its
 //! commit (see `warning_cursor`). The catalog can change at any moment, so only the server knows.
-//! The *proof* is a statement before the group's Sync. If it finds a write, the proxy confirms the
-//! commit. A simple query commits by itself, so it is sent as a group. No rule adds rows to a read.
+//! The *proof* is the last statement of the read's transaction. If it finds a write, the proxy
+//! confirms the commit.
 //!
 //! The answer passes on as it comes. Only the proof's replies are taken out of it.
 
@@ -15,19 +15,28 @@ use super::replication_origin::{write_execute, write_prepare};
 use super::split_messages;
 
 const NAME: &[u8] = b"fm_read";
-/// Gives no row if the commit can't write. A new cursor `WITH HOLD` runs its query during the
-/// commit. The list always has the proof's own portal.
-const SQL: &[u8] = b"SELECT FROM pg_catalog.pg_cursor() WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL \
-    OR is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.now()";
+/// Gives no row if the commit can't write. A new cursor `WITH HOLD` runs its query during the commit.
+const SQL: &[u8] = b"SELECT WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR EXISTS (\
+    SELECT FROM pg_catalog.pg_cursor() WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.now())";
 const NO_ROWS: &[u8] = b"C\0\0\0\x0dSELECT 0\0";
 /// No parameters, and results as text.
 const NO_VALUES: &[u8] = &[0; 6];
 /// Bind, Describe and Execute of the unnamed portal, with results as text.
 const RUN: &[u8] = b"B\0\0\0\x0c\0\0\0\0\0\0\0\0D\0\0\0\x06P\0E\0\0\0\x09\0\0\0\0\0";
-/// The Parse of a simple query, and the messages of `RUN`.
-const QUERY_STEPS: usize = 4;
 /// A buffer up to this size serves the next read too.
 const REUSED: usize = 4 << 10;
+
+/// Where a request gets its proof.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ProofPlace {
+    /// Before the Sync of a group.
+    #[default]
+    InGroup,
+    /// A simple query becomes a group. Its text stays as it is, and the proof stays prepared.
+    AfterQuery,
+    /// In the text of a simple query with so many statements, which no group could stand for.
+    InQuery(usize),
+}
 
 /// What the server still sends before the proof's replies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,7 +45,7 @@ pub struct RepliesAhead {
     pub bytes: usize,
     /// The `ReadyForQuery` of earlier requests.
     pub requests: usize,
-    /// The replies to the messages of the read's own group, without its Sync.
+    /// The replies to the messages of the read's own group, without its Sync. Of a simple query, the tags.
     pub steps: usize,
 }
 
@@ -47,7 +56,9 @@ pub struct ReadProof {
     ahead: RepliesAhead,
     /// The proof's messages that have no complete reply yet.
     own_steps: usize,
-    is_query: bool,
+    /// The Parse and the Bind that stand for a simple query, until they are answered.
+    preamble: usize,
+    place: ProofPlace,
     has_only_read: bool,
     /// The server's output that ends inside a header, or inside a message of the proxy's own.
     raw: Vec<u8>,
@@ -65,21 +76,37 @@ impl ReadProof {
         self.has_only_read
     }
 
-    /// Like `has_only_read`, and forgets that proof.
-    pub fn take_outcome(&mut self) -> bool {
-        std::mem::take(&mut self.has_only_read)
+    /// Whether the last proof has left its statement on the server. Forgets that proof.
+    pub fn take_prepared(&mut self) -> bool {
+        std::mem::take(&mut self.has_only_read) && !matches!(self.place, ProofPlace::InQuery(_))
     }
 
-    /// Appends what the server gets in place of `last`, which is a Sync or a query of one statement.
+    /// Appends what the server gets in place of `last`, which is a Sync or a simple query.
     /// `is_prepared`: the server surely has the proof's statement.
-    pub fn write_end(&mut self, last: &[u8], ahead: RepliesAhead, is_prepared: bool, out: &mut Vec<u8>) {
+    pub fn write_end(
+        &mut self,
+        last: &[u8],
+        place: ProofPlace,
+        ahead: RepliesAhead,
+        is_prepared: bool,
+        out: &mut Vec<u8>,
+    ) {
         (self.is_running, self.ahead, self.has_only_read) = (true, ahead, false);
-        self.is_query = last[0] == b'Q';
-        if self.is_query {
-            let (name, types, sql) = (&[][..], &[][..], &last[HEADER..last.len() - 1]);
-            Parse { name, sql, types }.write(out);
-            out.extend_from_slice(RUN);
-            self.ahead.steps = QUERY_STEPS;
+        self.place = place;
+        let sql = last.get(HEADER..last.len() - 1).unwrap_or_default();
+        match place {
+            ProofPlace::InGroup => (),
+            ProofPlace::AfterQuery => {
+                let (name, types) = (&[][..], &[][..]);
+                Parse { name, sql, types }.write(out);
+                out.extend_from_slice(RUN);
+                (self.ahead.steps, self.preamble) = (1, 2);
+            }
+            ProofPlace::InQuery(statements) => {
+                // The proof's replies are its description and its tag. The text may end in a comment.
+                (self.ahead.steps, self.own_steps) = (statements, 2);
+                return FromClient::Query(&[sql, b"\n;", SQL].concat()).write(out);
+            }
         }
         let from = out.len();
         if !is_prepared {
@@ -139,8 +166,9 @@ impl ReadProof {
     fn is_hidden(&self, tag: u8) -> bool {
         let tags: &[u8] = match self.ahead {
             RepliesAhead { requests: 1.., .. } => b"",
-            RepliesAhead { steps: 0, .. } => b"123DC",
-            _ if self.is_query => b"12C",
+            RepliesAhead { steps: 0, .. } => b"123TDC",
+            _ if self.place == ProofPlace::AfterQuery && self.preamble > 0 => b"12C",
+            RepliesAhead { steps: 1, .. } if self.place != ProofPlace::InGroup => b"C",
             _ => b"",
         };
         self.own_steps > 0 && tags.contains(&tag)
@@ -150,12 +178,11 @@ impl ReadProof {
         if self.ahead.steps == 0 {
             self.own_steps -= usize::from(message[0] != b'D');
             self.has_only_read = message == NO_ROWS;
-            return;
-        }
-        self.ahead.steps -= 1;
-        if message[0] == b'C' {
+        } else if message[0] == b'C' {
             self.ahead.steps = 0;
             self.tag.extend_from_slice(message);
+        } else {
+            self.preamble -= 1;
         }
     }
 
@@ -173,7 +200,7 @@ impl ReadProof {
                 self.tag.clear();
                 (self.own_steps, self.has_only_read) = (0, false);
             }
-            b'1' | b'2' | b'3' | b'n' | b'T' | b'C' | b's' | b'I' => {
+            _ if tag == b'C' || (self.place == ProofPlace::InGroup && b"123nTsI".contains(&tag)) => {
                 self.ahead.steps = self.ahead.steps.saturating_sub(1);
             }
             _ => (),

@@ -134,7 +134,7 @@ impl Session {
 
     /// Whether the client knows that all its statements have committed, and only waits for
     /// `ReadyForQuery`.
-    fn awaits_only_ready(&self) -> bool {
+    pub fn awaits_only_ready(&self) -> bool {
         let waits_for_ready = self.replies.pending_count() == 1 && self.replies.pending_ready_count() == 1;
         self.has_ended && waits_for_ready && !self.failed && !self.replies.is_in_group()
     }

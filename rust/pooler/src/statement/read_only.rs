@@ -15,7 +15,8 @@ pub fn classify_effect(words: &[Token]) -> Effect {
     if words[0].is_keyword("show") {
         return Effect::ReadOnly;
     }
-    let begins = words[0].is_any_keyword(&["select", "values", "table", "with"]);
+    let first = words.iter().find(|word| **word != Token::Sign(b'('));
+    let begins = first.is_some_and(|word| word.is_any_keyword(&["select", "values", "table", "with"]));
     let writes = words.iter().any(|token| {
         token.is_any_keyword(&[
             "insert", "update", "delete", "merge", "into", "call", "nextval", "setval",

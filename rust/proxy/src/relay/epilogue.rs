@@ -116,15 +116,15 @@ impl Relay {
     }
 
     /// Whether the messages in flight look like a read outside a block, but may commit a write.
-    pub(super) fn may_hide_write(&self) -> bool {
+    pub(super) fn may_hide_write(&self, is_query: bool) -> bool {
         let can_write = |held: &HeldServer| held.right == AccessMode::Writes && !held.server.is_standby;
-        self.session.is_lone_read() && self.phase.server().is_some_and(can_write)
+        self.session.may_hide_write(is_query) && self.phase.server().is_some_and(can_write)
     }
 
     /// Notes a whole request that was just queued.
     pub(super) fn track_request(&mut self, ends_with_sync: bool) {
-        let commits =
-            self.may_hide_write() || matches!(self.session.activity(), ClientActivity::Write | ClientActivity::Commit);
+        let commits = self.may_hide_write(!ends_with_sync)
+            || matches!(self.session.activity(), ClientActivity::Write | ClientActivity::Commit);
         let is_primary = (self.phase.server()).is_some_and(|held| !held.server.is_standby);
         self.epilogue.has_commit = commits && is_primary;
         self.epilogue.sync = if ends_with_sync {
@@ -144,6 +144,13 @@ impl Relay {
             AfterCommit::NoCommit
         };
         self.epilogue.after_commit = all.fold(first, AfterCommit::add_statement);
+    }
+
+    /// Whether the client has got all its tags, and only a confirmation could make them true.
+    pub(super) fn awaits_only_confirmation(&self) -> bool {
+        (self.epilogue.has_commit || self.epilogue.has_told_commit)
+            && !replay::is_commit_heard(&self.phase)
+            && self.session.awaits_only_ready()
     }
 
     /// Notes a command tag for the client.

@@ -14,7 +14,7 @@ mod start_recovery;
 
 use flightmode_pooler::hold::ClientActivity;
 use flightmode_pooler::replay::commit::{is_one_request, CommitKind, CommitProgress, TokenRefusal};
-use flightmode_pooler::replay::read_proof::RepliesAhead;
+use flightmode_pooler::replay::read_proof::{ProofPlace, RepliesAhead};
 use flightmode_pooler::replay::replication_origin::{take_answer, CheckAnswer, CheckFailure, OriginCheck};
 use flightmode_pooler::replay::split_messages;
 use flightmode_pooler::session::FastRequest;
@@ -90,9 +90,11 @@ pub fn track_commit(relay: &mut Relay) {
 
 /// Adds a proof to the read whose `last` message was just queued. Without one, its commit is confirmed.
 pub fn prove_read(relay: &mut Relay, last: &[u8]) {
-    if last[0] == b'F' || !relay.may_hide_write() || !relay.session.allows_read_proof(last[0] == b'Q') {
+    let is_query = last[0] == b'Q';
+    let is_needed = last[0] != b'F' && relay.may_hide_write(is_query);
+    let Some(place) = is_needed.then(|| relay.session.find_proof_place(is_query)).flatten() else {
         return;
-    }
+    };
     let replies = relay.session.replies();
     let Some(held) = relay.phase.server_mut().filter(|held| !held.is_in_setup()) else {
         return;
@@ -108,10 +110,10 @@ pub fn prove_read(relay: &mut Relay, last: &[u8]) {
         requests: replies.pending_ready_count().saturating_sub(1),
         steps: replies.pending_step_count(),
     };
-    held.has_unnamed &= last[0] != b'Q';
+    held.has_unnamed &= !is_query;
     server.prepared.own.has_read_proof &= !relay.session.is_deallocating();
     server.unsent.truncate(server.unsent.len() - last.len());
-    recorder.prove_read(last, ahead, &mut server.unsent, &mut server.prepared);
+    recorder.prove_read(last, place, ahead, &mut server.unsent, &mut server.prepared);
 }
 
 /// Puts a check before the messages of an exchange, if one is needed. Call it before they are sent.
@@ -218,7 +220,9 @@ pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
     recorder.on_sent(said, relay.session.settings().shared_values());
     let at = recorder.unsent.take();
     let may_write = plain.after == TxStatus::Idle && plain.text.effect() == Effect::MayWrite;
-    let is_lone_read = plain.after == TxStatus::Idle && plain.text.effect() == Effect::LooksRead;
+    let is_query = said[0] == b'Q';
+    let is_lone_read = (relay.session.replies().tx_status(), plain.after) == (TxStatus::Idle, TxStatus::Idle)
+        && (!is_query || plain.text.effect() == Effect::LooksRead);
     if let Some(kind) = relay.session.round_commit_kind(plain).filter(|_| !server.is_standby) {
         acquire_buffer(&mut server.unsent);
         server.unsent.extend_from_slice(said);
@@ -237,7 +241,12 @@ pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
         };
         acquire_buffer(&mut server.unsent);
         server.unsent.extend_from_slice(&said[..said.len() - last.len()]);
-        recorder.prove_read(last, ahead, &mut server.unsent, &mut server.prepared);
+        let place = if is_query {
+            ProofPlace::AfterQuery
+        } else {
+            ProofPlace::InGroup
+        };
+        recorder.prove_read(last, place, ahead, &mut server.unsent, &mut server.prepared);
     }
     let checked = at.filter(|at| wants_check(relay, *at, may_write, plain.text.writes_at_once));
     let Some(server) = relay.phase.server_mut().map(|held| &mut *held.server) else {

@@ -63,6 +63,7 @@ pub fn create_relay(
         held_since_s: None,
         was_held_s: 0.0,
         heard_s: shard.now_s(),
+        hangup_check: None,
         stale_plans: 0,
         reruns: 0,
         reread: None,

@@ -10,6 +10,7 @@ import pytest
 from tests.integration.proxy.frames import (
     FLUSH,
     SYNC,
+    TERMINATE,
     Message,
     Wire,
     bind,
@@ -57,7 +58,9 @@ WAYS = {
     "tracked_setting": (VIEW, "SELECT set_config('app.tenant', '1', false), (TABLE seen)"),
     "local_setting": (VIEW, "SELECT set_config('app.tenant', a::text, true) FROM seen"),
     "start_time": (VIEW, "SELECT statement_timestamp() FROM seen"),
-    "several": (VIEW, f"{READ}; SELECT 2"),
+    "several": (VIEW, f"{READ}; SELECT 2 -- the end"),
+    "after_block": (VIEW, f"BEGIN; SELECT 2; ROLLBACK; {READ}"),
+    "parentheses": (VIEW, f"({READ}) UNION (SELECT 2)"),
 }
 """What makes each query write."""
 RUN = parse(READ) + bind() + execute()
@@ -89,8 +92,13 @@ ANSWERS = [
     "SELECT 1 / (20000 - n) FROM generate_series(1, 20000) AS n",
     "SELECT repeat('x', 300000), n FROM generate_series(1, 3) AS n",
     "SELECT 'unknown', NULL, 1.50, ARRAY[a] FROM one",
-    "SELECT now() = statement_timestamp() AND false, current_query()",
+    "SELECT current_query()",
     "SELECT name FROM pg_cursors",
+    "SELECT now() = statement_timestamp()",
+    "(SELECT 1) UNION (SELECT 1)",
+    "SET work_mem = '5MB'; SELECT 1;; TABLE one -- the end",
+    "SELECT 1; SELECT 1 / 0; SELECT 3",
+    "BEGIN; SELECT 1; ROLLBACK",
 ]
 
 
@@ -181,8 +189,11 @@ def test_a_simple_query_gets_the_answer_of_the_server(rig: Rig) -> None:
         return [fields(body) if tag == "E" else (tag, body) for tag, body in wire.until_ready()]
 
     with rig.wire() as wire, client(rig.server.port, user="app") as direct:
+        second = rig.link.lose(Loss(b"pg_logical_emit_message", "unsent"))
         for sql in ANSWERS:
             assert ask(wire, sql) == ask(direct, sql), sql
+        rig.link.losses.remove(second)
+        assert second.times == 0
         assert wire.ask(query(READ))[-1] == "I"
         assert wire.ask(bind(), execute(), SYNC) == ["26000", "I"]
 
@@ -222,6 +233,77 @@ def test_a_read_works_after_the_statements_of_its_server_were_dropped(rig: Rig, 
     rig.start(pool_size=1)
     with rig.wire() as wire:
         assert say(wire, "SELECT 2", "SELECT 2", *steps, "SELECT 2") == ["T", "2", "SELECT 1", "I"]
+
+
+@slow
+def test_a_read_works_after_a_block_that_began_with_a_read_has_dropped_them(rig: Rig) -> None:
+    rig.create(CALLS.format("DEALLOCATE ALL"))
+    rig.start(pool_size=1)
+    with rig.wire() as wire:
+        assert wire.ask(parse("BEGIN"), bind(), execute(), extended("SELECT 2"))[-1] == "T"
+        assert say(wire, "SELECT call()", "COMMIT", "SELECT 2") == ["T", "2", "SELECT 1", "I"]
+
+
+@slow
+@pytest.mark.parametrize("step", ["parse", "bind", "show", "show_then_query"])
+def test_a_domain_that_writes_before_any_statement_runs_hides_nothing(rig: Rig, step: str) -> None:
+    rig.create("CREATE DOMAIN odd AS int CHECK (sneak(VALUE) = 1)")
+    one = bind(values=b"\0\0\0\1\0\0\0\x011\0\0")
+    show = frame(b"P", b"\0SHOW work_mem\0\0\1" + rig.value("SELECT 'odd'::regtype::oid").to_bytes(4)) + one + execute()
+    requests = {
+        "parse": parse("SELECT '{1}'::odd[]") + describe() + SYNC,
+        "bind": parse("SELECT $1::odd") + one + SYNC,
+        "show": show + SYNC,
+        "show_then_query": show + query("SHOW work_mem"),
+    }
+    with rig.wire() as wire:
+        warm_up(wire)
+        await_standbys(rig, "nobody")
+        wire.send(requests[step])
+        assert cancel_waits(rig, wire)[-2:] == ["08007", "I"]
+
+
+@slow
+@pytest.mark.parametrize(
+    ("sql", "lost"), [(READ, 1), (READ, 6), (f"SELECT 2; {READ}", 1), (f"DO $$BEGIN {ORDER}; END$$", 6)]
+)
+def test_a_write_whose_server_is_lost_before_its_confirmation_is_no_success(rig: Rig, sql: str, lost: int) -> None:
+    rig.create(VIEW)
+    with rig.wire() as wire:
+        say(wire, "SELECT 2")
+        rig.link.lose(Loss(b"/* cut */", "answered", passes=lambda answer: answer[:-lost]))
+        assert say(wire, f"/* cut */ {sql}")[-2:] == ["08007", "I"]
+
+
+@slow
+@pytest.mark.parametrize("behind", [b"", TERMINATE, query("SELECT 2")], ids=["nothing", "terminate", "read"])
+@pytest.mark.parametrize("before", [b"", parse("BEGIN") + bind() + execute()], ids=["alone", "in_block"])
+def test_the_read_of_a_client_that_has_left_is_cancelled(rig: Rig, before: bytes, behind: bytes) -> None:
+    with rig.server.connect() as direct, direct.transaction():
+        direct.execute("LOCK one")
+        with rig.wire() as wire:
+            wire.send(before, extended("TABLE one"))
+            rig.until_backends("wait_event_type = 'Lock'")
+            wire.send(behind)
+        rig.until_backends("wait_event_type = 'Lock'", 0)
+
+
+@slow
+def test_a_write_behind_a_read_runs_although_its_client_has_left(rig: Rig) -> None:
+    with rig.wire() as wire:
+        say(wire, ORDER, READ)
+        wire.send(query(READ), query(ORDER), TERMINATE)
+    until_blocking(rig.orders, "the write has run", equals=2)
+
+
+@slow
+def test_a_read_ends_in_step_behind_a_long_row_of_its_group(rig: Rig) -> None:
+    """The server keeps the end of that row in its buffer until the Sync."""
+    with rig.wire() as wire:
+        wire.send(parse("SELECT repeat('x', 300000)"), bind(), execute())
+        assert [wire.next()[0], wire.next()[0]] == ["1", "2"]
+        wire.send(SYNC)
+        assert words(wire.until_ready()) == ["x" * 300000, "SELECT 1", "I"]
 
 
 @slow
