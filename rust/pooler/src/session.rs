@@ -19,6 +19,7 @@ mod commit_outcome;
 mod errors;
 mod fast_path;
 mod function_calls;
+mod hidden_writes;
 mod listen;
 mod lost_read;
 mod message_kinds;
@@ -169,6 +170,7 @@ pub struct Session {
     /// Whether the last completed statement has ended its transaction, so that only `ReadyForQuery`
     /// is missing.
     has_ended: bool,
+    parsed_code: hidden_writes::ParsedCode,
     /// Whether the messages that got no server contain a BEGIN (see `wait_timeout`).
     begins_unserved: bool,
     /// Set after a failover has aborted the transaction. Boxed, because few clients need it.
@@ -204,6 +206,7 @@ impl Session {
             failed: false,
             opened: None,
             has_ended: false,
+            parsed_code: hidden_writes::ParsedCode::None,
             begins_unserved: false,
             aborted: None,
             listening: None,

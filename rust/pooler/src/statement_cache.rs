@@ -75,6 +75,11 @@ impl ClassifiedSql {
         }
     }
 
+    /// Whether parsing or planning it may run a user's code. A COMMIT has none.
+    pub fn may_run_code(&self) -> bool {
+        self.effect() != Effect::ReadOnly && self.exit.is_none()
+    }
+
     /// The most that any of its statements can do.
     pub fn effect(&self) -> Effect {
         let effects = self.statements.iter().map(|one| one.effect);

@@ -233,12 +233,6 @@ impl WorkUnit {
         !self.too_large && iter_messages(&self.sent).all(is_one)
     }
 
-    /// Whether a message of the unit has one of these tags. `None` if they were not kept.
-    pub fn may_have_tag(&self, tags: &[u8]) -> Option<bool> {
-        let is_one = |message: &[u8]| message.first().is_some_and(|tag| tags.contains(tag));
-        (!self.too_large).then(|| iter_messages(&self.sent).any(is_one))
-    }
-
     /// Drops the kept messages, so that the unit is never rerun.
     pub fn forbid_rerun(&mut self, budget: &mut RerunBudget) {
         self.take_messages(budget);

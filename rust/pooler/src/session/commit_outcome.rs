@@ -2,11 +2,9 @@
 
 use flightmode_wire::server::TxStatus;
 
-use super::server_lost::leaves_transaction_open;
 use super::{ClassifiedSql, Effect, FastRequest, LossAction, RerunBudget, Session, Statement, StatementKind};
 use crate::hold::{on_committed_unanswered, on_not_committed, on_token_refused, ClientActivity};
 use crate::replay::commit::CommitKind;
-use crate::replay::read_proof::ProofPlace;
 use crate::replay::{forbids_replay, keeps_snapshot, ISOLATION, SETTING};
 
 impl Session {
@@ -52,36 +50,6 @@ impl Session {
         } else {
             self.unit.activity()
         }
-    }
-
-    /// Whether the request that was just sent shows no write, but may commit one. Even a Parse or a
-    /// Bind can run a domain's check.
-    pub fn may_hide_write(&self, is_query: bool) -> bool {
-        let has_parsed = || self.unit.may_have_tag(b"PB").unwrap_or(!is_query) && !self.opens_block();
-        matches!(self.activity(), ClientActivity::Read { .. })
-            && (self.unit.effect() == Effect::LooksRead || has_parsed())
-    }
-
-    /// Where that request can get a `read_proof`.
-    pub fn find_proof_place(&self, is_query: bool) -> Option<ProofPlace> {
-        // The proof would take the block's snapshot.
-        if self.opens_block() {
-            return None;
-        } else if !is_query {
-            return Some(ProofPlace::InGroup);
-        }
-        // After an error in its group, the server would skip the query and wait for a Sync.
-        let text = (self.sql_in_flight().last()).filter(|_| self.replies.pending_step_count() == 0)?;
-        let place = if text.fits_in_block {
-            ProofPlace::AfterQuery
-        } else {
-            ProofPlace::InQuery(text.statements.len())
-        };
-        (text.effect() == Effect::LooksRead).then_some(place)
-    }
-
-    fn opens_block(&self) -> bool {
-        leaves_transaction_open(self.opened == Some(true), self.statements_in_flight())
     }
 
     /// How the messages in flight commit, if they are one whole request that `TrackedCommit` takes.

@@ -36,6 +36,7 @@ impl Session {
         self.portals.clear();
         self.failed = false;
         self.has_ended = false;
+        self.on_request_tracked();
         self.opened = None;
     }
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use flightmode_pooler::hold::ClientActivity;
 use flightmode_pooler::replay::warning_cursor;
+use flightmode_pooler::session::FastRequest;
 use flightmode_pooler::statement::table_locks::MARK_ALONE;
 use flightmode_pooler::statement::{Statement, StatementKind};
 use flightmode_pooler::statement_cache::ClassifiedSql;
@@ -105,28 +106,34 @@ pub fn write_unconfirmed_error() -> Vec<u8> {
 
 impl Relay {
     /// Whether a request must leave the fast path, because it may need a mark or an epilogue.
-    pub(super) fn may_need_epilogue(&self, text: &ClassifiedSql, is_query: bool) -> bool {
+    pub(super) fn may_need_epilogue(&self, plain: &FastRequest, is_query: bool) -> bool {
+        let text = &*plain.text;
+        let is_outside = (self.session.replies().tx_status(), plain.after) == (TxStatus::Idle, TxStatus::Idle);
+        // The fast path can't append a proof to a query's text, and does not look at a Bind's values.
+        let fits_fast_path = match text.effect() {
+            Effect::ReadOnly => is_query,
+            Effect::LooksRead => !is_query || text.fits_in_block,
+            Effect::MayWrite => true,
+        };
         (self.pool.routines.is_outdated() && text.effect() == Effect::MayWrite)
             || self.pool.routines.get().locks_table(text)
             || replay::owes_lock_mark(&self.phase)
-            || (self.session.replies().tx_status() == TxStatus::Idle
-                && text.effect() == Effect::LooksRead
-                && is_query
-                && !text.fits_in_block)
+            || (is_outside && !fits_fast_path)
     }
 
     /// Whether the messages in flight look like a read outside a block, but may commit a write.
-    pub(super) fn may_hide_write(&self, is_query: bool) -> bool {
+    pub(super) fn may_hide_write(&self) -> bool {
         let can_write = |held: &HeldServer| held.right == AccessMode::Writes && !held.server.is_standby;
-        self.session.may_hide_write(is_query) && self.phase.server().is_some_and(can_write)
+        self.session.may_hide_write() && self.phase.server().is_some_and(can_write)
     }
 
-    /// Notes a whole request that was just queued.
-    pub(super) fn track_request(&mut self, ends_with_sync: bool) {
-        let commits = self.may_hide_write(!ends_with_sync)
-            || matches!(self.session.activity(), ClientActivity::Write | ClientActivity::Commit);
+    /// Notes a whole request that was just queued. `has_failed`: the client already has its error.
+    pub(super) fn track_request(&mut self, ends_with_sync: bool, has_failed: bool) {
+        let commits =
+            self.may_hide_write() || matches!(self.session.activity(), ClientActivity::Write | ClientActivity::Commit);
         let is_primary = (self.phase.server()).is_some_and(|held| !held.server.is_standby);
-        self.epilogue.has_commit = commits && is_primary;
+        self.epilogue.has_commit = commits && is_primary && !has_failed;
+        self.session.on_request_tracked();
         self.epilogue.sync = if ends_with_sync {
             SyncState::Sent
         } else {

@@ -128,12 +128,15 @@ impl Relay {
             return false;
         }
         self.take_message(length, raw);
+        let queued = self.phase.server().map_or(0, |held| held.server.unsent.len());
         self.on_client_message(raw);
         match tag {
             b'S' | b'Q' | b'F' => {
                 replay::track_commit(self);
-                replay::prove_read(self, raw);
-                self.track_request(tag == b'S');
+                if !is_dropped {
+                    replay::prove_read(self, queued);
+                }
+                self.track_request(tag == b'S', is_dropped);
             }
             b'c' | b'f' => self.track_copy_end(),
             _ => (),

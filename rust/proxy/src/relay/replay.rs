@@ -88,21 +88,20 @@ pub fn track_commit(relay: &mut Relay) {
     }
 }
 
-/// Adds a proof to the read whose `last` message was just queued. Without one, its commit is confirmed.
-pub fn prove_read(relay: &mut Relay, last: &[u8]) {
-    let is_query = last[0] == b'Q';
-    let is_needed = last[0] != b'F' && relay.may_hide_write(is_query);
-    let Some(place) = is_needed.then(|| relay.session.find_proof_place(is_query)).flatten() else {
-        return;
-    };
-    let replies = relay.session.replies();
-    let Some(held) = relay.phase.server_mut().filter(|held| !held.is_in_setup()) else {
+/// Adds a proof to the read whose last message was just queued, at or after `from` in the server's
+/// `unsent`. Without a proof, its commit is confirmed.
+pub fn prove_read(relay: &mut Relay, from: usize) {
+    let (may_write, replies) = (relay.may_hide_write(), relay.session.replies());
+    let Some(held) = relay.phase.server_mut().filter(|held| may_write && !held.is_in_setup()) else {
         return;
     };
     let server = &mut *held.server;
-    // The session drops a query that an error has skipped.
-    let is_queued = server.unsent.ends_with(last) && !replies.is_in_group() && !replies.is_skipping();
-    let (Some(recorder), true) = (&mut server.recorder, is_queued) else {
+    let last = split_messages(Peer::Client, server.unsent.get(from..).unwrap_or_default()).last();
+    let (Some(recorder), Some(last @ [b'S' | b'Q', ..])) = (&mut server.recorder, last) else {
+        return;
+    };
+    let (last, is_query) = (last.to_vec(), last[0] == b'Q');
+    let Some(place) = relay.session.find_proof_place(is_query) else {
         return;
     };
     let ahead = RepliesAhead {
@@ -113,7 +112,7 @@ pub fn prove_read(relay: &mut Relay, last: &[u8]) {
     held.has_unnamed &= !is_query;
     server.prepared.own.has_read_proof &= !relay.session.is_deallocating();
     server.unsent.truncate(server.unsent.len() - last.len());
-    recorder.prove_read(last, place, ahead, &mut server.unsent, &mut server.prepared);
+    recorder.prove_read(&last, place, ahead, &mut server.unsent, &mut server.prepared);
 }
 
 /// Puts a check before the messages of an exchange, if one is needed. Call it before they are sent.
@@ -221,8 +220,7 @@ pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
     let at = recorder.unsent.take();
     let may_write = plain.after == TxStatus::Idle && plain.text.effect() == Effect::MayWrite;
     let is_query = said[0] == b'Q';
-    let is_lone_read = (relay.session.replies().tx_status(), plain.after) == (TxStatus::Idle, TxStatus::Idle)
-        && (!is_query || plain.text.effect() == Effect::LooksRead);
+    let is_lone_read = plain.after == TxStatus::Idle && plain.text.effect() == Effect::LooksRead;
     if let Some(kind) = relay.session.round_commit_kind(plain).filter(|_| !server.is_standby) {
         acquire_buffer(&mut server.unsent);
         server.unsent.extend_from_slice(said);

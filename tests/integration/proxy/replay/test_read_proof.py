@@ -99,6 +99,7 @@ ANSWERS = [
     "SET work_mem = '5MB'; SELECT 1;; TABLE one -- the end",
     "SELECT 1; SELECT 1 / 0; SELECT 3",
     "BEGIN; SELECT 1; ROLLBACK",
+    "SET client_min_messages = error; SELECT 1",
 ]
 
 
@@ -130,7 +131,7 @@ def warm_up(wire: Wire) -> None:
 @pytest.mark.parametrize(
     ("way", "mode"),
     [
-        pytest.param(way, mode, marks=[] if (way, mode) == ("view", "strict") else slow)
+        pytest.param(way, mode, marks=[] if way in ("view", "held_cursor") and mode == "strict" else slow)
         for way in WAYS
         for mode in ("strict", "off")
     ],
@@ -157,8 +158,10 @@ def test_no_shape_of_a_request_hides_a_write(rig: Rig, shape: str) -> None:
         assert cancel_waits(rig, wire)[-2:] == ["08007", "I"]
 
 
-@slow
-@pytest.mark.parametrize("first", ["SELECT 2", "SHOW work_mem", "SELECT 1 / 0", "SET work_mem = '5MB'"])
+@pytest.mark.parametrize(
+    "first",
+    ["SHOW work_mem", *(pytest.param(sql, marks=slow) for sql in ("SELECT 2", "SELECT 1 / 0", "SET work_mem = 64"))],
+)
 def test_a_pipeline_hides_no_write(rig: Rig, first: str) -> None:
     with rig.wire() as wire:
         warm_up(wire)
@@ -206,7 +209,6 @@ def test_a_read_that_writes_is_a_success_once_it_is_confirmed(rig: Rig) -> None:
     assert rig.orders() == 2
 
 
-@slow
 def test_a_query_whose_commit_fails_gets_no_tag(rig: Rig) -> None:
     rig.create("ALTER TABLE orders ADD UNIQUE (item) INITIALLY DEFERRED", ORDER, VIEW)
     with rig.wire() as wire:
@@ -235,7 +237,6 @@ def test_a_read_works_after_the_statements_of_its_server_were_dropped(rig: Rig, 
         assert say(wire, "SELECT 2", "SELECT 2", *steps, "SELECT 2") == ["T", "2", "SELECT 1", "I"]
 
 
-@slow
 def test_a_read_works_after_a_block_that_began_with_a_read_has_dropped_them(rig: Rig) -> None:
     rig.create(CALLS.format("DEALLOCATE ALL"))
     rig.start(pool_size=1)
@@ -245,21 +246,29 @@ def test_a_read_works_after_a_block_that_began_with_a_read_has_dropped_them(rig:
 
 
 @slow
-@pytest.mark.parametrize("step", ["parse", "bind", "show", "show_then_query"])
+@pytest.mark.parametrize("step", ["parse", "bind", "show", "show_then_query", "discard", "after_rollback", "no_block"])
 def test_a_domain_that_writes_before_any_statement_runs_hides_nothing(rig: Rig, step: str) -> None:
     rig.create("CREATE DOMAIN odd AS int CHECK (sneak(VALUE) = 1)")
     one = bind(values=b"\0\0\0\1\0\0\0\x011\0\0")
     show = frame(b"P", b"\0SHOW work_mem\0\0\1" + rig.value("SELECT 'odd'::regtype::oid").to_bytes(4)) + one + execute()
+    bound = parse("SELECT $1::odd") + one
     requests = {
         "parse": parse("SELECT '{1}'::odd[]") + describe() + SYNC,
-        "bind": parse("SELECT $1::odd") + one + SYNC,
+        "bind": bound + SYNC,
         "show": show + SYNC,
         "show_then_query": show + query("SHOW work_mem"),
+        "discard": bound + extended("DISCARD ALL"),
+        "after_rollback": query("ROLLBACK") + bound + SYNC,
+        "no_block": query("SET nothing = 1; BEGIN") + bound + SYNC,
     }
     with rig.wire() as wire:
         warm_up(wire)
+        if step == "after_rollback":
+            say(wire, "BEGIN")
         await_standbys(rig, "nobody")
         wire.send(requests[step])
+        if requests[step].startswith(b"Q"):
+            wire.until_ready()
         assert cancel_waits(rig, wire)[-2:] == ["08007", "I"]
 
 
@@ -296,7 +305,6 @@ def test_a_write_behind_a_read_runs_although_its_client_has_left(rig: Rig) -> No
     until_blocking(rig.orders, "the write has run", equals=2)
 
 
-@slow
 def test_a_read_ends_in_step_behind_a_long_row_of_its_group(rig: Rig) -> None:
     """The server keeps the end of that row in its buffer until the Sync."""
     with rig.wire() as wire:
@@ -304,6 +312,28 @@ def test_a_read_ends_in_step_behind_a_long_row_of_its_group(rig: Rig) -> None:
         assert [wire.next()[0], wire.next()[0]] == ["1", "2"]
         wire.send(SYNC)
         assert words(wire.until_ready()) == ["x" * 300000, "SELECT 1", "I"]
+
+
+@slow
+@pytest.mark.parametrize("sql", ["TABLE nothing", "SELECT 1 / (a - 1) FROM one", "INSERT INTO one VALUES (1 / 0)"])
+def test_an_error_before_the_sync_costs_no_commit(rig: Rig, sql: str) -> None:
+    with rig.wire() as wire:
+        warm_up(wire)
+        second = rig.link.lose(Loss(b"pg_logical_emit_message", "unsent"))
+        wire.send(parse(sql), bind(), execute(), FLUSH)
+        while wire.next()[0] != "E":
+            """Skip the replies before the error."""
+        assert wire.ask(SYNC) == ["I"]
+    rig.link.losses.remove(second)
+    assert second.times == 0
+
+
+@slow
+def test_a_setting_takes_no_snapshot(rig: Rig) -> None:
+    with rig.connect() as other, rig.wire() as wire:
+        other.execute(f"BEGIN ISOLATION LEVEL SERIALIZABLE; {ORDER}".encode())
+        say(wire, "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY, DEFERRABLE")
+        assert wire.ask(extended("SET work_mem = '5MB'")) == ["1", "2", "SET", "I"]
 
 
 @slow

@@ -135,7 +135,7 @@ impl Relay {
         // With statement pooling, BEGIN must take the slow path, which refuses it.
         plain.filter(|plain| {
             (plain.after == TxStatus::Idle || self.pool.mode.get() != PoolMode::Statement)
-                && !self.may_need_epilogue(&plain.text, asked.way == RequestForm::Query)
+                && !self.may_need_epilogue(plain, asked.way == RequestForm::Query)
         })
     }
 
@@ -173,11 +173,9 @@ impl Relay {
     /// Forwards the server's output if it is the complete, expected answer. Otherwise returns
     /// false, and the messages must be handled one by one.
     pub(super) fn end_round(&mut self) -> bool {
-        let is_outside = self.session.replies().tx_status() == TxStatus::Idle;
         let may_commit = |held: &HeldServer| match &held.work {
-            ServerWork::Round(PendingRound { plain, way, .. }) => {
-                let runs_code = plain.text.effect() != Effect::ReadOnly || (*way != RequestForm::Query && is_outside);
-                plain.after == TxStatus::Idle && runs_code && !held.server.is_standby
+            ServerWork::Round(PendingRound { plain, .. }) => {
+                plain.after == TxStatus::Idle && plain.text.effect() != Effect::ReadOnly && !held.server.is_standby
             }
             _ => false,
         };
@@ -264,6 +262,6 @@ impl Relay {
             held.server.recorder = recorder;
         }
         release_buffer(&mut said);
-        self.track_request(way != RequestForm::Query);
+        self.track_request(way != RequestForm::Query, false);
     }
 }
