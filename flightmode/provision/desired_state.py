@@ -231,6 +231,7 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
     unwanted = tuple(f"{ETC}/secrets/{each}" for each in list_withheld_secrets(me.kind))
     rules = render_node_firewall(config, name, bundle.let_into_etcd).encode()
     files = [
+        *_revocation_list_file(bundle),
         *unit_files({**units, STAND_IN: stand_in_unit(config, name, user)}),
         DesiredFile(f"{ETCD_DROP_INS}/neighbours.conf", render_etcd_peers_drop_in(config).encode(), PUBLIC),
         DesiredFile(KEPT_MEMORY, SYSTEM_SLICE_DROP_IN.encode(), PUBLIC),
@@ -419,14 +420,17 @@ def _copies_for_etcd(bundle: HostBundle) -> list[DesiredFile]:
     etcd MUST NOT trust the applications' CA: any client that can write to etcd decides who leads.
     """
     own = Ownership(0o600, f"{OWN_USER}:{OWN_USER}")
-    copies = [
+    return [
         DesiredFile(f"{ETC}/etcd-{path}", content, own, (ETCD,), together="etcd-tls")
         for path, content in bundle.files.items()
         if _is_tls_path(path) and path not in (f"tls/{APPS}", f"tls/{CLIENTS}")
     ]
-    # etcd rereads this file at each handshake, so it needs no restart.
-    retired = [] if bundle.retired is None else [DesiredFile(str(RETIRED), bundle.retired, own)]
-    return [*copies, *retired]
+
+
+def _revocation_list_file(bundle: HostBundle) -> list[DesiredFile]:
+    """etcd rereads it at each handshake, and refuses everybody without it.  So it must come before etcd's unit."""
+    own = Ownership(0o600, f"{OWN_USER}:{OWN_USER}")
+    return [] if bundle.retired is None else [DesiredFile(str(RETIRED), bundle.retired, own)]
 
 
 def _is_tls_path(path: str) -> bool:

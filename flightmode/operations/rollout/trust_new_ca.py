@@ -31,7 +31,7 @@ from flightmode.provision.desired_state import ETC, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import HostPlan
-from flightmode.provision.systemd_units import PROXY_HOME
+from flightmode.provision.systemd_units import PROXY_HOME, RETIRED
 from flightmode.provision.user_separation import OF_POSTGRES
 from flightmode.remote.port import RemoteHost
 
@@ -68,13 +68,16 @@ async def roll_out_both_cas(
 
 def with_ca_files_only(host: DesiredHost) -> DesiredHost:
     """Return the host's desired state with the CA files,
-    but without changes to its own certificates."""
+    but without changes to its own certificates.
+
+    The revocation list stays: etcd's unit names it, and etcd refuses everybody while it is missing.
+    """
     rooms: tuple[str, ...] = (f"{ETC}/tls/", f"{ETC}/etcd-tls/", f"{DIRECTORY}/tls/", f"{cache.DIRECTORY}/tls/")
     rooms += (f"{OF_POSTGRES}/", f"{PROXY_HOME}/tls/")
     files = (
         file
         for file in host.files
-        if not file.path.startswith(rooms) or file.path.endswith(("/ca.crt", f"/{APPS}", f"/{CLIENTS}"))
+        if not file.path.startswith(rooms) or file.path.endswith(("/ca.crt", f"/{APPS}", f"/{CLIENTS}", str(RETIRED)))
     )
     return replace(host, files=tuple(files))
 
