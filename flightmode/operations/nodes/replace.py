@@ -6,6 +6,7 @@ so that an interrupted command can resume.
 
 import shutil
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from flightmode.config import Config, parse_config
@@ -66,6 +67,7 @@ from flightmode.pki.private_files import replace_file_text
 from flightmode.pki.revocation import issue_node_certificate, revoke_node_certificates
 from flightmode.polling import Poll
 from flightmode.provision.apply import plan_all_hosts, run_plans
+from flightmode.provision.desired_state import ETCD, UNITS
 from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle
 from flightmode.provision.release.wheels import NOTHING_NEW
@@ -355,8 +357,9 @@ class NodeReplacer:
         """Give the new flightmode.toml to one remaining machine,
         and wait until the nodes are healthy."""
         host = load_desired_host(cluster_dir, name)
+        # A new unit or certificate restarts etcd, so it must wait until the new member has its vote.
+        host = replace(host, files=tuple(each for each in host.files if each.path != f"{UNITS}/{ETCD}"))
         if old_ca_path(self._path).exists():
-            # A new certificate restarts etcd, so it must wait until the new member has its vote.
             host = with_ca_files_only(host)
         async with self._access.connect_to_hosts(cluster_dir, [host]) as remotes:
             plans = await plan_all_hosts(cluster_dir.config, [host], remotes, None)
