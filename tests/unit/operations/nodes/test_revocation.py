@@ -1,19 +1,26 @@
 """A replacement revokes each certificate that the node's old disk may have."""
 
+import base64
+import shutil
 from pathlib import Path
 
 import pytest
 from cryptography import x509
 
-from flightmode.errors import FileMissing
+from flightmode.errors import DirectoryOutdated, FileMissing
+from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress_events import News
 from flightmode.operations.nodes.reinstall import begin_reinstall, load_desired_host
 from flightmode.operations.nodes.replace import NodeReplacer
+from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
 from flightmode.pki.certificate_checks import read_certificate
-from flightmode.provision.desired_state import DesiredFile
+from flightmode.pki.revocation import revoke_at_etcd
+from flightmode.provision.apply import plan_all_hosts
+from flightmode.provision.desired_state import ETCD, UNITS, DesiredFile
+from flightmode.provision.host_facts import render_facts_script
 from tests.unit.commands import flightmode
-from tests.unit.operations.fake_cluster import Cut, World
+from tests.unit.operations.fake_cluster import Cut, Machine, World
 from tests.unit.operations.nodes.test_replace import by, exchanging
 
 LIST, SERIALS = "/etc/flightmode/etcd-tls/retired.crl", "/etc/flightmode/secrets/revoked-certificates"
@@ -78,6 +85,65 @@ async def test_a_reinstall_without_the_key_of_the_ca_says_that_nothing_is_revoke
     (toml.parent / "ca" / "ca.key").unlink()
     assert "stays valid" in str(await reinstall(toml, "fra"))
     assert read_revoked(toml, "ams") == set()
+
+
+async def test_a_reinstall_revokes_also_the_certificate_from_before_certs_renew(toml: Path) -> None:
+    on_old_disk = read_serial(toml, "fra")
+    issue_certificates(load_cluster_dir(toml))
+    await reinstall(toml, "fra")
+    assert on_old_disk in read_revoked(toml, "ams")
+
+
+async def test_the_list_keeps_what_was_revoked_at_etcd_only(toml: Path) -> None:
+    expected = {read_serial(toml, name) for name in ("ams", "fra", "wit")}
+    for name in ("ams", "wit"):
+        revoke_at_etcd(toml.parent, read_certificate(toml.parent / "nodes" / name / "tls" / "node.crt"))
+    await reinstall(toml, "fra")
+    assert {each.serial_number for each in x509.load_der_x509_crl(list_files(toml, "ams")[LIST].content)} == expected
+
+
+@pytest.mark.parametrize("adds_ca", [False, True])
+def test_a_node_gets_the_list_before_the_unit_that_needs_it(toml: Path, adds_ca: bool) -> None:
+    host = load_desired_host(load_cluster_dir(toml), "ams")
+    files = {
+        each.path: each.content.decode("latin-1") for each in (with_ca_files_only(host) if adds_ca else host).files
+    }
+    assert all(f"--{port}-crl-file={LIST}" in files[f"{UNITS}/{ETCD}"] for port in ("client", "peer"))
+    assert [*files].index(LIST) < [*files].index(f"{UNITS}/{ETCD}")
+
+
+async def test_etcd_keeps_its_old_unit_until_the_new_member_votes(toml: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    written = set[str]()
+
+    async def put(_: Machine, path: str, *__: object, **___: object) -> None:
+        written.add(path)
+
+    monkeypatch.setattr(Machine, "put", put)
+    world = World()
+    world.cut_at("provision par fra wit")
+    with pytest.raises(Cut):
+        await exchanging(toml, world).replace_node(by("10.0.0.4"))
+    assert "/etc/flightmode/flightmode.toml" in written
+    assert f"{UNITS}/{ETCD}" not in written
+
+
+async def test_a_copy_of_the_directory_that_has_missed_a_replacement_is_refused(
+    toml: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    outdated = shutil.copytree(toml.parent, tmp_path_factory.mktemp("other") / "copy") / toml.name
+    await reinstall(toml, "fra")
+    world = World(alive={"wit"})
+    world.facts["wit"] = f"revoked {base64.b64encode(list_files(toml, 'wit')[SERIALS].content).decode()}\n"
+
+    async def plan(path: Path) -> None:
+        cluster_dir = load_cluster_dir(path)
+        host = load_desired_host(cluster_dir, "wit")
+        assert f'echo "revoked $(read_file {SERIALS} ' in render_facts_script(host)
+        await plan_all_hosts(cluster_dir.config, [host], {"wit": Machine(world, host)}, None)
+
+    await plan(toml)
+    with pytest.raises(DirectoryOutdated, match="missed the replacement"):
+        await plan(outdated)
 
 
 def test_a_damaged_list_reaches_no_node(toml: Path) -> None:
