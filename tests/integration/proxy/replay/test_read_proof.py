@@ -90,7 +90,7 @@ ANSWERS = [
     "SELECT nothing FROM one",
     "SELECT FROM one;; -- the end",
     "SELECT 1 / (20000 - n) FROM generate_series(1, 20000) AS n",
-    "SELECT repeat('x', 300000), n FROM generate_series(1, 3) AS n",
+    "SELECT rpad('', 300000, 'x'), n FROM generate_series(1, 3) AS n",
     "SELECT 'unknown', NULL, 1.50, ARRAY[a] FROM one",
     "SELECT current_query()",
     "SELECT name FROM pg_cursors",
@@ -226,7 +226,6 @@ def test_the_proxy_gives_up_a_read_whose_write_no_standby_confirms(rig: Rig) -> 
         assert words(wire.until_ready())[-2] == "08007"
 
 
-@slow
 @pytest.mark.parametrize(
     "steps", [["SELECT call()"], ["BEGIN", "SELECT call()", "ROLLBACK"], ["DEALLOCATE ALL"], ["DEALLOCATE fm_read"]]
 )
@@ -308,8 +307,10 @@ def test_a_write_behind_a_read_runs_although_its_client_has_left(rig: Rig) -> No
 def test_a_read_ends_in_step_behind_a_long_row_of_its_group(rig: Rig) -> None:
     """The server keeps the end of that row in its buffer until the Sync."""
     with rig.wire() as wire:
-        wire.send(parse("SELECT repeat('x', 300000)"), bind(), execute())
+        wire.send(parse("SELECT rpad('', 300000, 'x')"), bind(), execute())
         assert [wire.next()[0], wire.next()[0]] == ["1", "2"]
+        while len(wire.unread) < 200000:
+            wire.unread += wire.socket.recv(65536)
         wire.send(SYNC)
         assert words(wire.until_ready()) == ["x" * 300000, "SELECT 1", "I"]
 
@@ -334,6 +335,16 @@ def test_a_setting_takes_no_snapshot(rig: Rig) -> None:
         other.execute(f"BEGIN ISOLATION LEVEL SERIALIZABLE; {ORDER}".encode())
         say(wire, "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY, DEFERRABLE")
         assert wire.ask(extended("SET work_mem = '5MB'")) == ["1", "2", "SET", "I"]
+
+
+def test_a_pipeline_of_reads_gets_the_answers_of_the_server(rig: Rig) -> None:
+    requests = [query("SHOW work_mem"), RUN + SYNC, query(READ), bind() + execute() + SYNC]
+    answers = []
+    with rig.wire() as wire, client(rig.server.port, user="app") as direct:
+        for one in (wire, direct):
+            one.send(*requests)
+            answers.append([words(one.until_ready()) for _ in requests])
+    assert answers[0] == answers[1]
 
 
 @slow
