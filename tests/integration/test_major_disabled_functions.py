@@ -140,3 +140,22 @@ async def test_a_domain_whose_check_could_be_parsed_into_another_call_is_refused
     await node.sql(NAMESAKES)
     found = await gather_facts.find_untrusted_code(node.config)
     assert found["domain_check"] == ("postgres.public.by_default", "postgres.public.by_operator")
+
+
+STABLE_CALLS = """
+GRANT CREATE ON SCHEMA public TO app; SET ROLE app; SET search_path = public; CREATE TYPE mood AS ENUM ('calm');
+CREATE DOMAIN past AS date CHECK (VALUE < now() - interval '1 day' AND age(VALUE) > '0' AND to_char(VALUE, 'D') > '');
+CREATE DOMAIN zone AS text CHECK (now() AT TIME ZONE VALUE IS NOT NULL AND concat(VALUE, 1) <> VALUE || 2);
+CREATE DOMAIN words AS text CHECK (to_tsvector(VALUE) @@ to_tsquery('a') AND jsonb_typeof(to_jsonb(VALUE)) > '');
+CREATE DOMAIN early AS mood CHECK (VALUE < enum_last(VALUE));
+CREATE DOMAIN reads AS regclass CHECK (table_to_xml(VALUE, true, true, '') IS NOT NULL);
+CREATE DOMAIN parses AS oid CHECK (fmgr_sql_validator(VALUE) IS NULL);
+CREATE DOMAIN loads AS oid CHECK (fmgr_c_validator(VALUE) IS NULL);
+"""
+
+
+async def test_a_domain_may_use_only_the_listed_stable_functions(machine: Machine) -> None:
+    node = await machine.primary()
+    await node.sql(STABLE_CALLS)
+    found = await gather_facts.find_untrusted_code(node.config)
+    assert [each.rpartition(".")[2] for each in found["domain_check"]] == ["loads", "parses", "reads"]

@@ -13,12 +13,31 @@ _IS_COMPILED: Final = "(p.prolang IN (12, 13))"
 _IS_WRITTEN: Final = f"""(id >= 16384 AND NOT {_IS_COMPILED}
   AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (class, id, 'e')))"""
 """A user wrote the body of this function."""
+_HARMLESS_STABLE: Final = (
+    """
+age date extract generate_series in_range make_timestamptz now overlaps time timestamp timestamptz timetz timezone
+date_(add|part|subtract|trunc) (statement|transaction)_timestamp to_(char|date|number|timestamp)
+(date|interval|timestamp|timestamptz)_(cmp|eq|ge|gt|le|lt|ne|mi|pl)_(date|interval|timestamp|timestamptz)
+anytextcat textanycat array_to_string concat(_ws)? convert(_from|_to)? format length money numeric
+quote_(literal|nullable) enum_(first|last|range) (array|row)_to_json to_jsonb? jsonb?_build_(array|object)
+jsonb?(_object)?_agg(_unique)?(_strict)? jsonb?_(populate|to)_record(set|_valid)?
+jsonb_path_(exists|match|query|query_array|query_first)_tz
+(plain|phrase|websearch_)?to_tsquery (jsonb?_)?to_tsvector ts_(headline|match_t[qt]) get_current_ts_config
+current_(database|schemas?|setting|user) (session|system)_user getdatabaseencoding version has_[a-z_]+_privilege
+inet_(client|server)_(addr|port) txid_current(_if_assigned|_snapshot)? (col|obj|shobj)_description format_type
+(to_)?reg(class|collation|namespace|oper|operator|proc|procedure|role|type)
+(array|enum|multirange|range|record)_(out|send) (bpchar|name|text|varchar)(recv|send)
+""".strip()
+    .replace("\n", "|")
+    .replace(" ", "|")
+)
+"""Patterns for the stable built-in functions that run no SQL.  Any other one counts as code, also a new version's."""
 _IS_HARMLESS: Final = f"""(provolatile = 'i' AND (p.oid < 16384 OR {_IS_COMPILED})
-  OR provolatile = 's' AND p.oid < 16384 AND proname !~ 'xml|^pg_|_in$|_recv$'
+  OR provolatile = 's' AND p.oid < 16384 AND proname ~ '^({_HARMLESS_STABLE})$'
   OR provolatile = 's' AND p.oid >= 16384 AND {_IS_COMPILED} AND p.oid IN (
     SELECT unnest(ARRAY[typsend, typreceive])::oid FROM pg_type
     WHERE oid >= 16384 AND typtype = 'b' AND typelem = 0 AND typcategory = 'S'))"""
-"""Such a function runs no SQL and changes nothing.  The excepted ones read tables or any type.
+"""Such a function runs no SQL and changes nothing.
 The last ones send and receive an extension's string type, such as citext."""
 
 _OF_RELATIONS: Final = f"""
