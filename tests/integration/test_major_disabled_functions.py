@@ -32,6 +32,11 @@ CREATE FUNCTION doubled(int) RETURNS int RETURN $1 * 2;
 CREATE TABLE made (id int, n int GENERATED ALWAYS AS (doubled(id)) STORED);
 CREATE FUNCTION plus(int, int) RETURNS int RETURN $1 + $2;
 CREATE OPERATOR ### (LEFTARG = int, RIGHTARG = int, FUNCTION = plus); CREATE INDEX ON t ((id ### n));
+CREATE FUNCTION nested(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1 + public.doubled(1)';
+CREATE INDEX ON t (nested((ARRAY[n])[1])); CREATE INDEX ON split (nested(nested(id)));
+CREATE DOMAIN shade AS int CHECK (VALUE >= 0); CREATE TABLE painted (shades shade[] DEFAULT '{1}');
+CREATE FUNCTION show(shade) RETURNS json IMMUTABLE RETURN to_json(mark($1));
+CREATE CAST (shade AS json) WITH FUNCTION show AS IMPLICIT;
 CREATE FUNCTION tenant() RETURNS text STABLE RETURN current_setting('app.tenant');
 CREATE TABLE shared (id int, who text DEFAULT tenant() CHECK (who = tenant())) PARTITION BY LIST (id);
 CREATE TABLE share PARTITION OF shared FOR VALUES IN (1);
@@ -73,9 +78,10 @@ async def test_a_template_that_is_read_only_is_disabled_too(machine: Machine) ->
     "unforeseen",
     [
         "ALTER TABLE t ADD made int GENERATED ALWAYS AS (id + mark(1)) STORED",
+        "ALTER TABLE t ADD made int GENERATED ALWAYS AS (mark(CASE WHEN true THEN 1 ELSE id END)) STORED",
         "CREATE DOMAIN few AS int CHECK (mark(VALUE) = 1); CREATE TABLE typed (few few[] DEFAULT '{1}')",
     ],
-    ids=["constant", "domain"],
+    ids=["constant", "decided", "domain"],
 )
 async def test_a_call_that_the_plan_misses_fails_before_the_function_begins(
     unforeseen: str, monkeypatch: pytest.MonkeyPatch

@@ -266,13 +266,14 @@ CALLS = {
     "shielded": ("shield(id)", False),
     "listed": ("joined(ARRAY[1, id])", False),
     "converted": ("joined(ARRAY[id]::int2[]::int[])", False),
+    "subscript": ("slow((ARRAY[id])[1])", False),
+    "decided": ("slow(CASE WHEN id IS NULL THEN 1 ELSE greatest(nullif(id, 0), 2) END)", False),
     "constant": ("id + slow(1)", True),
     "constants": ("id + joined(ARRAY[1, 2])", True),
-    "decided": ("slow(CASE WHEN true THEN 1 ELSE id END)", True),
-    "nulled": ("slow(id + NULL)", True),
-    "ignored": ("slow(wrap(id))", True),
-    "inlined": ("hide(id)", True),
-    "atomic": ("atom(id)", True),
+    "ignored": ("slow(wrap(id))", False),
+    "inlined": ("hide(id)", False),
+    "atomic": ("atom(id)", False),
+    "undeclared": ("id + loose(1)", True),
     "defaulted": ("usual(id)", True),
 }
 FUNCTIONS = """
@@ -282,6 +283,7 @@ CREATE FUNCTION joined(int[]) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN R
 CREATE FUNCTION wrap(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 1';
 CREATE FUNCTION hide(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT public.slow(1)';
 CREATE FUNCTION atom(int) RETURNS int IMMUTABLE RETURN slow(1);
+CREATE FUNCTION loose(int) RETURNS int RETURN $1;
 CREATE FUNCTION shield(int) RETURNS int IMMUTABLE SET search_path = public RETURN slow(1);
 CREATE FUNCTION usual(int, int = slow(1)) RETURNS int IMMUTABLE LANGUAGE plpgsql
   AS 'BEGIN RETURN 1; END';
@@ -340,7 +342,7 @@ async def test_what_pg_upgrade_could_reach_by_a_detour_is_refused(machine: Machi
     calls, indirect = (
         {each.split(".")[3].split()[0] for each in found[kind]} for kind in ("constant_call", "indirect_call")
     )
-    assert calls == {"inherited", "looped", "hidden"}
+    assert calls == {"inherited", "looped"}
     assert indirect == {"recast", "overloaded", "negated", "converted"}
 
 

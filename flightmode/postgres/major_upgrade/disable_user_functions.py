@@ -26,11 +26,12 @@ WHERE refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) AND (
 """An index, a partition key or a generated column may use an SQL function that is immutable only once
 it is inlined.  So that one is declared so meanwhile.  A default's function is not: a check may use it
 too, and PostgreSQL would then call it."""
+IS_IMMUTABLE_MEANWHILE: Final = f"(provolatile = 'i' OR prolang = 14 AND p.oid IN ({_MUST_BE_IMMUTABLE}))"
 _DISABLE: Final = f"""
 UPDATE pg_proc AS p SET
   proconfig = ARRAY[{_CLAUSE}, 'flightmode.volatility=' || provolatile::text] || ARRAY(
     SELECT regexp_replace(one, '^(default_tablespace=)', 'flightmode.\\1') FROM unnest(proconfig) AS one),
-  provolatile = CASE WHEN prolang = 14 AND p.oid IN ({_MUST_BE_IMMUTABLE}) THEN 'i' ELSE provolatile END
+  provolatile = CASE WHEN {IS_IMMUTABLE_MEANWHILE} THEN 'i' ELSE provolatile END
 WHERE prolang NOT IN (12, 13) AND proowner NOT IN (SELECT oid FROM pg_roles WHERE rolsuper)
   AND {_IS_DISABLED} IS NOT TRUE
 """

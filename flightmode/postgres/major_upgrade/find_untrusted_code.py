@@ -3,11 +3,11 @@
 pg_upgrade creates the schema as the superuser.  PostgreSQL then simplifies the expressions of
 generated columns, of partition keys, and of some checks.  It does the same with those of
 indexes and statistics, when it plans the check of a foreign key or attaches an index.  It calls
-each immutable function whose arguments are constant, also inside of an SQL function that it
-inlines.  And it checks a domain for each value that it reads: in a constant, a partition's bound,
-or the statistics.
+each immutable function whose arguments are constant.  And it checks a domain for each value that
+it reads: in a constant, a partition's bound, or the statistics.
 
 `disable_user_functions.py` makes every such call fail, so these queries only name it beforehand.
+A disabled function is never inlined, so its body does not matter.
 The exception is a domain's check.  It may call a built-in function that runs SQL, and those can't
 be disabled.  So `find_unsafe_domains` allows only what is known to be harmless.
 """
@@ -17,6 +17,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from flightmode.postgres.major_upgrade.disable_user_functions import IS_IMMUTABLE_MEANWHILE
 from flightmode.postgres.sql.connection import Connection
 from flightmode.postgres.sql.function_owners_query import build_code_owner_query
 from flightmode.postgres.sql.temporary_role import run_statement
@@ -39,9 +40,7 @@ WHERE contypid <> 0 AND role NOT IN (SELECT oid FROM pg_roles WHERE rolsuper) OR
 """The check is parsed again, so each function or operator of the same name counts too.  Such an
 operator, or such a function's default, could be a built-in function that runs SQL."""
 _THEIRS: Final = """theirs AS MATERIALIZED (
-  SELECT p.*, prolang = 14 AND proconfig IS NULL AND NOT prosecdef AS is_inlined
-  FROM pg_proc AS p JOIN pg_roles AS r ON r.oid = proowner WHERE NOT rolsuper)"""
-"""14 is the language `sql`."""
+  SELECT p.* FROM pg_proc AS p JOIN pg_roles AS r ON r.oid = proowner WHERE NOT rolsuper)"""
 _SIMPLIFIED: Final = """needed (root, own, class, id) AS (
   SELECT oid, conrelid, tableoid, oid FROM pg_constraint WHERE contype = 'c' AND oid >= 16384
   UNION SELECT root, own, refclassid, refobjid FROM needed
@@ -100,26 +99,12 @@ WHERE oid IN (SELECT oprcode FROM pg_operator UNION ALL SELECT rngsubdiff FROM p
 """
 _FUNCTIONS: Final = rf"""
 WITH {_THEIRS}, {_DETOURS}
-SELECT oid::text, provolatile = 'i', is_inlined, EXISTS (
-  SELECT FROM theirs AS other
-  WHERE tree ~ ('funcid ' || other.oid || '\M')
-    OR p.is_inlined AND p.prosqlbody IS NULL AND (
-      other.oid IN (SELECT castfunc FROM pg_cast
-        UNION ALL SELECT oprcode FROM pg_operator WHERE oprnegate::int8 BETWEEN 1 AND 16383)
-      OR p.prosrc ~* 'u&"|\moperator\M'
-      OR strpos(p.prosrc, '.') > 0
-        AND strpos(lower(replace(p.prosrc, '""', '"')), lower(other.proname)) > 0)
-) OR EXISTS (SELECT FROM detour WHERE tree ~ mark AND tree ~ node)
-FROM theirs AS p, concat(p.proargdefaults, CASE WHEN p.is_inlined THEN p.prosqlbody END) AS tree
-WHERE provolatile = 'i' OR is_inlined OR proargdefaults IS NOT NULL
+SELECT oid::text, {IS_IMMUTABLE_MEANWHILE}, tree IS NOT NULL AND (
+  EXISTS (SELECT FROM theirs AS other WHERE tree ~ ('funcid ' || other.oid || '\M'))
+  OR EXISTS (SELECT FROM detour WHERE tree ~ mark AND tree ~ node))
+FROM theirs AS p, LATERAL (SELECT p.proargdefaults::text) AS defaults (tree)
 """
-"""pg_upgrade has no search_path, so a body must name a schema."""
 _TOKEN: Final = re.compile(r"[{}]|(?:\\.|[^\s{}()\\])+", re.DOTALL)
-_CONVERSIONS: Final = frozenset(
-    {"RELABELTYPE", "COERCEVIAIO", "COLLATEEXPR", "NAMEDARGEXPR", "COALESCEEXPR", "COERCETODOMAIN"}
-    | {"ARRAYCOERCEEXPR"}
-)
-"""Such a node is no constant unless its first argument is one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,9 +112,8 @@ class UntrustedFunction:
     """A function of an ordinary role."""
 
     is_immutable: bool
-    is_inlined: bool
     calls_another: bool
-    """Its defaults or its inlined body may call such a function too."""
+    """Its defaults may call such a function too."""
 
 
 @dataclass(slots=True)
@@ -161,22 +145,17 @@ def _parse_nodes(tree: str) -> Iterator[_ExpressionNode]:
 
 
 def may_call_functions(tree: str, functions: Mapping[str, UntrustedFunction]) -> bool:
-    """Whether simplifying an expression may call one of these functions, given by OID.  Pure."""
+    """Whether simplifying an expression may call one of these functions, given by OID.  Pure.
+
+    An argument with a column counts as not constant.  The rehearsal finds the exceptions, such as `id + NULL`.
+    """
     varying = set[int]()
     for node in _parse_nodes(tree):
         kind, called = node.words[0], functions.get(node.function_oid)
         varies = [id(each) in varying for each in node.below]
         if called and (called.calls_another or (called.is_immutable and not any(varies))):
             return True
-        if kind in ("FUNCEXPR", "OPEXPR"):
-            # A NULL makes a strict function constant, and an inlined one may ignore its arguments.
-            has_no_null = all(id(each) in varying or each.read_field(":constisnull") == "false" for each in node.below)
-            is_varying = any(varies) and has_no_null and not (called and called.is_inlined)
-        elif kind == "ARRAYEXPR":
-            is_varying = any(varies)
-        else:
-            is_varying = kind == "VAR" or (kind in _CONVERSIONS and any(varies[:1]))
-        if is_varying:
+        if kind == "VAR" or any(varies):
             varying.add(id(node))
     return False
 

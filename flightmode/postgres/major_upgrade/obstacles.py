@@ -104,8 +104,7 @@ _TEXTS: Final = {
     ),
     "constant_call": (
         "pg_upgrade could run a function of these expressions as the superuser",
-        "replace a call that has no column as an argument with its result. If an SQL function "
-        "calls another of yours, give it ALTER FUNCTION ... SET search_path",
+        "replace a call that has no column as an argument with its result, also in a function's defaults",
     ),
     "indirect_call": (
         "pg_upgrade could reach a function as the superuser, by a cast, a negator or an overload",

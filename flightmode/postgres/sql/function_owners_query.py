@@ -59,7 +59,9 @@ SELECT part.*, typowner FROM pg_type AS t, LATERAL (
   UNION ALL SELECT {_TYPE}, atttypid, writes FROM pg_attribute WHERE attrelid = typrelid
   UNION ALL SELECT {_PROC}, castfunc, true FROM pg_cast
     WHERE id IN (castsource, casttarget) AND writes AND castfunc >= 16384
+      AND NOT EXISTS (SELECT FROM pg_type WHERE oid IN (castsource, casttarget) AND typtype = 'd')
 ) AS part WHERE class = {_TYPE} AND t.oid = id AND id >= 16384"""
+"""PostgreSQL ignores the casts of domains."""
 _OWNER: Final = f"""coalesce(CASE class
   WHEN {_CLASS} THEN (SELECT relowner FROM pg_class WHERE oid = id)
   WHEN {_TYPE} THEN (SELECT typowner FROM pg_type WHERE oid = id)
