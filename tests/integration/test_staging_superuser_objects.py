@@ -52,7 +52,8 @@ CREATE FUNCTION refresh() RETURNS void SECURITY DEFINER LANGUAGE sql AS 'REFRESH
 CREATE FUNCTION pure(text) RETURNS text IMMUTABLE STRICT LANGUAGE internal AS 'pg_read_file_all';
 CREATE FUNCTION small(text) RETURNS text IMMUTABLE STRICT LANGUAGE internal AS 'lower';
 CREATE AGGREGATE joined(text) (sfunc = textcat, stype = text);
-CREATE FUNCTION helper() RETURNS name LANGUAGE sql SECURITY DEFINER AS 'SELECT current_user';
+CREATE FUNCTION private() RETURNS name RETURN current_user; REVOKE ALL ON FUNCTION private FROM PUBLIC;
+CREATE FUNCTION helper() RETURNS name LANGUAGE sql SECURITY DEFINER AS 'SELECT public.private()';
 CREATE FUNCTION compiled() RETURNS name SECURITY DEFINER LANGUAGE internal AS 'current_user';
 ALTER EXTENSION unaccent ADD FUNCTION helper; ALTER EXTENSION unaccent ADD FUNCTION compiled;
 CREATE EXTENSION pg_trgm; CREATE EXTENSION citext; CREATE EXTENSION earthdistance CASCADE;
@@ -118,6 +119,7 @@ HARMLESS = (
     "INSERT INTO towns VALUES ('Ulm', 48) RETURNING name = 'ULM' AND small(name) % 'ulm'",
     "SELECT joined(x) = 'a' AND max(x::citext) = 'A' FROM (VALUES ('a')) AS one (x)",
     "SELECT starts_with(helper(), 'flightmode_definer') AND compiled() = 'ada'",
+    "SELECT NOT has_function_privilege('private()', 'EXECUTE')",
     "SELECT refresh() IS NULL",
     "SELECT has_function_privilege('dblink_exec(text)', 'EXECUTE')",
     "SELECT flightmode_find_table_lock() >= 0",
@@ -152,6 +154,7 @@ async def test_no_object_lends_the_superusers_rights(machine: Machine) -> None:
             "trigger": {"stamp"},
         }
         assert [name for name, way in WAYS.items() if await succeeds(link, *way)] == []
+        assert await succeeds(link, "SELECT helper() = 'flightmode_definer'")
         # Production may once have been a copy.
         await link.execute(CREATE_OWNER.encode())
         await demote_objects(config, "postgres")

@@ -59,6 +59,9 @@ SELECT 'definer:' || encode(namesend(proname), 'hex') {_FUNCTIONS} AND prosecdef
 SELECT format('ALTER ROUTINE %s SECURITY INVOKER', oid::regprocedure)
 {_FUNCTIONS} AND prosecdef AND {_IN_UNTRUSTED_LANGUAGE} \gexec
 SELECT format('ALTER ROUTINE %s OWNER TO {_DEFINER}', oid::regprocedure) {_FUNCTIONS} \gexec
+SELECT format('GRANT EXECUTE ON ROUTINE %s TO {_DEFINER}', oid::regprocedure) FROM pg_proc AS p
+WHERE oid >= 16384 AND proacl IS NOT NULL AND proowner IN {MIGHTY}
+AND NOT prosecdef AND NOT {_IN_UNTRUSTED_LANGUAGE} \gexec
 SELECT 'untrusted:' || encode(namesend(proname), 'hex') FROM {_UNTRUSTED};
 SELECT format('ALTER ROUTINE %1$s SECURITY INVOKER; ALTER ROUTINE %1$s OWNER TO CURRENT_USER', oid::regprocedure)
 FROM {_UNTRUSTED} \gexec
@@ -74,6 +77,8 @@ UPDATE pg_rewrite SET ev_enabled = 'A' WHERE ev_class < 16384 AND starts_with(ru
 """
 """An event trigger runs as the superuser in these very statements, and in anybody's CREATE EXTENSION.
 So do the triggers of the tables that it writes to.  13 is the language C.
+
+The new owner may call the superusers' private SQL and PL/pgSQL functions.  Those run with their caller's rights.
 
 A function in an untrusted language keeps its owner, because a new one could grant it to anybody.
 
