@@ -171,6 +171,8 @@ pub struct Session {
     /// is missing.
     has_ended: bool,
     parsed_code: hidden_writes::ParsedCode,
+    /// How many queries and Executes the current request has sent, also answered ones.
+    runs_in_request: usize,
     /// Whether the messages that got no server contain a BEGIN (see `wait_timeout`).
     begins_unserved: bool,
     /// Set after a failover has aborted the transaction. Boxed, because few clients need it.
@@ -207,6 +209,7 @@ impl Session {
             opened: None,
             has_ended: false,
             parsed_code: hidden_writes::ParsedCode::None,
+            runs_in_request: 0,
             begins_unserved: false,
             aborted: None,
             listening: None,

@@ -111,6 +111,12 @@ impl Session {
                 self.portals.insert(bind.portal, text);
                 Effect::ReadOnly
             }
+            // After a change of its tables, the server parses the statement again.
+            FromClient::Describe(StatementOrPortal::Statement(name)) => {
+                let runs_code = self.find_statement(name).may_run_code();
+                self.parsed_code.on_parse_or_bind(runs_code);
+                Effect::ReadOnly
+            }
             FromClient::Execute { portal, .. } => {
                 let text = self.portal_statement(portal);
                 self.track_running(
@@ -176,6 +182,7 @@ impl Session {
 
     fn track_running(&mut self, step: RequestKind, text: Rc<ClassifiedSql>) -> Effect {
         let mut effect = Effect::ReadOnly;
+        self.runs_in_request += 1;
         self.record_calls(&text);
         let before = self.pins;
         for statement in &text.statements {

@@ -2,6 +2,7 @@
 
 use flightmode_wire::server::TxStatus;
 
+use super::hidden_writes::ParsedCode;
 use super::{ClassifiedSql, Effect, FastRequest, LossAction, RerunBudget, Session, Statement, StatementKind};
 use crate::hold::{on_committed_unanswered, on_not_committed, on_token_refused, ClientActivity};
 use crate::replay::commit::CommitKind;
@@ -60,13 +61,15 @@ impl Session {
         is_plain.then(|| self.find_commit_kind(texts)).flatten()
     }
 
-    /// Whether only a COMMIT is in flight, in a failed block or outside a block.
+    /// Whether the request is only a COMMIT, in a failed block or outside a block. The status is
+    /// that from before the request, so it says nothing once a Flush has let other statements run.
     pub fn is_empty_commit(&self) -> bool {
         let mut all = self.sql_in_flight().flat_map(|text| &text.statements);
         self.replies.tx_status() != TxStatus::Open
             && self.replies.pending_ready_count() == 1
             && all.all(|one| one.said == StatementKind::Commit)
             && self.sql_in_flight().next().is_some()
+            && (self.runs_in_request, self.parsed_code) == (1, ParsedCode::None)
     }
 
     /// Like `commit_kind`, for a request on the fast path.

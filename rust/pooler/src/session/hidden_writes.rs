@@ -1,14 +1,14 @@
 //! Finds the requests that show no write but may commit one, and the place for their proof.
 //!
-//! Any read may write (see `replay::read_proof`). So may a Parse or a Bind, because a domain's check
-//! runs for each value of its type.
+//! Any read may write (see `replay::read_proof`). So may a Parse, a Describe or a Bind, because a
+//! domain's check runs for each value of its type.
 
 use super::server_lost::leaves_transaction_open;
 use super::{Effect, Session, StatementKind, TxStatus};
 use crate::hold::ClientActivity;
 use crate::replay::read_proof::ProofPlace;
 
-/// Whether a Parse or a Bind of the current request may have run a user's code.
+/// Whether a Parse, a Describe or a Bind of the current request may have run a user's code.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ParsedCode {
     #[default]
@@ -65,6 +65,6 @@ impl Session {
 
     /// Notes that the relay has dealt with the end of a request.
     pub fn on_request_tracked(&mut self) {
-        self.parsed_code = ParsedCode::None;
+        (self.parsed_code, self.runs_in_request) = (ParsedCode::None, 0);
     }
 }

@@ -347,6 +347,37 @@ def test_a_pipeline_of_reads_gets_the_answers_of_the_server(rig: Rig) -> None:
     assert answers[0] == answers[1]
 
 
+@pytest.mark.parametrize(
+    ("before", "steps"),
+    [
+        pytest.param([], ["BEGIN", "SELECT sneak(1)"], id="block"),
+        pytest.param([], [READ], id="read", marks=slow),
+        pytest.param(["BEGIN; SAVEPOINT s; SELECT 1 / 0"], ["ROLLBACK TO s", READ], id="failed_block", marks=slow),
+    ],
+)
+def test_a_commit_behind_a_flush_is_not_taken_for_an_empty_one(rig: Rig, before: list[str], steps: list[str]) -> None:
+    rig.create(VIEW)
+    with rig.wire() as wire:
+        say(wire, "SELECT 2", *before)
+        await_standbys(rig, "nobody")
+        for sql in steps:
+            send_parts(wire, [parse(sql) + bind() + execute() + FLUSH, b""])
+        wire.send(extended("COMMIT"))
+        assert cancel_waits(rig, wire)[-2:] == ["08007", "I"]
+
+
+@slow
+def test_a_describe_that_parses_again_hides_nothing(rig: Rig) -> None:
+    rig.create("CREATE DOMAIN odd AS int CHECK (sneak(VALUE) = 1)")
+    rig.start(pool_size=1)
+    with rig.wire() as wire:
+        assert wire.ask(parse("SELECT '{1}'::odd[] FROM one", "kept"), SYNC) == ["1", "I"]
+        rig.create("ALTER TABLE one ADD b int")
+        await_standbys(rig, "nobody")
+        wire.send(describe("kept"), SYNC)
+        assert cancel_waits(rig, wire)[-2:] == ["08007", "I"]
+
+
 @slow
 def test_an_older_held_cursor_costs_a_read_no_commit(rig: Rig) -> None:
     with rig.wire() as wire:
