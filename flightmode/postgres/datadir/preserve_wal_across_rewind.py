@@ -18,12 +18,12 @@ import structlog
 from flightmode.model.backup_archive import expected_segments
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory
+from flightmode.postgres.datadir.backup_label import read_label_start
 from flightmode.postgres.system import durable_file_operations
 
 _log = structlog.get_logger("postgres.segments")
 
 _NAME = re.compile("[0-9A-F]{24}")
-_BEGIN = re.compile(r"^START WAL LOCATION: (\S+)", re.MULTILINE)
 
 
 def _wal_dir(data_dir: Path) -> Path:
@@ -76,12 +76,11 @@ def first_missing_segment(data_dir: Path, history: TimelineHistory, until: Lsn, 
     pg_rewind copies all WAL of its source.  Segments after the last one that is here were written
     meanwhile, and will be streamed.
     """
-    label = data_dir / "backup_label"
-    begin = _BEGIN.search(label.read_text()) if label.exists() else None
+    begin = read_label_start(data_dir / "backup_label")
     if begin is None:
         return None
     missing = None
-    first, last = Lsn.parse(begin[1]) // segment_bytes, until // segment_bytes
+    first, last = begin // segment_bytes, until // segment_bytes
     for segment in expected_segments(history, first, last + 1, segment_bytes):
         name = segment.file_name(segment_bytes)
         if not (_wal_dir(data_dir) / name).exists():

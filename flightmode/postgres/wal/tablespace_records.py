@@ -13,6 +13,7 @@ from typing import Final
 
 from flightmode.model.backup_archive import WalSegment
 from flightmode.model.lsn import NOWHERE, WAL_PAGE_BYTES, Lsn
+from flightmode.postgres.datadir.backup_label import read_label_start
 from flightmode.postgres.wal.spanning_record import PAGE_HEADER, page_header_bytes
 
 _CREATE: Final = re.compile(rb"\x05(?<=\0\x05)\0\0.{4}(?:\xff.|\xfe.{4}).{4}(/[^\0]{0,1024})\0", re.DOTALL)
@@ -22,14 +23,13 @@ _MANAGER_AT: Final = 17
 _LONGEST: Final = 1100
 _LENGTH: Final = struct.Struct("=I")
 _ALIGNED: Final = 8
-_START: Final = re.compile(rb"^START WAL LOCATION: (\S+)", re.MULTILINE)
 
 
 def read_replay_start(data_dir: Path) -> Lsn:
     """Return the LSN at which a restored backup's replay begins.  The first recovery renames the label."""
     for label in (data_dir / "backup_label", data_dir / "backup_label.old"):
-        if label.exists() and (found := _START.search(label.read_bytes())):
-            return Lsn.parse(found[1].decode())
+        if (start := read_label_start(label)) is not None:
+            return start
     return NOWHERE
 
 
