@@ -137,20 +137,17 @@ impl Relay {
             self.hangup_check = None;
             return None;
         }
-        while (self
-            .hangup_check
-            .get_or_insert_with(|| start_timer(LAST_WORDS))
-            .as_mut()
-            .poll(cx))
-        .is_ready()
-        {
+        loop {
+            let timer = self.hangup_check.get_or_insert_with(|| start_timer(LAST_WORDS));
+            if timer.as_mut().poll(cx).is_pending() {
+                return None;
+            }
             self.hangup_check = None;
             let has_terminated = self.source.whole_messages().any(|message| message[0] == b'X');
             if has_terminated || self.stream.socket().is_some_and(has_hung_up) {
                 return Some(WakeReason::ClientGone);
             }
         }
-        None
     }
 
     pub(super) fn clean_up_client(&mut self) {

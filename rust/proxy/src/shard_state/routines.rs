@@ -39,6 +39,8 @@ pub struct RoutineCache {
     /// Many clients lose their servers at once. One reading serves them all.
     queue: Mutex<()>,
     first_login_s: Cell<Option<f64>>,
+    /// When a request last asked for a reading, or else when the first one ended.
+    asked_s: Cell<Option<f64>>,
 }
 
 impl RoutineCache {
@@ -63,6 +65,18 @@ impl RoutineCache {
 }
 
 impl ServerPool {
+    /// Asks for a new reading if the last one is too old. A trigger that was made elsewhere may
+    /// lock a table, and no statement shows that.
+    pub fn refresh_old_routines(&self, now_s: f64) {
+        let known = &self.routines;
+        let asked_s = known.asked_s.get().unwrap_or(now_s);
+        let is_old = now_s >= known.reading.get().map_or(asked_s, |one| one.began_s.max(asked_s)) + FRESH_S;
+        known.asked_s.set(Some(if is_old { now_s } else { asked_s }));
+        if is_old {
+            self.replay.wants_routines.set(true);
+        }
+    }
+
     /// Whether the pool's knowledge is recent enough to pin by it.
     pub fn has_fresh_routines(&self, server: &ServerConn, now_s: f64) -> bool {
         let is_fresh = |one: CatalogRead| now_s < one.began_s + FRESH_S && one.changes == self.routines.changes.get();

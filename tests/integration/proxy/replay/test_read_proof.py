@@ -379,6 +379,18 @@ def test_a_describe_that_parses_again_hides_nothing(rig: Rig) -> None:
 
 
 @slow
+def test_a_pool_that_only_reads_still_renews_its_catalog(rig: Rig) -> None:
+    """Its writes must mark the table lock of a trigger that was made elsewhere."""
+    rig.start(replay="off")
+    with rig.wire() as wire:
+        say(wire, READ)
+        for age_s in (10, 20, 30):
+            rig.until_backends(f"usename = 'app' AND state_change < now() - interval '{age_s} s'")
+        say(wire, READ)
+        rig.until_backends("usename = 'app' AND query ~ 'pg_proc|Lists what'")
+
+
+@slow
 def test_an_older_held_cursor_costs_a_read_no_commit(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "DECLARE rows CURSOR WITH HOLD FOR TABLE one")

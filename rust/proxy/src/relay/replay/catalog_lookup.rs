@@ -28,6 +28,8 @@ pub struct PendingReread {
 /// has got its server, to read the catalog first.
 pub fn try_start_lookup(relay: &mut Relay) -> bool {
     let (session, pool) = (&relay.session, &relay.pool);
+    let now_s = relay.shard.now_s();
+    pool.refresh_old_routines(now_s);
     if !session.has_unchecked_calls() && !pool.replay.wants_routines.get() {
         return false;
     }
@@ -35,7 +37,6 @@ pub fn try_start_lookup(relay: &mut Relay) -> bool {
     let Some(held) = (relay.phase.server().filter(is_between)).filter(|_| !relay.source.is_mid_message()) else {
         return false;
     };
-    let now_s = relay.shard.now_s();
     let is_known = !session.has_unchecked_calls()
         || (pool.has_fresh_routines(&held.server, now_s)
             && session
