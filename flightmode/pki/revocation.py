@@ -17,14 +17,15 @@ from flightmode.pki.private_files import make_private_directory, write_private, 
 from flightmode.pki.revoked_serials import REVOKED, read_serials, render_serials
 
 _LIST: Final = "ca/apps/retired.crl"
-_ISSUED: Final = "issued"
-"""The file in nodes/NAME with the serial numbers of that node's certificates."""
+_ISSUED: Final = "ca/issued"
+"""It has a file for each node, with the serial numbers of that node's earlier certificates."""
 
 
 def issue_node_certificate(authority: CertificateAuthority, home: Path, name: str, host: str) -> None:
     """Replace a node's certificate.  The old one's number is kept, because its machine may never get the new one."""
-    make_private_directory(home / "nodes" / name)
-    write_public(home / "nodes" / name / _ISSUED, render_serials(_list_node_serials(home, name)).encode())
+    if serials := _list_node_serials(home, name):
+        make_private_directory(home / _ISSUED)
+        write_public(home / _ISSUED / name, render_serials(serials).encode())
     authority.issue_node(name, [host]).save(home / "nodes" / name / "tls", "node")
 
 
@@ -57,7 +58,7 @@ def read_revocation_list(home: Path) -> bytes | None:
 
 
 def _list_node_serials(home: Path, name: str) -> set[int]:
-    serials, path = read_serials(home / "nodes" / name / _ISSUED), home / "nodes" / name / "tls" / "node.crt"
+    serials, path = read_serials(home / _ISSUED / name), home / "nodes" / name / "tls" / "node.crt"
     try:
         return serials | {x509.load_pem_x509_certificate(path.read_bytes()).serial_number}
     except (FileNotFoundError, ValueError):
