@@ -25,6 +25,7 @@ HOW_TO = Path(__file__).parents[2] / "docs" / "how-to"
 ELSEWHERE = {
     "flightmode provision --config cluster/flightmode.toml": "test_all_is_lost.py",
     "flightmode provision --from-backup --config cluster/flightmode.toml": "test_all_is_lost.py",
+    "flightmode provision": "test_first_storage_is_lost.py",
     "flightmode resume": "tests/integration/test_restore_in_place.py",
     "flightmode undo": "tests/integration/test_end_to_end.py",
 }
