@@ -27,6 +27,8 @@ SPARES = ("sp1", "sp2", "sp3")
 ARCHIVED = "/var/tmp/archived"
 _FILES = "find /etc/flightmode /etc/systemd/system -type f -exec sha256sum {} + | sort"
 _LEFT = "ls -d /etc/flightmode /var/lib/flightmode* /run/*-drill* 2>/dev/null; nft list tables"
+_OF_PRODUCTION = re.compile(r"flightmode/(\w+/main/.*|flightmode-proof-main-(ams|fra))")
+"""Its backups, and the files with which its nodes prove that they can write to the storage."""
 
 
 def sql(me: Founder, host: str, *statements: str) -> str:
@@ -168,7 +170,7 @@ def test_a_drill_rebuilds_the_cluster_and_changes_neither_production_nor_its_bac
         for name in NODES:
             me.hosts.machines[name].kill()
         before = objects(me, storage)
-        assert all(re.match(r"flightmode/\w+/main/", key) for key in before), before.keys()
+        assert all(_OF_PRODUCTION.fullmatch(key) for key in before), before.keys()
         kept = me.does("drill", "disaster", "--on", *spares, "--yes", "--keep", "--json").out
         result, _ = json.JSONDecoder().raw_decode(kept[kept.index("{") :])
         assert (result["recorded"], result["removed"]) == (False, False)
