@@ -49,7 +49,7 @@ class FlightmodeRelease:
     profile: str = "release"
     _binaries: list[tuple[HostRole, Binaries]] = field(default_factory=list, repr=False)
     """Each with the role of the machine that compiled it."""
-    _packed: dict[tuple[HostPlatform, HostRole], bytes] = field(default_factory=dict, repr=False)
+    _packed: dict[tuple[HostPlatform, Binaries], bytes] = field(default_factory=dict, repr=False)
     _lock: threading.Lock = field(default_factory=threading.Lock, repr=False)
 
     @property
@@ -93,13 +93,13 @@ class FlightmodeRelease:
     def archive_for(self, kind: HostPlatform, role: HostRole) -> bytes:
         """Return a tar archive of all wheels for such a host.  Raises StepFailed."""
         with self._lock:
-            if (kind, role) not in self._packed:
-                binaries = self.binaries_for(kind, role)
-                if binaries is None:
-                    raise StepFailed(f"the proxy and the fence are not compiled for {kind} yet")
+            binaries = self.binaries_for(kind, role)
+            if binaries is None:
+                raise StepFailed(f"the proxy and the fence are not compiled for {kind} yet")
+            if (kind, binaries) not in self._packed:
                 own = _build_wheel(self.source, binaries, kind.machine)
-                self._packed[kind, role] = tar({**self.dependencies_for(kind), **own})
-            return self._packed[kind, role]
+                self._packed[kind, binaries] = tar({**self.dependencies_for(kind), **own})
+            return self._packed[kind, binaries]
 
     def _cache_key(self, compiler: HostRole, version: str, machine: str) -> str:
         """An older Flightmode's entries name no compiler, so they are never used."""

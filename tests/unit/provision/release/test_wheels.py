@@ -138,3 +138,8 @@ def test_cached_binaries_that_name_no_compiler_are_not_used() -> None:
     release = release_from_source(source())
     cache.store_archive(f"binaries-{release.build_id}-debian12-x86_64", binaries().to_tar())
     assert not any(release.binaries_for(INTEL, role) for role in HostRole)
+
+
+def test_hosts_with_the_same_binaries_share_one_archive() -> None:
+    release = release_from_source(source(compiled=binaries(183)))
+    assert release.archive_for(ARM, HostRole.DATABASE) is release.archive_for(ARM, HostRole.WITNESS)
