@@ -198,6 +198,8 @@ class HostBundle:
     """What its web entry must know of the staging site."""
     parts: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     """The certificates of a database node's PostgreSQL and proxy (`pki/postgres_and_proxy_certificates.py`)."""
+    withheld: tuple[str, ...] = ()
+    """The names that a node must not have in secrets/, whatever its kind."""
 
 
 def build_base_host(config: Config, name: str, bundle: HostBundle) -> DesiredHost:
@@ -228,7 +230,7 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
     units = _node_units(config, name, user, bundle)
     readers = tuple(each for each in (AGENT, STEWARD, PROXY) if each in units)
     brought = _bundle_files(bundle, Ownership(0o600, f"{user}:{user}"), readers)
-    unwanted = tuple(f"{ETC}/secrets/{each}" for each in list_withheld_secrets(me.kind))
+    unwanted = tuple(f"{ETC}/secrets/{each}" for each in (*list_withheld_secrets(me.kind), *bundle.withheld))
     rules = render_node_firewall(config, name, bundle.let_into_etcd).encode()
     files = [
         *_revocation_list_file(bundle),

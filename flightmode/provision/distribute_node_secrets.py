@@ -1,15 +1,19 @@
 """Decides which secrets a node gets, and copies them into the node's directory."""
 
+import os.path
 import shutil
+from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Final
 
-from flightmode.config.derive_entry_site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET
-from flightmode.model import floating_address
+from flightmode.config import Config
+from flightmode.config.derive_entry_site import CA_SECRET, DNS_SECRET
+from flightmode.model import floating_address, staging_site
 from flightmode.model.member import NodeKind
 from flightmode.pki.passwords import BOTH
 from flightmode.pki.private_files import make_private_directory
-from flightmode.provision.secret_catalog import ALL_SECRETS, SecretHolder, find_secret
+from flightmode.provision.read_config_referenced_files import read_named_files
+from flightmode.provision.secret_catalog import ALL_SECRETS, NOT_SECRET, SecretHolder, find_secret
 
 _NOT_FOR_A_WITNESS: Final = tuple(
     name
@@ -27,22 +31,45 @@ def list_withheld_secrets(kind: NodeKind) -> tuple[str, ...]:
     return _NOT_FOR_A_WITNESS if kind is NodeKind.WITNESS else ()
 
 
-def copy_secrets_to_node_dir(home: Path, name: str, kind: NodeKind) -> None:
+def list_private_secrets(config: Config, home: Path) -> tuple[str, ...]:
+    """The files of secrets/ that belong among no node's secrets.  Earlier releases copied them there."""
+    paths = (config.app.secrets_file, config.app.staging.secrets_file, config.provision.ssh_key)
+    names = _list_names_in_secrets(home, (home / each.expanduser() for each in paths if each is not None))
+    return (staging_site.SECRET, *names)
+
+
+def list_named_secrets(config: Config, toml: Path, name: str) -> list[str]:
+    """The user's own files in secrets/ that flightmode.toml names for this node."""
+    sources = (Path(each.source) for each in read_named_files(config, toml, name))
+    return _list_names_in_secrets(toml.parent, filter(os.path.exists, sources))
+
+
+def _list_names_in_secrets(home: Path, paths: Iterable[Path]) -> list[str]:
+    names = (each.name for each in paths if each.parent.resolve() == (home / "secrets").resolve())
+    return [each for each in names if not _is_for_a_node(each, NodeKind.DATABASE)]
+
+
+def copy_secrets_to_node_dir(home: Path, name: str, kind: NodeKind, named: Collection[str] = ()) -> None:
     """Copy the secrets of the operator's directory to nodes/NAME, if such a node needs them.
 
-    A witness gets only known names, because an editor may leave a copy like `backup-key~` there.
+    A node gets only known names: the user keeps other secrets there, and an editor may leave `backup-key~`.
+    A database node also gets those in `named`, which an installation by hand needs.
     """
-    mine, withheld = home / "nodes" / name / "secrets", list_withheld_secrets(kind)
+    mine = home / "nodes" / name / "secrets"
     make_private_directory(mine.parent)
+    extra = named if kind is NodeKind.DATABASE else ()
 
     def left_out(_: str, names: list[str]) -> list[str]:
-        return [each for each in names if CERTIFICATE_SECRET in each or (withheld and not _is_for_a_witness(each))]
+        return [each for each in names if not (_is_for_a_node(each, kind) or each in extra)]
 
     shutil.copytree(home / "secrets", mine, dirs_exist_ok=True, ignore=left_out)
-    for each in withheld:
+    for each in list_withheld_secrets(kind):
         (mine / each).unlink(missing_ok=True)
 
 
-def _is_for_a_witness(name: str) -> bool:
+def _is_for_a_node(name: str, kind: NodeKind) -> bool:
     secret = find_secret(name)
-    return name == CA_SECRET or (secret is not None and SecretHolder.WITNESS in secret.holders)
+    holders = () if secret is None else secret.holders
+    if kind is NodeKind.WITNESS:
+        return name == CA_SECRET or SecretHolder.WITNESS in holders
+    return name in NOT_SECRET or SecretHolder.DATABASE in holders

@@ -32,7 +32,7 @@ from flightmode.pki.revoked_serials import REVOKED, read_serials, render_serials
 from flightmode.pki.signing_keys import read_or_create_order_keys
 from flightmode.provision.app_login_passwords import login_password_files
 from flightmode.provision.desired_state import HostBundle
-from flightmode.provision.distribute_node_secrets import OF_THE_ENTRY
+from flightmode.provision.distribute_node_secrets import OF_THE_ENTRY, list_named_secrets, list_private_secrets
 from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.read_config_referenced_files import read_named_files
 from flightmode.repository.pgbackrest_settings import PASSPHRASE, RENEWALS, all_secret_names, second_secret_names
@@ -69,11 +69,12 @@ def _load_node_bundle(config: Config, toml: Path, name: str) -> HostBundle:
     apps = app_certificates.read_apps_ca_certificates(home)
     if apps is not None:
         files[f"tls/{APPS}"] = apps
+    # The operator edits these in secrets/, so a node's copy may be outdated.
+    edited = (*OF_THE_ENTRY, CERTIFICATE_SECRET, API_TOKEN, ORDER_KEY, *list_named_secrets(config, toml, name))
     files |= {
         f"secrets/{path.name}": path.read_bytes()
         for path in sorted((mine / "secrets").glob("*"))
-        # The operator edits these in secrets/, so a node's copy may be outdated.
-        if path.name not in (*OF_THE_ENTRY, CERTIFICATE_SECRET, API_TOKEN, ORDER_KEY)
+        if path.name not in edited
     }
     if config.nodes[name].kind is NodeKind.DATABASE:
         # `init` gave this node no passwords if flightmode.toml named it as the witness then.
@@ -89,6 +90,7 @@ def _load_node_bundle(config: Config, toml: Path, name: str) -> HostBundle:
         {"flightmode.toml": decode_text_file(toml.read_bytes()).encode(), **files},
         frozenset(app for app in config.provision.apps if app_certificates.has_etcd_access(home, app)),
         update_revocation_list(home),
+        withheld=list_private_secrets(config, home),
     )
 
 

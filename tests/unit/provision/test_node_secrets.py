@@ -1,4 +1,4 @@
-"""The witness only votes, so it gets no secret that opens the data."""
+"""A node gets only the secrets that it needs.  The witness gets none that opens the data."""
 
 import re
 import shutil
@@ -6,15 +6,18 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+import tomlkit
 
 from flightmode.daemon.check_command_checks import check_secrets
+from flightmode.model import staging_site
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import SECRETS, write_private
-from flightmode.provision.desired_state import AGENT, ETC
+from flightmode.provision.desired_state import AGENT, ETC, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import FileState, render_facts_script
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan_file_removals import list_removed_files, list_units_using_removed
+from flightmode.provision.referenced_files_plan import add_file_copies
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import RELEASE, done, planned, titles, want
 
@@ -136,3 +139,46 @@ def test_check_asks_a_witness_only_for_its_own_and_warns_of_others(toml: Path) -
     as_an_older_init(toml)
     _, warning = check_secrets(load_cluster_dir(toml), "wit")
     assert warning.what.endswith("app, replication, rewind, monitor, order-key, backup-key")
+
+
+def set_key(toml: Path, table: str, **values: object) -> None:
+    document = tomlkit.parse(toml.read_text())
+    document.setdefault(table, {}).update(values)
+    toml.write_text(tomlkit.dumps(document))
+
+
+def desire_host(toml: Path, name: str) -> DesiredHost:
+    config = load_cluster_dir(toml).config
+    return add_file_copies(build_desired_host(config, name, load_host_bundle(config, toml, name)), frozenset())
+
+
+def test_the_user_s_other_secrets_do_not_reach_a_database_node(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    for name in ("app.env", "backup-key~", "id_ed25519", staging_site.SECRET, "environment"):
+        write_private(toml.parent / "secrets" / name, "A=secret\n")
+    assert flightmode(capsys, "init", toml.parent, "--renew").status == 0
+    assert in_directory(toml, "ams") == on_host(toml, "ams") == {*SECRETS, "order-key", "environment"}
+
+
+@pytest.mark.parametrize("node", ["ams", "wit"])
+def test_a_node_loses_the_user_s_secrets_that_an_older_release_gave_it(toml: Path, node: str) -> None:
+    names = {"app.env", "id_ed25519", staging_site.SECRET}
+    for name in names:
+        for home in (toml.parent, toml.parent / "nodes" / node):
+            write_private(home / "secrets" / name, "A=secret\n")
+    set_key(toml, "provision", ssh_key="secrets/id_ed25519", apps={"web": {"host": "192.0.2.9"}})
+    set_key(toml, "app", command="gunicorn shop.wsgi", secrets_file="secrets/app.env")
+    assert names.isdisjoint(on_host(toml, node))
+    assert {f"{ETC}/secrets/{name}" for name in names} <= set(desire_host(toml, node).unwanted)
+
+
+def test_a_node_gets_today_s_content_of_a_named_file(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """The copy in nodes/ is only for an installation by hand."""
+    users = toml.parent / "secrets" / "users"
+    write_private(users, '"dismissed" "secret"\n')
+    set_key(toml, "proxy", users_file="secrets/users")
+    set_key(toml, "app", command="gunicorn shop.wsgi")
+    assert flightmode(capsys, "init", toml.parent, "--renew").status == 0
+    assert ["users" in in_directory(toml, name) for name in ("ams", "wit")] == [True, False]
+    write_private(users, '"hired" "secret"\n')
+    sent = [each.content for each in desire_host(toml, "ams").files if each.path.endswith("/users")]
+    assert sent == [users.read_bytes()]
