@@ -45,6 +45,8 @@ pub enum ClientEvent {
     Refused,
     /// A cancel request has ended the wait.
     Cancelled,
+    /// A cancel request goes to the client's server, which may not have got the statement yet.
+    CancelSent,
     /// Move to the new proxy process as soon as possible.
     Move,
     /// A notification, or a change of the shared listener, is waiting.

@@ -432,9 +432,14 @@ impl Config {
 
     /// Whether any pool may replay.
     pub fn is_replay_enabled(&self) -> bool {
+        self.replay_modes().any(ReplayMode::allows_replay)
+    }
+
+    /// Each replay mode that a pool may have.
+    pub fn replay_modes(&self) -> impl Iterator<Item = ReplayMode> + '_ {
         let of_databases = self.databases.values().filter_map(|one| one.replay);
         let of_users = self.users.values().filter_map(|one| one.replay);
-        (of_databases.chain(of_users).chain([self.replay])).any(ReplayMode::allows_replay)
+        of_databases.chain(of_users).chain([self.replay])
     }
 
     /// The pool mode of this user in a database.

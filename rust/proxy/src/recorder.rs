@@ -2,7 +2,6 @@
 
 mod backend;
 
-use std::io;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -50,6 +49,9 @@ pub enum LockMark {
     Set,
 }
 
+/// Why another connection could not set that mark.
+pub type MarkError = Box<dyn std::error::Error>;
+
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Recorder {
     pub backend: BackendInfo,
@@ -82,7 +84,7 @@ pub struct Recorder {
     pub horizon: Option<XidHorizon>,
     pub mark: LockMark,
     /// The task that sets the mark on another connection. The server gets nothing until it ends.
-    pub marking: Option<JoinHandle<io::Result<()>>>,
+    pub marking: Option<JoinHandle<Result<(), MarkError>>>,
     /// Its pool has `replay = "off"`, so it only sets marks and hears commits.
     pub only_marks: bool,
     scratch: Vec<u8>,

@@ -45,6 +45,7 @@ use crate::liveness::{has_hung_up, is_client_lost, is_server_lost};
 use crate::net::buffers::release_buffer;
 use crate::net::stream::{read, write, Stream};
 use crate::prepared::ClientStatements;
+use crate::recorder::MarkError;
 use crate::server;
 use crate::shard_state::{ClientStatus, ServerPool, ShardState};
 use epilogue::Epilogue;
@@ -108,6 +109,7 @@ enum WakeReason {
     FromServer,
     ClientGone,
     ServerGone,
+    MarkFailed(MarkError),
     Event(ClientEvent),
     Wrote,
     Rested,
@@ -181,6 +183,7 @@ impl Relay {
             WakeReason::TimedOut => return false,
             WakeReason::Rested => self.on_setup_timer(),
             WakeReason::ServerGone => replay::on_socket_error(self),
+            WakeReason::MarkFailed(error) => replay::on_mark_failed(self, &error),
             WakeReason::Event(ClientEvent::Doubt) if self.stream.as_tcp().is_some_and(is_client_lost) => return false,
             WakeReason::Event(event) => self.on_event(event),
         }
@@ -271,8 +274,11 @@ impl Relay {
         self.pool.counts.on_sent(length - self.to_client.len());
         let mut wrote = is_ending && self.is_flushed();
         wrote |= was_full && self.to_client.len() < limit;
-        let is_corked = replay::awaits_mark(&mut self.phase, cx)
-            || self.subscriber.as_ref().is_some_and(|one| one.holds_requests());
+        let is_corked = match replay::poll_mark(&mut self.phase, cx) {
+            Poll::Pending => true,
+            Poll::Ready(Ok(())) => self.subscriber.as_ref().is_some_and(|one| one.holds_requests()),
+            Poll::Ready(Err(error)) => return Poll::Ready(WakeReason::MarkFailed(error)),
+        };
         if let Some(held) = self.phase.server_mut().filter(|_| !is_corked) {
             let server = &mut *held.server;
             let (had, had_sent) = (server.unsent.len(), server.is_flushed());
@@ -388,6 +394,7 @@ impl Relay {
             ClientEvent::Cancelled => {
                 self.fail_request("57014", "canceling statement due to user request");
             }
+            ClientEvent::CancelSent => replay::on_cancel_sent(self),
             ClientEvent::Leave {
                 sqlstate,
                 words,

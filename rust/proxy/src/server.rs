@@ -488,6 +488,10 @@ impl ServerConn {
     /// Discards the server's output until it has sent `ready` more `ReadyForQuery`. `inside` is
     /// what remains of a partly processed message.
     pub async fn discard_replies(&mut self, inside: usize, ready: usize) -> io::Result<()> {
+        // The last statement of a client that has left must not run without its mark either.
+        if let Some(marking) = self.recorder.as_mut().and_then(|one| one.marking.take()) {
+            marking.await?.map_err(|error| io::Error::other(error.to_string()))?;
+        }
         self.stream.write_all(&self.unsent).await?;
         self.stream.flush().await?;
         self.unsent.clear();

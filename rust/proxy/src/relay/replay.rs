@@ -30,7 +30,7 @@ use super::{AccessMode, HeldServer, Phase, Relay};
 use crate::net::buffers::acquire_buffer;
 use crate::recorder::{CommitSent, ExchangePosition, LockMark, Recorder};
 pub use catalog_lookup::{check_reread, on_client_input, try_start_lookup, PendingReread};
-pub use mark_aside::awaits_mark;
+pub use mark_aside::{on_cancel_sent, on_mark_failed, poll_mark};
 pub use server_task::build_task;
 pub use start_recovery::{on_server_died, on_socket_error, on_task_done, spawn_recovery, take_interrupted_unit};
 

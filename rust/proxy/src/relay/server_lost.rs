@@ -14,7 +14,7 @@ impl Relay {
     }
 
     /// Like `on_server_gone`. `meaning` decides what the loss means for the session.
-    pub fn lose_server(&mut self, found: bool, meaning: fn(&mut Session, &mut RerunBudget) -> LossAction) {
+    pub fn lose_server(&mut self, found: bool, meaning: impl FnOnce(&mut Session, &mut RerunBudget) -> LossAction) {
         let only_reads = self.is_read_only_rerun();
         let is_unconfirmed = self.awaits_only_confirmation();
         if let Some(in_message) = self.discard_server(found) {
@@ -31,7 +31,7 @@ impl Relay {
         &mut self,
         in_message: bool,
         only_reads: bool,
-        meaning: fn(&mut Session, &mut RerunBudget) -> LossAction,
+        meaning: impl FnOnce(&mut Session, &mut RerunBudget) -> LossAction,
     ) {
         let lost = meaning(&mut self.session, &mut self.shard.budget.borrow_mut());
         let is_read = only_reads || matches!(lost, LossAction::ReadAgain(_));

@@ -222,6 +222,7 @@ impl Relay {
                     | ClientEvent::Void(_)
                     | ClientEvent::Judged(_)
                     | ClientEvent::Returned(_)
+                    | ClientEvent::CancelSent
                     | ClientEvent::Move
                     | ClientEvent::Listener
                     | ClientEvent::Doubt,
