@@ -116,7 +116,7 @@ async def test_ufw_does_not_refuse_but_a_provider_in_front_of_it_does(net: Net) 
     wit.has_program("ufw", "echo 'Status: active'")
     wit.blocks("th dport < 10000 drop")
     await net.check()
-    assert "unknown: 11 (provision has yet to open the firewall)" in net.said[0]
+    assert "unknown: 13 (provision has yet to open the firewall)" in net.said[0]
     gateway.close(f"ip saddr {net.at['web']} tcp dport 8008")
     (line,) = await net.refusals()
     assert "on 8008/tcp (the API): nothing arrives at wit" in line
