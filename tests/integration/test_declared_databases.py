@@ -229,7 +229,7 @@ class OneProxy(World):
     async def roll_out(self, cluster_dir: ClusterDir, *_: Any, **__: Any) -> int:
         await self.carries_load()
         self.install(cluster_dir)
-        self.reload()
+        await self.reload()
         await self.carries_load()
         return 1
 
