@@ -3,15 +3,17 @@
 import os.path
 import shutil
 from collections.abc import Collection, Iterable
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.derive_entry_site import CA_SECRET, DNS_SECRET
 from flightmode.model import floating_address, staging_site
+from flightmode.model.config_referenced_file import NamedFile
 from flightmode.model.member import NodeKind
 from flightmode.pki.passwords import BOTH
-from flightmode.pki.private_files import make_private_directory
+from flightmode.pki.private_files import make_private_directory, write_private
 from flightmode.provision.read_config_referenced_files import read_named_files
 from flightmode.provision.secret_catalog import ALL_SECRETS, NOT_SECRET, SecretHolder, find_secret
 
@@ -47,6 +49,41 @@ def list_named_secrets(config: Config, toml: Path, name: str) -> list[str]:
 def _list_names_in_secrets(home: Path, paths: Iterable[Path]) -> list[str]:
     names = (each.name for each in paths if each.parent.resolve() == (home / "secrets").resolve())
     return [each for each in names if not _is_for_a_node(each, NodeKind.DATABASE)]
+
+
+def update_node_copies(config: Config, toml: Path, name: str) -> None:
+    """Update the node's copies of named files in nodes/NAME, and delete those of private secrets.
+
+    Such a copy would reach the host again once its original or its setting is gone.
+    One that has no original, is the original behind a link, or was edited by the user, stays.
+    """
+    home, named = toml.parent, list_named_secrets(config, toml, name)
+    for each in (*named, *list_private_secrets(config, home)):
+        original, copy = home / "secrets" / each, home / "nodes" / name / "secrets" / each
+        if not _are_readable(original, copy) or copy.samefile(original) or _is_edited(copy, original):
+            continue
+        if each not in named:
+            copy.unlink(missing_ok=True)
+        elif copy.read_bytes() != original.read_bytes():
+            write_private(copy, original.read_bytes())
+
+
+def check_node_copy(file: NamedFile, home: Path, name: str) -> NamedFile:
+    """Return the file, with a problem if sending it would undo an edit of its copy in nodes/NAME."""
+    original = Path(file.source)
+    copy = home / "nodes" / name / "secrets" / original.name
+    if _list_names_in_secrets(home, [original]) and _are_readable(original, copy) and _is_edited(copy, original):
+        text = f"{copy} is newer than {original}, and differs: put the right content into the second, and save it"
+        return replace(file, content=None, problem=text)
+    return file
+
+
+def _are_readable(*paths: Path) -> bool:
+    return all(os.path.isfile(each) and os.access(each, os.R_OK) for each in paths)
+
+
+def _is_edited(copy: Path, original: Path) -> bool:
+    return copy.stat().st_mtime > original.stat().st_mtime and copy.read_bytes() != original.read_bytes()
 
 
 def copy_secrets_to_node_dir(home: Path, name: str, kind: NodeKind, named: Collection[str] = ()) -> None:

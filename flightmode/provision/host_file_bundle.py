@@ -32,7 +32,13 @@ from flightmode.pki.revoked_serials import REVOKED, read_serials, render_serials
 from flightmode.pki.signing_keys import read_or_create_order_keys
 from flightmode.provision.app_login_passwords import login_password_files
 from flightmode.provision.desired_state import HostBundle
-from flightmode.provision.distribute_node_secrets import OF_THE_ENTRY, list_named_secrets, list_private_secrets
+from flightmode.provision.distribute_node_secrets import (
+    OF_THE_ENTRY,
+    check_node_copy,
+    list_named_secrets,
+    list_private_secrets,
+    update_node_copies,
+)
 from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.read_config_referenced_files import read_named_files
 from flightmode.repository.pgbackrest_settings import PASSPHRASE, RENEWALS, all_secret_names, second_secret_names
@@ -56,7 +62,8 @@ def load_host_bundle(config: Config, toml: Path, name: str) -> HostBundle:
     for part in load_host_hooks(config):
         own = part.add_to_bundle(config, home, name, own)
     page_key = _read_status_page_key(config, home / "secrets") if name in config.nodes else {}
-    return replace(own, files={**own.files, **page_key}, named=read_named_files(config, toml, name))
+    named = tuple(check_node_copy(each, home, name) for each in read_named_files(config, toml, name))
+    return replace(own, files={**own.files, **page_key}, named=named)
 
 
 def _load_node_bundle(config: Config, toml: Path, name: str) -> HostBundle:
@@ -69,6 +76,7 @@ def _load_node_bundle(config: Config, toml: Path, name: str) -> HostBundle:
     apps = app_certificates.read_apps_ca_certificates(home)
     if apps is not None:
         files[f"tls/{APPS}"] = apps
+    update_node_copies(config, toml, name)
     # The operator edits these in secrets/, so a node's copy may be outdated.
     edited = (*OF_THE_ENTRY, CERTIFICATE_SECRET, API_TOKEN, ORDER_KEY, *list_named_secrets(config, toml, name))
     files |= {

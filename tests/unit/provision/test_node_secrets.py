@@ -1,5 +1,6 @@
 """A node gets only the secrets that it needs.  The witness gets none that opens the data."""
 
+import os
 import re
 import shutil
 from dataclasses import replace
@@ -10,18 +11,22 @@ import tomlkit
 
 from flightmode.daemon.check_command_checks import check_secrets
 from flightmode.model import staging_site
+from flightmode.model.member import NodeKind
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import SECRETS, write_private
 from flightmode.provision.desired_state import AGENT, ETC, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
 from flightmode.provision.host_facts import FileState, render_facts_script
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan_file_removals import list_removed_files, list_units_using_removed
-from flightmode.provision.referenced_files_plan import add_file_copies
+from flightmode.provision.referenced_files_plan import add_file_copies, list_missing_files
+from flightmode.provision.secret_catalog import NOT_SECRET
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import RELEASE, done, planned, titles, want
 
 OF_A_WITNESS = {"heartbeat"}
+HIRED = b'"hired" "secret"\n'
 
 
 def in_directory(toml: Path, name: str) -> set[str]:
@@ -182,3 +187,77 @@ def test_a_node_gets_today_s_content_of_a_named_file(toml: Path, capsys: pytest.
     write_private(users, '"hired" "secret"\n')
     sent = [each.content for each in desire_host(toml, "ams").files if each.path.endswith("/users")]
     assert sent == [users.read_bytes()]
+
+
+def name_users_file(toml: Path, *, newer: str) -> tuple[Path, Path]:
+    """Write the file in secrets/ and a different copy for ams.  The newer one has the user "hired"."""
+    paths = {"original": toml.parent / "secrets/users", "copy": toml.parent / "nodes/ams/secrets/users"}
+    for which, path in paths.items():
+        write_private(path, HIRED if which == newer else b'"dismissed" "secret"\n')
+        os.utime(path, (0, 2 if which == newer else 1))
+    set_key(toml, "proxy", users_file="secrets/users")
+    set_key(toml, "app", command="gunicorn shop.wsgi")
+    return paths["original"], paths["copy"]
+
+
+def list_sent_users(toml: Path) -> list[bytes]:
+    return [each.content for each in desire_host(toml, "ams").files if each.path.endswith("/users")]
+
+
+def test_deleting_a_named_file_brings_no_older_content_back(toml: Path) -> None:
+    original, _ = name_users_file(toml, newer="original")
+    assert list_sent_users(toml) == [HIRED]
+    original.unlink()
+    assert list_sent_users(toml) == [HIRED]
+
+
+def test_an_edit_of_a_node_s_copy_is_not_undone(toml: Path) -> None:
+    """Older releases sent only that copy, so people edited it."""
+    original, copy = name_users_file(toml, newer="copy")
+    assert list_sent_users(toml) == []
+    (problem,) = list_missing_files(desire_host(toml, "ams"), frozenset())
+    assert f"{copy} is newer" in problem
+    shutil.copyfile(copy, original)
+    os.utime(original, (0, 1))
+    assert list_sent_users(toml) == [HIRED]
+
+
+def test_an_ssh_key_does_not_return_to_a_node_after_it_has_moved(toml: Path) -> None:
+    for home in (toml.parent, toml.parent / "nodes/ams"):
+        write_private(home / "secrets/id_ed25519", "key\n")
+    for path in ("secrets/id_ed25519", "../id_ed25519"):
+        set_key(toml, "provision", ssh_key=path)
+        assert "id_ed25519" not in on_host(toml, "ams")
+
+
+def test_the_last_copy_of_the_staging_secrets_stays_in_the_directory_only(toml: Path) -> None:
+    write_private(toml.parent / "nodes/ams/secrets/staging.env", "A=secret\n")
+    config = load_cluster_dir(toml).config
+    staging = config.app.staging.model_copy(update={"secrets_file": Path("secrets/staging.env")})
+    config = config.model_copy(update={"app": config.app.model_copy(update={"staging": staging})})
+    assert "staging.env" in load_host_bundle(config, toml, "ams").withheld
+    assert "staging.env" in in_directory(toml, "ams")
+
+
+@pytest.mark.parametrize("path", ["secrets/backup-ssh-key", "../id_ed25519"])
+def test_a_node_keeps_its_own_key_with_the_name_of_the_operator_s(toml: Path, path: str) -> None:
+    write_private(toml.parent / "nodes/ams/secrets" / Path(path).name, "key\n")
+    set_key(toml, "provision", ssh_key=path)
+    assert Path(path).name in on_host(toml, "ams")
+
+
+def test_a_node_s_directory_gets_the_lists_that_lie_among_the_secrets(toml: Path) -> None:
+    """An installation by hand would admit revoked certificates without them."""
+    for name in NOT_SECRET:
+        write_private(toml.parent / "secrets" / name, "")
+    copy_secrets_to_node_dir(toml.parent, "ams", NodeKind.DATABASE)
+    assert set(NOT_SECRET) <= in_directory(toml, "ams")
+
+
+def test_a_linked_directory_does_not_lose_the_original(toml: Path) -> None:
+    write_private(toml.parent / "secrets/id_ed25519", "key\n")
+    shutil.rmtree(toml.parent / "nodes/ams/secrets")
+    (toml.parent / "nodes/ams/secrets").symlink_to("../../secrets")
+    set_key(toml, "provision", ssh_key="secrets/id_ed25519")
+    assert "id_ed25519" not in on_host(toml, "ams")
+    assert (toml.parent / "secrets/id_ed25519").exists()
