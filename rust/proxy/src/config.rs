@@ -435,8 +435,13 @@ impl Config {
         self.replay_modes().any(ReplayMode::allows_replay)
     }
 
+    /// Whether any pool's replay trusts the marks of table locks.
+    pub fn relies_on_marks(&self) -> bool {
+        self.replay_modes().any(|mode| mode == ReplayMode::Full)
+    }
+
     /// Each replay mode that a pool may have.
-    pub fn replay_modes(&self) -> impl Iterator<Item = ReplayMode> + '_ {
+    fn replay_modes(&self) -> impl Iterator<Item = ReplayMode> + '_ {
         let of_databases = self.databases.values().filter_map(|one| one.replay);
         let of_users = self.users.values().filter_map(|one| one.replay);
         of_databases.chain(of_users).chain([self.replay])

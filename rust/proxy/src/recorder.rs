@@ -52,6 +52,16 @@ pub enum LockMark {
 /// Why another connection could not set that mark.
 pub type MarkError = Box<dyn std::error::Error>;
 
+/// The mark that a client's messages wait for.
+pub enum MarkWait {
+    /// It is not decided yet which connection sets it.
+    Due,
+    /// A check on the client's server sets it. These bytes of the check are still to be sent.
+    Check(BytesMut),
+    /// A task sets it on another connection.
+    Aside(JoinHandle<Result<(), MarkError>>),
+}
+
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Recorder {
     pub backend: BackendInfo,
@@ -83,8 +93,10 @@ pub struct Recorder {
     pub xid: Option<u64>,
     pub horizon: Option<XidHorizon>,
     pub mark: LockMark,
-    /// The task that sets the mark on another connection. The server gets nothing until it ends.
-    pub marking: Option<JoinHandle<Result<(), MarkError>>>,
+    /// The server gets nothing from its `unsent` during this wait.
+    pub marking: Option<MarkWait>,
+    /// The server had no unanswered statement or Sync when that wait began.
+    pub holds_all_statements: bool,
     /// Its pool has `replay = "off"`, so it only sets marks and hears commits.
     pub only_marks: bool,
     scratch: Vec<u8>,
@@ -112,6 +124,7 @@ impl Recorder {
             horizon: None,
             mark: LockMark::Needless,
             marking: None,
+            holds_all_statements: false,
             only_marks: mode == ReplayMode::Off,
             scratch: Vec::new(),
         })
@@ -142,6 +155,11 @@ impl Recorder {
     /// Whether a commit or a read is in flight with its proof.
     pub fn awaits_proof(&self) -> bool {
         self.commit.is_running() || self.proof.is_running()
+    }
+
+    /// Whether the client's messages wait for the answer to a check.
+    pub fn awaits_check(&self) -> bool {
+        matches!(self.marking, Some(MarkWait::Check(_)))
     }
 
     pub fn on_received(&mut self, bytes: &[u8]) {
@@ -241,8 +259,13 @@ impl Recorder {
         };
         let mark = if is_inside { MARK_INSIDE } else { MARK_ALONE };
         check.write(marks.then_some(mark), &mut self.scratch);
-        self.scratch.extend_from_slice(unsent);
-        self.replace_unsent(unsent);
+        if let (true, Some(wait @ MarkWait::Due)) = (marks, &mut self.marking) {
+            *wait = MarkWait::Check(self.scratch[..].into());
+            self.scratch.clear();
+        } else {
+            self.scratch.extend_from_slice(unsent);
+            self.replace_unsent(unsent);
+        }
         (self.check, self.is_checked, self.is_watched) = (Some(check), true, is_inside);
         if marks {
             self.mark = if is_inside { LockMark::Set } else { LockMark::Early };

@@ -277,7 +277,7 @@ impl Relay {
         let is_corked = match replay::poll_mark(&mut self.phase, cx) {
             Poll::Pending => true,
             Poll::Ready(Ok(())) => self.subscriber.as_ref().is_some_and(|one| one.holds_requests()),
-            Poll::Ready(Err(error)) => return Poll::Ready(WakeReason::MarkFailed(error)),
+            Poll::Ready(Err(woken)) => return Poll::Ready(woken),
         };
         if let Some(held) = self.phase.server_mut().filter(|_| !is_corked) {
             let server = &mut *held.server;

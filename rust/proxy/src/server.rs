@@ -489,9 +489,7 @@ impl ServerConn {
     /// what remains of a partly processed message.
     pub async fn discard_replies(&mut self, inside: usize, ready: usize) -> io::Result<()> {
         // The last statement of a client that has left must not run without its mark either.
-        if let Some(marking) = self.recorder.as_mut().and_then(|one| one.marking.take()) {
-            marking.await?.map_err(|error| io::Error::other(error.to_string()))?;
-        }
+        replication_origin::wait_for_mark(self).await?;
         self.stream.write_all(&self.unsent).await?;
         self.stream.flush().await?;
         self.unsent.clear();

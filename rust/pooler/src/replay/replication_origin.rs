@@ -201,6 +201,18 @@ pub fn take_answer(unread: &mut BytesMut) -> CheckAnswer {
     answer
 }
 
+/// How the mark has ended, which is the first statement of its check. `None` if `unread` does not
+/// show that yet, or if the server has ended its session.
+pub fn find_mark_outcome(unread: &[u8]) -> Option<Result<(), ErrorFields<'_>>> {
+    let end = split_messages(Peer::Server, unread).find(|message| b"CEZ".contains(&message[0]))?;
+    if end[0] == b'C' {
+        return Some(Ok(()));
+    }
+    let report =
+        ErrorFields::read(&end[HEADER..]).unwrap_or_else(|_| ErrorFields::new("ERROR", "XX000", "unexpected reply"));
+    (!report.is_fatal()).then_some(Err(report))
+}
+
 /// Reads `LAST_COMMIT`. Its ID has 32 bits, and takes the others from an ID `near` it.
 fn parse_last_commit(text: &[u8], near: u64) -> Option<SeenCommit> {
     let (xid, time) = std::str::from_utf8(text).ok()?.split_once(' ')?;

@@ -40,7 +40,7 @@ impl Session {
     }
 
     /// The SQL that is in flight.
-    pub fn sql_in_flight(&self) -> impl Iterator<Item = &ClassifiedSql> {
+    pub fn sql_in_flight(&self) -> impl DoubleEndedIterator<Item = &ClassifiedSql> {
         self.running.iter().map(|running| &*running.text)
     }
 

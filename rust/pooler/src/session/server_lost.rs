@@ -82,7 +82,7 @@ impl Session {
         self.decide_after_loss(on_rerun_wrote, false, budget)
     }
 
-    /// Gives up a server that has got none of the messages in flight. They fail with `error`.
+    /// Gives up a server that has got none of the statements in flight. They fail with `error`.
     pub fn on_unsent_refused(&mut self, error: &ProxyError, budget: &mut RerunBudget) -> LossAction {
         for never_ran in &self.running {
             self.pins = self.pins.difference(never_ran.pins);
@@ -158,7 +158,9 @@ impl Session {
     /// `ReadyForQuery`.
     pub fn awaits_only_ready(&self) -> bool {
         let waits_for_ready = self.replies.pending_count() == 1 && self.replies.pending_ready_count() == 1;
-        self.has_ended && waits_for_ready && !self.failed && !self.replies.is_in_group()
+        // A simple query can follow a group's COMMIT without a Sync between them.
+        let has_all_tags = self.has_ended && self.statements_in_flight().next().is_none();
+        has_all_tags && waits_for_ready && !self.failed && !self.replies.is_in_group()
     }
 
     /// Whether a single BEGIN is all that is in flight.

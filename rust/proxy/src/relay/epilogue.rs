@@ -144,6 +144,11 @@ impl Relay {
         self.epilogue.has_told_commit |= is_primary && commits;
     }
 
+    /// Whether the client has got the tag of a commit that is not confirmed yet.
+    pub(super) fn has_told_commit(&self) -> bool {
+        self.epilogue.has_told_commit
+    }
+
     /// Notes that no confirmation can follow: the client gets 08007, or has lost its server.
     pub(super) fn forget_told_commit(&mut self) {
         self.epilogue.has_told_commit = false;
@@ -221,7 +226,7 @@ impl Relay {
                     return Ok(());
                 }
                 if marks {
-                    set_lock_mark(&mut server).await?;
+                    set_lock_mark(&task, &mut server).await?;
                 }
                 if confirms {
                     is_safe.set(confirm_on_standby(&mut server, target.as_ref(), is_in_block, quiet_xid).await?);
@@ -266,11 +271,22 @@ impl Relay {
     }
 }
 
-async fn set_lock_mark(server: &mut ServerConn) -> io::Result<()> {
+/// The statement has run, so an error must not fail it. Where a pool relies on marks, the statement
+/// has waited for an earlier one (see `mark_wait`).
+async fn set_lock_mark(task: &ServerTask, server: &mut ServerConn) -> io::Result<()> {
     if let Some(recorder) = &mut server.recorder {
         recorder.mark = LockMark::Set;
     }
-    if let Some(error) = server.query_as_login_user(MARK_ALONE).await?.error {
+    // A late cancel request can hit this statement.
+    let tries = if task.shard.config().relies_on_marks() {
+        MOST_TRIES
+    } else {
+        1
+    };
+    for _ in 0..tries {
+        let Some(error) = server.query_as_login_user(MARK_ALONE).await?.error else {
+            break;
+        };
         tracing::warn!("can't mark a table lock: {error}");
     }
     Ok(())

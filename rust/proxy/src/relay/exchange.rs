@@ -130,6 +130,9 @@ impl Relay {
         self.take_message(length, raw);
         let queued = self.phase.server().map_or(0, |held| held.server.unsent.len());
         self.on_client_message(raw);
+        if matches!(tag, b'E' | b'Q') && !is_dropped {
+            replay::hold_for_mark(self, tag == b'Q');
+        }
         if matches!(tag, b'S' | b'Q' | b'F') {
             replay::track_commit(self);
             if !is_dropped {

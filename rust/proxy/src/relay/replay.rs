@@ -5,11 +5,11 @@
 //! - `server_task`: builds the task that borrows a client's server
 //! - `catalog_lookup`: lends the server to a task that reads the catalog
 //! - `start_recovery`: hands a unit whose server is lost to `recovery`
-//! - `mark_aside`: sets the mark for a table lock on another connection
+//! - `mark_wait`: holds a statement back until the mark for its table lock is set
 //! - `sample_coverage`: judges some units for `SHOW REPLAY`
 
 mod catalog_lookup;
-mod mark_aside;
+mod mark_wait;
 mod sample_coverage;
 mod server_task;
 mod start_recovery;
@@ -30,7 +30,7 @@ use super::{AccessMode, HeldServer, Phase, Relay};
 use crate::net::buffers::acquire_buffer;
 use crate::recorder::{CommitSent, ExchangePosition, LockMark, Recorder};
 pub use catalog_lookup::{check_reread, on_client_input, try_start_lookup, PendingReread};
-pub use mark_aside::{on_cancel_sent, on_mark_failed, poll_mark};
+pub(super) use mark_wait::{hold_for_mark, on_cancel_sent, on_mark_failed, poll_mark};
 pub use server_task::build_task;
 pub use start_recovery::{on_server_died, on_socket_error, on_task_done, spawn_recovery, take_interrupted_unit};
 
@@ -123,6 +123,11 @@ pub fn prove_read(relay: &mut Relay, from: usize) {
 /// Puts a check before the messages of an exchange, if one is needed. Call it before they are sent.
 pub fn prepend_check(relay: &mut Relay) {
     track_table_lock(relay);
+    prepend_check_if_room(relay);
+    mark_wait::spawn_due_mark(relay);
+}
+
+fn prepend_check_if_room(relay: &mut Relay) {
     let Some(at) = active_recorder(&mut relay.phase).and_then(|one| one.unsent.take()) else {
         return;
     };
@@ -133,9 +138,6 @@ pub fn prepend_check(relay: &mut Relay) {
     let (writes, marks) = (relay.session.is_about_to_write(), can_send_lock_mark(relay, at));
     if replies.is_skipping() || !(marks || wants_check(relay, at, may_commit, writes)) {
         return;
-    }
-    if marks && active_recorder(&mut relay.phase).is_some_and(|one| is_in_implicit_transaction(one, at)) {
-        return mark_aside::spawn_mark(relay);
     }
     if let Some(server) = relay.phase.server_mut().map(|held| &mut *held.server) {
         if let Some(recorder) = &mut server.recorder {
@@ -178,7 +180,10 @@ pub fn owes_lock_mark(phase: &Phase) -> bool {
 fn can_send_lock_mark(relay: &Relay, at: ExchangePosition) -> bool {
     let recorder = (relay.phase.server()).and_then(|held| held.server.recorder.as_ref());
     let has_room = || match at {
-        ExchangePosition::First => relay.session.replies().tx_status() == TxStatus::Idle,
+        ExchangePosition::First => {
+            relay.session.replies().tx_status() == TxStatus::Idle
+                && recorder.is_some_and(|one| !is_in_implicit_transaction(one, at))
+        }
         ExchangePosition::Later => {
             recorder.is_some_and(|one| one.recording.is_idle_in_block())
                 && (relay.session.sql_in_flight().next()).is_some_and(|text| text.allows_query_before)
@@ -280,7 +285,7 @@ pub fn filter_server_output(relay: &mut Relay) -> bool {
     if !active_recorder(&mut relay.phase).is_some_and(|one| is_busy(one)) {
         return true;
     }
-    if !take_check_answer(relay) {
+    if !mark_wait::read_mark_answer(relay) || !take_check_answer(relay) {
         return false;
     }
     let Some(server) = relay.phase.server_mut().map(|held| &mut *held.server) else {

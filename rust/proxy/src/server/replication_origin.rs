@@ -3,10 +3,13 @@
 
 use std::io;
 
-use flightmode_pooler::replay::replication_origin::{take_answer, CheckAnswer, OriginCheck, TAKES_MARKS};
+use flightmode_pooler::replay::replication_origin::{
+    find_mark_outcome, take_answer, CheckAnswer, OriginCheck, TAKES_MARKS,
+};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::ServerConn;
-use crate::recorder::{BackendInfo, DataIdentity};
+use crate::recorder::{BackendInfo, DataIdentity, MarkWait};
 
 /// A crash of one backend keeps the postmaster, but resets the statistics.
 const WHO: &str = "pid, \
@@ -52,6 +55,23 @@ pub async fn find_trust_condition(server: &mut ServerConn) -> io::Result<&'stati
         Some([is_older]) if is_older == "t" => "true",
         _ => "pg_catalog.flightmode_trusts_origin(roident)",
     })
+}
+
+/// Waits for the mark that the server's `unsent` needs, if any. A check's answer stays in `unread`.
+pub(super) async fn wait_for_mark(server: &mut ServerConn) -> io::Result<()> {
+    let is_set = match server.recorder.as_mut().and_then(|one| one.marking.take()) {
+        None => true,
+        Some(MarkWait::Due) => false,
+        Some(MarkWait::Aside(task)) => task.await?.is_ok(),
+        Some(MarkWait::Check(unsent)) => {
+            server.stream.write_all(&unsent).await?;
+            server.stream.flush().await?;
+            while find_mark_outcome(&server.unread).is_none() && server.stream.read_buf(&mut server.unread).await? > 0 {
+            }
+            matches!(find_mark_outcome(&server.unread), Some(Ok(())))
+        }
+    };
+    (is_set.then_some(())).ok_or_else(|| io::Error::other("its table lock has no mark"))
 }
 
 /// Takes an origin for a primary that has none, and waits for the result.

@@ -148,7 +148,7 @@ def test_a_table_has_no_second_holder(rig: Rig, kind: str) -> None:
 )
 def test_a_pool_without_replay_sets_the_mark_before_the_end(rig: Rig, requests: list[str]) -> None:
     """The mark is the ID of the block, so it was set before the lock was free again."""
-    rig.start(users={"app": {"replay": "off"}})
+    rig.start(replay="strict", users={"app": {"replay": "off"}})
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER, *requests)
     assert rig.value("SELECT flightmode_find_table_lock() = xmin::text::numeric FROM orders")

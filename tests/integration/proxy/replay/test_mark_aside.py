@@ -24,6 +24,7 @@ from tests.integration.proxy.frames import (
 from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import ORDER, Rig, say
 from tests.integration.proxy.stage import PATIENT_LOGINS
+from tests.wait import until_blocking
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -135,6 +136,24 @@ def test_a_strict_pool_needs_the_mark_only_if_another_is_full(rig: Rig, other: s
     with parsed_ahead(rig, replay="strict", users={"other": {"replay": other}}) as (wire, _), no_second_login(rig):
         wire.ask(extended(CREATE))
         assert effects(rig) == expected
+
+
+def test_by_default_a_cancel_request_leaves_a_pinned_client_connected(rig: Rig) -> None:
+    with parsed_ahead(rig, "SELECT pg_advisory_lock(1)", replay="strict") as (wire, key):
+        with rig.server.connect() as holder, holder.transaction():
+            holder.execute("LOCK pg_replication_origin, closed IN SHARE UPDATE EXCLUSIVE MODE")
+            wire.send(extended("TRUNCATE closed"))
+            rig.until_backends("wait_event_type = 'Lock'")
+            cancel(rig, key)
+        assert words(wire.until_ready())[-2:] == ["57014", "I"]
+        assert say(wire, CREATE) == ["SELECT 1", "I"]
+
+
+def test_by_default_the_statement_of_a_client_that_has_left_needs_no_second_login(rig: Rig) -> None:
+    with parsed_ahead(rig, replay="strict") as (wire, _), no_second_login(rig):
+        wire.send(extended(CREATE))
+        wire.socket.close()
+        until_blocking(lambda: effects(rig), "the statement has committed", equals=COMMITTED)
 
 
 def test_a_cancel_request_ends_the_wait_for_a_mark(rig: Rig) -> None:
