@@ -3,7 +3,9 @@
 use flightmode_wire::server::TxStatus;
 
 use super::hidden_writes::ParsedCode;
-use super::{ClassifiedSql, Effect, FastRequest, LossAction, RerunBudget, Session, Statement, StatementKind};
+use super::{
+    is_commit, ClassifiedSql, Effect, FastRequest, LossAction, RerunBudget, Session, Statement, StatementKind,
+};
 use crate::hold::{on_committed_unanswered, on_not_committed, on_token_refused, ClientActivity};
 use crate::replay::commit::CommitKind;
 use crate::replay::{forbids_replay, keeps_snapshot, ISOLATION, SETTING};
@@ -37,6 +39,11 @@ impl Session {
                 .is_some_and(|text| text.writes_at_once),
             TxStatus::Failed => false,
         }
+    }
+
+    /// Whether the next statement in flight is a COMMIT or a PREPARE TRANSACTION.
+    pub fn is_about_to_commit(&self) -> bool {
+        (self.statements_in_flight().next()).is_some_and(|one| is_commit(&one.said))
     }
 
     /// The SQL that is in flight.

@@ -28,7 +28,7 @@ use flightmode_wire::server::TxStatus;
 
 use super::{AccessMode, HeldServer, Phase, Relay};
 use crate::net::buffers::acquire_buffer;
-use crate::recorder::{CommitSent, ExchangePosition, LockMark, Recorder};
+use crate::recorder::{CommitSent, ExchangePosition, LockMark, MarkWait, Recorder};
 pub use catalog_lookup::{check_reread, on_client_input, try_start_lookup, PendingReread};
 pub(super) use mark_wait::{hold_for_mark, on_cancel_sent, on_mark_failed, poll_mark};
 pub use server_task::build_task;
@@ -141,6 +141,11 @@ fn prepend_check_if_room(relay: &mut Relay) {
     }
     if let Some(server) = relay.phase.server_mut().map(|held| &mut *held.server) {
         if let Some(recorder) = &mut server.recorder {
+            if marks && at == ExchangePosition::Later && relay.session.is_about_to_commit() {
+                // A failed mark fails the block. A commit would then roll back without an error.
+                recorder.marking.get_or_insert(MarkWait::Due);
+                recorder.holds_all_statements = true;
+            }
             recorder.prepend_check(at, marks, &mut server.unsent, &mut server.prepared);
         }
     }
@@ -187,6 +192,8 @@ fn can_send_lock_mark(relay: &Relay, at: ExchangePosition) -> bool {
         ExchangePosition::Later => {
             recorder.is_some_and(|one| one.recording.is_idle_in_block())
                 && (relay.session.sql_in_flight().next()).is_some_and(|text| text.allows_query_before)
+                // A commit would have to wait for the mark. If nothing relies on that, it follows the commit.
+                && (!relay.session.is_about_to_commit() || relay.shard.config().relies_on_marks())
         }
     };
     owes_lock_mark(&relay.phase) && has_room()

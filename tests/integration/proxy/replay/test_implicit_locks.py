@@ -10,6 +10,7 @@ from flightmode.model import replication_origins
 from tests.integration.proxy.frames import query
 from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import COMMITTED, ON_15_AND_18, ORDER, REFUSED, Rig, cluster, say
+from tests.integration.proxy.replay.test_mark_wait import WAITS, locked
 from tests.wait import until_blocking
 
 pytestmark = [pytest.mark.integration, ON_15_AND_18]
@@ -138,20 +139,25 @@ def test_a_table_has_no_second_holder(rig: Rig, kind: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "requests",
+    ("mode", "requests"),
     [
-        [f"{LOCK}; COMMIT"],
-        pytest.param([LOCK, "COMMIT"], marks=slow),
-        pytest.param(["SELECT repeat('x', 2000000)", LOCK, "COMMIT"], marks=slow),
+        ("strict", [f"{LOCK}; COMMIT"]),
+        pytest.param("full", [LOCK, "COMMIT"], marks=slow),
+        pytest.param("full", ["SELECT repeat('x', 2000000)", LOCK, "COMMIT"], marks=slow),
     ],
     ids=["with_its_end", "alone", "too_large"],
 )
-def test_a_pool_without_replay_sets_the_mark_before_the_end(rig: Rig, requests: list[str]) -> None:
-    """The mark is the ID of the block, so it was set before the lock was free again."""
-    rig.start(replay="strict", users={"app": {"replay": "off"}})
+def test_a_pool_without_replay_sets_the_mark_before_the_end(rig: Rig, mode: str, requests: list[str]) -> None:
+    """While the mark waits, the block has not committed. So its lock is not free yet."""
+    rig.start(replay=mode, users={"app": {"replay": "off"}})
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER, *requests)
-    assert rig.value("SELECT flightmode_find_table_lock() = xmin::text::numeric FROM orders")
+        say(wire, "BEGIN", ORDER, *requests[:-1])
+        with locked(rig):
+            wire.send(query(requests[-1]))
+            rig.until_backends(WAITS)
+            assert rig.orders() == 0
+        assert "E" not in dict(wire.until_ready())
+    assert rig.value("SELECT flightmode_find_table_lock() >= xmin::text::numeric FROM orders")
 
 
 def test_no_block_is_replayed_while_no_mark_can_be_set(rig: Rig) -> None:

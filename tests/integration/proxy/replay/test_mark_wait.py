@@ -126,6 +126,39 @@ def test_a_failed_mark_does_not_deny_an_earlier_commit(rig: Rig, end: bytes) -> 
             assert (wire.ask(extended(CREATE))[-2:], rig.runs()) == (["08007", "I"], 1)
 
 
+COMMITS = [
+    pytest.param(query("COMMIT AND CHAIN"), id="chain"),
+    pytest.param(query("COMMIT"), id="simple", marks=slow),
+    pytest.param(extended("COMMIT"), id="extended", marks=slow),
+    pytest.param(query("COMMIT; BEGIN"), id="then_begin", marks=slow),
+    pytest.param(query("END; SELECT nextval('runs')"), id="then_work", marks=slow),
+]
+
+
+@pytest.mark.parametrize("commit", COMMITS)
+def test_by_default_a_failed_mark_fails_no_commit(rig: Rig, commit: bytes) -> None:
+    rig.start(replay="strict")
+    with rig.wire() as wire:
+        say(wire, "BEGIN", ORDER, "LOCK closed")
+        with locked(rig):
+            wire.send(commit, query("ROLLBACK"))
+            fail_mark(rig)
+        told = wire.until_ready()
+        assert ("COMMIT" in words(told), "E" in dict(told), rig.orders()) == (True, False, 1)
+
+
+@pytest.mark.parametrize("commit", [*COMMITS, pytest.param(query("PREPARE TRANSACTION 'x'"), id="prepare", marks=slow)])
+def test_a_commit_gets_an_error_if_the_mark_before_it_fails(rig: Rig, commit: bytes) -> None:
+    with rig.wire() as wire:
+        say(wire, "BEGIN", ORDER, "LOCK closed")
+        with locked(rig):
+            wire.send(commit)
+            fail_mark(rig)
+        assert (words(wire.until_ready())[0], rig.orders(), rig.runs()) == ("57014", 0, 1)
+        say(wire, "ROLLBACK", "BEGIN", ORDER, "LOCK closed", "COMMIT")
+        assert rig.orders() == 1
+
+
 @slow
 def test_a_mark_after_a_failed_block_is_tried_again(rig: Rig) -> None:
     with rig.wire() as wire:
