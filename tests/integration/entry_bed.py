@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
+from socket import AF_INET, AF_INET6, create_server
 from typing import Any
 
 import aiohttp
@@ -44,10 +45,15 @@ class App:
     async def start(self) -> None:
         self._runner = web.ServerRunner(web.Server(self._answer), shutdown_timeout=0.01)
         await self._runner.setup()
-        await web.TCPSite(self._runner, self._entry.address, self._entry.settings.site.port).start()
+        family = AF_INET6 if ":" in self._entry.address else AF_INET
+        self._listener = create_server((self._entry.address, self._entry.settings.site.port), family=family)
+        await web.SockSite(self._runner, self._listener).start()
 
     async def stop(self) -> None:
         if self._runner is not None:
+            # asyncio leaks a connection that it has just accepted, unless it gets one more turn before the close.
+            asyncio.get_running_loop().remove_reader(self._listener)
+            await asyncio.sleep(0)
             await self._runner.cleanup()
             self._runner = None
 
