@@ -1,7 +1,8 @@
-"""The rules about whose code may run refuse no ordinary database."""
+"""The rules about whose code may run let an ordinary database come back."""
 
 import pytest
 
+from flightmode.errors import UndoRefused
 from tests.integration.test_same_answers import Shop, shop, undo
 from tests.integration.test_table_objects import pair
 
@@ -33,9 +34,14 @@ WITH_CODE = "CREATE INDEX ON x.posts (x.fold(title)); ALTER TABLE users ADD CHEC
 async def test_an_ordinary_database_comes_back_whole(shop: Shop, owners: str) -> None:
     one, other = owners.split()
     await shop.had(ORDINARY.format(one, other) + WITH_CODE * (one == other))
+    repair = await shop.mistake("RESET ROLE; DELETE FROM x.posts; DELETE FROM users", "users,x.posts")
+    if one == "postgres":
+        # A role could shadow a name in the superuser's function.  The error's own remedy must be enough.
+        with pytest.raises(UndoRefused, match=r"x\.fold.*The role clerk can create code") as refused:
+            await undo(repair)
+        await shop.had(f"RESET ROLE; {refused.value.message.partition('run: ')[2]}")
     before = await shop.dump(shop.pair.old)
-    mistake = "RESET ROLE; DELETE FROM x.posts; DELETE FROM users"
-    assert await undo(await shop.mistake(mistake, "users,x.posts")) == []
+    assert await undo(repair) == []
     await shop.sql("RESET ROLE; DROP TABLE users, x.posts")
     assert (await shop.pair.restore("s.users", "x.posts")).missing_descriptions == []
     assert await shop.dump(shop.pair.today) == before

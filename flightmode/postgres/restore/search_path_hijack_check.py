@@ -70,8 +70,8 @@ async def find_writable_schema(session: DataSession, functions: Sequence[int], p
         return (
             f"a superuser's table calls the function {function}, which may look for names in the "
             f"schema {schema}. The role {role} can create code there, which would get to read and "
-            "write all data. Give the table and the function to that role. Or keep such schemas "
-            "out of the function's body and its own search_path"
+            "write all data. Give the table and the function to that role. Or, if its body needs no such schema, "
+            f"run: ALTER FUNCTION {function} SET search_path = pg_catalog, pg_temp"
         )
     return None
 
