@@ -74,19 +74,19 @@ async def test_no_call_makes_more_requests_than_the_daily_count_assumes() -> Non
             archive = PgBackRest(ArchiveConfig("main", place, secrets, config.secrets_dir, home / "backup", *where))
             server, scratch = LocalWal(config), ScratchServer(config, home / "restored")
             await relay.counts("prepare", archive.prepare())
-            await relay.counts("record", archive.store_lineage(FIRST))
+            await relay.counts("store_lineage", archive.store_lineage(FIRST))
             for kind in (BackupKind.FULL, BackupKind.FULL, BackupKind.INCREMENTAL):
                 await relay.counts("back_up", archive.back_up(kind))
                 name = await server.finish_segment()
-                await relay.counts("push", archive.push_segment(server.wal / name))
-            await relay.counts("lineage", archive.read_lineage())
-            await relay.counts("segments", archive.list_segments())
-            await relay.counts("size", archive.total_bytes())
-            await relay.counts("fetch", archive.fetch_segment(name, home / name))
-            first, _, last = (await relay.counts("contents", archive.read_contents())).usable_backups
+                await relay.counts("push_segment", archive.push_segment(server.wal / name))
+            await relay.counts("read_lineage", archive.read_lineage())
+            await relay.counts("list_segments", archive.list_segments())
+            await relay.counts("total_bytes", archive.total_bytes())
+            await relay.counts("fetch_segment", archive.fetch_segment(name, home / name))
+            first, _, last = (await relay.counts("read_contents", archive.read_contents())).usable_backups
             await scratch.reset_directories()
             await relay.counts("restore", archive.restore(scratch.data_dir, last.label))
-            await relay.counts("expire", archive.expire_backups([first.label]))
+            await relay.counts("expire_backups", archive.expire_backups([first.label]))
             await scratch.remove()
     assert relay.most.keys() == REQUESTS.keys()
     assert {x: n for x, n in relay.most.items() if not 0 < n <= REQUESTS[x]} == {}
