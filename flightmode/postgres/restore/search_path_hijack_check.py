@@ -70,7 +70,8 @@ async def find_writable_schema(session: DataSession, functions: Sequence[int], p
         return (
             f"a superuser's table calls the function {function}, which may look for names in the "
             f"schema {schema}. The role {role} can create code there, which would get to read and "
-            "write all data. Give the table and the function to that role. Or, if its body needs no such schema, "
+            "write all data. Give the table and the function to that role. Or, if every name in its body "
+            "has a schema or is in pg_catalog, and the same holds for what it calls, "
             f"run: ALTER FUNCTION {function} SET search_path = pg_catalog, pg_temp"
         )
     return None
