@@ -31,6 +31,7 @@ from flightmode.postgres.adopt.obstacles import AdoptableServer, inspect_for_ado
 from flightmode.postgres.system.environment import ENVIRONMENT, render_environment_file
 from flightmode.provision.adopt_inspect import inspect_remote_postgres
 from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir, list_named_secrets
+from flightmode.provision.read_config_referenced_files import read_named_files
 from flightmode.remote.ssh import SshLogin
 
 _TOML: Final = "flightmode.toml"
@@ -241,7 +242,8 @@ def _copy_files_to_node_dirs(directory: Path, config: Config) -> None:
     """Give every node flightmode.toml and the secrets that it needs."""
     create_missing_secrets(directory / "secrets")
     for name, node in config.nodes.items():
-        copy_secrets_to_node_dir(directory, name, node.kind, list_named_secrets(config, directory / _TOML, name))
+        named = list_named_secrets(directory, read_named_files(config, directory / _TOML, name))
+        copy_secrets_to_node_dir(directory, name, node.kind, named)
         shutil.copy(directory / _TOML, directory / "nodes" / name / _TOML)
 
 

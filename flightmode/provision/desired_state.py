@@ -21,6 +21,7 @@ from flightmode.model.member import NodeKind
 from flightmode.model.node_users import PROXY_USER
 from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.model.staging_site import StagingSite
+from flightmode.notify.build_channels import HEARTBEAT_SECRET
 from flightmode.pki.password_change_log import CHANGES
 from flightmode.pki.passwords import API_TOKEN, BOTH
 from flightmode.pki.private_files import APPS, CLIENTS
@@ -353,7 +354,7 @@ def list_unwanted_files(host: DesiredHost) -> tuple[str, ...]:
     """The optional files that this host must not have."""
     optional = (entry_controller_settings.PAGE, entry_controller_settings.CERTIFICATE, OWN_HOOK, SECRET)
     paths = [f"{entry_controller_settings.DIRECTORY}/{name}" for name in optional if host.has_entry]
-    paths += [f"{ETC}/secrets/{name}" for name in (*OF_THE_ENTRY, API_TOKEN)]
+    paths += [f"{ETC}/secrets/{name}" for name in (*OF_THE_ENTRY, API_TOKEN, HEARTBEAT_SECRET)]
     paths.append(f"{ETC}/{OWN_HOOK}")
     kept = {file.path for file in host.files}
     return tuple(path for path in paths if path not in kept)

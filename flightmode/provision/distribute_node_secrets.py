@@ -1,20 +1,20 @@
 """Decides which secrets a node gets, and copies them into the node's directory."""
 
+import hashlib
 import os.path
 import shutil
 from collections.abc import Collection, Iterable
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.derive_entry_site import CA_SECRET, DNS_SECRET
+from flightmode.errors import shell_quote
 from flightmode.model import floating_address, staging_site
 from flightmode.model.config_referenced_file import NamedFile
 from flightmode.model.member import NodeKind
 from flightmode.pki.passwords import BOTH
 from flightmode.pki.private_files import make_private_directory, write_private
-from flightmode.provision.read_config_referenced_files import read_named_files
 from flightmode.provision.secret_catalog import ALL_SECRETS, NOT_SECRET, SecretHolder, find_secret
 
 _NOT_FOR_A_WITNESS: Final = tuple(
@@ -40,10 +40,9 @@ def list_private_secrets(config: Config, home: Path) -> tuple[str, ...]:
     return (staging_site.SECRET, *names)
 
 
-def list_named_secrets(config: Config, toml: Path, name: str) -> list[str]:
-    """The user's own files in secrets/ that flightmode.toml names for this node."""
-    sources = (Path(each.source) for each in read_named_files(config, toml, name))
-    return _list_names_in_secrets(toml.parent, filter(os.path.exists, sources))
+def list_named_secrets(home: Path, named: Iterable[NamedFile]) -> list[str]:
+    """Those of the named files that are the user's own in secrets/."""
+    return _list_names_in_secrets(home, (Path(each.source) for each in named if os.path.exists(each.source)))
 
 
 def _list_names_in_secrets(home: Path, paths: Iterable[Path]) -> list[str]:
@@ -51,39 +50,34 @@ def _list_names_in_secrets(home: Path, paths: Iterable[Path]) -> list[str]:
     return [each for each in names if not _is_for_a_node(each, NodeKind.DATABASE)]
 
 
-def update_node_copies(config: Config, toml: Path, name: str) -> None:
-    """Update the node's copies of named files in nodes/NAME, and delete those of private secrets.
+def remove_private_copies(home: Path, node: str, names: Iterable[str]) -> None:
+    """Take these secrets out of nodes/NAME.  They would reach the host again once their setting is gone.
 
-    Such a copy would reach the host again once its original or its setting is gone.
-    One that has no original, is the original behind a link, or was edited by the user, stays.
+    A copy that differs moves beside its original.  One without an original stays.
     """
-    home, named = toml.parent, list_named_secrets(config, toml, name)
-    for each in (*named, *list_private_secrets(config, home)):
-        original, copy = home / "secrets" / each, home / "nodes" / name / "secrets" / each
-        if not _are_readable(original, copy) or copy.samefile(original) or _is_edited(copy, original):
+    for name in names:
+        original, copy = home / "secrets" / name, home / "nodes" / node / "secrets" / name
+        if not _are_readable(original, copy) or copy.samefile(original):
             continue
-        if each not in named:
-            copy.unlink(missing_ok=True)
-        elif copy.read_bytes() != original.read_bytes():
-            write_private(copy, original.read_bytes())
+        if (content := copy.read_bytes()) != original.read_bytes():
+            write_private(original.with_name(f"{name}.{node}-{hashlib.sha256(content).hexdigest()[:8]}"), content)
+        copy.unlink(missing_ok=True)
 
 
-def check_node_copy(file: NamedFile, home: Path, name: str) -> NamedFile:
-    """Return the file, with a problem if sending it would undo an edit of its copy in nodes/NAME."""
-    original = Path(file.source)
-    copy = home / "nodes" / name / "secrets" / original.name
-    if _list_names_in_secrets(home, [original]) and _are_readable(original, copy) and _is_edited(copy, original):
-        text = f"{copy} is newer than {original}, and differs: put the right content into the second, and save it"
-        return replace(file, content=None, problem=text)
-    return file
+def describe_copy_conflict(home: Path, node: str, name: str) -> str:
+    """Say what to do if this secret differs from its copy in nodes/NAME.  Otherwise return an empty text.
+
+    Earlier releases sent the copy, so people edited either file.  Their times don't tell which is right.
+    """
+    original, copy = home / "secrets" / name, home / "nodes" / node / "secrets" / name
+    if not _are_readable(original, copy) or copy.read_bytes() == original.read_bytes():
+        return ""
+    copies = f"{shell_quote(home)}/nodes/*/secrets/{shell_quote(name)}"
+    return f"{original} differs from its copy {copy}. Put the right content into the first, and run `rm {copies}`"
 
 
 def _are_readable(*paths: Path) -> bool:
     return all(os.path.isfile(each) and os.access(each, os.R_OK) for each in paths)
-
-
-def _is_edited(copy: Path, original: Path) -> bool:
-    return copy.stat().st_mtime > original.stat().st_mtime and copy.read_bytes() != original.read_bytes()
 
 
 def copy_secrets_to_node_dir(home: Path, name: str, kind: NodeKind, named: Collection[str] = ()) -> None:

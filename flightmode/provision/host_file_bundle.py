@@ -9,6 +9,7 @@ from flightmode.config import Config
 from flightmode.config.derive_entry_site import CERTIFICATE_SECRET
 from flightmode.errors import BundleMissing, CertificateInvalid, shell_quote
 from flightmode.model import status_page_push_report
+from flightmode.model.config_referenced_file import NamedFile
 from flightmode.model.member import NodeKind
 from flightmode.model.plural import format_count
 from flightmode.model.signing_keys import ORDER_KEY
@@ -30,14 +31,15 @@ from flightmode.pki.renewal_hint import add_renewal_hint
 from flightmode.pki.revocation import update_revocation_list
 from flightmode.pki.revoked_serials import REVOKED, read_serials, render_serials
 from flightmode.pki.signing_keys import read_or_create_order_keys
+from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.provision.app_login_passwords import login_password_files
 from flightmode.provision.desired_state import HostBundle
 from flightmode.provision.distribute_node_secrets import (
     OF_THE_ENTRY,
-    check_node_copy,
+    describe_copy_conflict,
     list_named_secrets,
     list_private_secrets,
-    update_node_copies,
+    remove_private_copies,
 )
 from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.read_config_referenced_files import read_named_files
@@ -53,20 +55,26 @@ def load_host_bundle(config: Config, toml: Path, name: str) -> HostBundle:
     An application's host gets a certificate of its own the first time it is asked for.
     Raises BundleMissing, FileUnsafe, EntryFileWrong, AppSecretsWrong.
     """
-    home = toml.parent
-    own = (
-        _load_app_bundle(config, toml, name) if name in config.provision.apps else _load_node_bundle(config, toml, name)
-    )
+    home, named = toml.parent, read_named_files(config, toml, name)
+    if name in config.provision.apps:
+        own = _load_app_bundle(config, toml, name)
+    else:
+        own = _load_node_bundle(config, toml, name, list_named_secrets(home, named))
     if name in config.nodes and config.nodes[name].kind is NodeKind.DATABASE:
         own = replace(own, parts=read_service_certificates(home, name))
     for part in load_host_hooks(config):
         own = part.add_to_bundle(config, home, name, own)
     page_key = _read_status_page_key(config, home / "secrets") if name in config.nodes else {}
-    named = tuple(check_node_copy(each, home, name) for each in read_named_files(config, toml, name))
+    named = tuple(_mark_copy_conflict(each, home, name) for each in named)
     return replace(own, files={**own.files, **page_key}, named=named)
 
 
-def _load_node_bundle(config: Config, toml: Path, name: str) -> HostBundle:
+def _mark_copy_conflict(file: NamedFile, home: Path, node: str) -> NamedFile:
+    problem = "".join(describe_copy_conflict(home, node, name) for name in list_named_secrets(home, [file]))
+    return replace(file, content=None, problem=problem) if problem else file
+
+
+def _load_node_bundle(config: Config, toml: Path, name: str, named: Iterable[str]) -> HostBundle:
     home = toml.parent
     mine = home / "nodes" / name
     files = {f"tls/{path.name}": path.read_bytes() for path in sorted((mine / "tls").glob("*"))}
@@ -76,17 +84,21 @@ def _load_node_bundle(config: Config, toml: Path, name: str) -> HostBundle:
     apps = app_certificates.read_apps_ca_certificates(home)
     if apps is not None:
         files[f"tls/{APPS}"] = apps
-    update_node_copies(config, toml, name)
+    private = list_private_secrets(config, home)
+    remove_private_copies(home, name, private)
     # The operator edits these in secrets/, so a node's copy may be outdated.
-    edited = (*OF_THE_ENTRY, CERTIFICATE_SECRET, API_TOKEN, ORDER_KEY, *list_named_secrets(config, toml, name))
+    edited = (*OF_THE_ENTRY, CERTIFICATE_SECRET, API_TOKEN, ORDER_KEY, HEARTBEAT_SECRET, *named)
     files |= {
         f"secrets/{path.name}": path.read_bytes()
         for path in sorted((mine / "secrets").glob("*"))
-        if path.name not in edited
+        if path.name not in edited and not path.match(addresses_secret_name("*"))
     }
     if config.nodes[name].kind is NodeKind.DATABASE:
-        # `init` gave this node no passwords if flightmode.toml named it as the witness then.
-        shared = (home / "secrets" / each for each in SECRETS if f"secrets/{each}" not in files)
+        if problem := describe_copy_conflict(home, name, ENVIRONMENT):
+            pair = (shell_quote(each / "secrets" / ENVIRONMENT) for each in (home, mine))
+            raise BundleMissing(problem, hint=f"diff {' '.join(pair)}")
+        # A copy may be missing: the user has deleted it, or `init` made this node as the witness.
+        shared = (home / "secrets" / each for each in (*SECRETS, ENVIRONMENT) if f"secrets/{each}" not in files)
         files |= {f"secrets/{path.name}": path.read_bytes() for path in shared if path.exists()}
         files |= _read_backup_secrets(config, home / "secrets") | _add_client_cas(home, files["tls/ca.crt"])
         files |= login_password_files(config, home) | _read_api_token(config, home / "secrets")
@@ -98,7 +110,7 @@ def _load_node_bundle(config: Config, toml: Path, name: str) -> HostBundle:
         {"flightmode.toml": decode_text_file(toml.read_bytes()).encode(), **files},
         frozenset(app for app in config.provision.apps if app_certificates.has_etcd_access(home, app)),
         update_revocation_list(home),
-        withheld=list_private_secrets(config, home),
+        withheld=private,
     )
 
 

@@ -3,6 +3,7 @@
 import os
 import re
 import shutil
+import subprocess
 from dataclasses import replace
 from pathlib import Path
 
@@ -10,11 +11,12 @@ import pytest
 import tomlkit
 
 from flightmode.daemon.check_command_checks import check_secrets
+from flightmode.errors import BundleMissing
 from flightmode.model import staging_site
 from flightmode.model.member import NodeKind
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import SECRETS, write_private
-from flightmode.provision.desired_state import AGENT, ETC, DesiredHost
+from flightmode.provision.desired_state import AGENT, ETC, STEWARD, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
 from flightmode.provision.host_facts import FileState, render_facts_script
@@ -26,6 +28,7 @@ from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import RELEASE, done, planned, titles, want
 
 OF_A_WITNESS = {"heartbeat"}
+DISMISSED = b'"dismissed" "secret"\n'
 HIRED = b'"hired" "secret"\n'
 
 
@@ -57,8 +60,9 @@ def test_an_older_directory_sends_none_either(toml: Path, capsys: pytest.Capture
 
 
 def test_an_editor_s_copy_of_a_secret_does_not_reach_a_witness(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    for name in ("backup-key~", "app.old", "people-jo"):
+    for name in ("backup-key~", "app.old", "people-jo", "people-jo~", "people-gone"):
         write_private(toml.parent / "secrets" / name, "secret\n")
+    set_key(toml, "people", jo={"name": "Jo"})
     assert flightmode(capsys, "init", toml.parent, "--renew").status == 0
     assert on_host(toml, "wit") == {*OF_A_WITNESS, "people-jo"}
 
@@ -176,50 +180,63 @@ def test_a_node_loses_the_user_s_secrets_that_an_older_release_gave_it(toml: Pat
     assert {f"{ETC}/secrets/{name}" for name in names} <= set(desire_host(toml, node).unwanted)
 
 
-def test_a_node_gets_today_s_content_of_a_named_file(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """The copy in nodes/ is only for an installation by hand."""
-    users = toml.parent / "secrets" / "users"
-    write_private(users, '"dismissed" "secret"\n')
+def list_sent(toml: Path, name: str) -> list[bytes]:
+    return [each.content for each in desire_host(toml, "ams").files if each.path.endswith(f"/{name}")]
+
+
+def run_advice(problem: str) -> None:
+    subprocess.run(["sh", "-c", problem.split("`")[1]], check=True)
+
+
+@pytest.mark.parametrize("edited", ["secrets/users", "nodes/ams/secrets/users"])
+@pytest.mark.parametrize("time_s", [1, 2**32])
+def test_no_edit_of_a_named_file_or_of_its_copy_is_hidden(
+    toml: Path, capsys: pytest.CaptureFixture[str], edited: str, time_s: int
+) -> None:
+    """Older releases sent only the copy, so people edited either.  `cp -r` changes their times."""
+    write_private(toml.parent / "secrets/users", DISMISSED)
     set_key(toml, "proxy", users_file="secrets/users")
     set_key(toml, "app", command="gunicorn shop.wsgi")
     assert flightmode(capsys, "init", toml.parent, "--renew").status == 0
     assert ["users" in in_directory(toml, name) for name in ("ams", "wit")] == [True, False]
-    write_private(users, '"hired" "secret"\n')
-    sent = [each.content for each in desire_host(toml, "ams").files if each.path.endswith("/users")]
-    assert sent == [users.read_bytes()]
-
-
-def name_users_file(toml: Path, *, newer: str) -> tuple[Path, Path]:
-    """Write the file in secrets/ and a different copy for ams.  The newer one has the user "hired"."""
-    paths = {"original": toml.parent / "secrets/users", "copy": toml.parent / "nodes/ams/secrets/users"}
-    for which, path in paths.items():
-        write_private(path, HIRED if which == newer else b'"dismissed" "secret"\n')
-        os.utime(path, (0, 2 if which == newer else 1))
-    set_key(toml, "proxy", users_file="secrets/users")
-    set_key(toml, "app", command="gunicorn shop.wsgi")
-    return paths["original"], paths["copy"]
-
-
-def list_sent_users(toml: Path) -> list[bytes]:
-    return [each.content for each in desire_host(toml, "ams").files if each.path.endswith("/users")]
-
-
-def test_deleting_a_named_file_brings_no_older_content_back(toml: Path) -> None:
-    original, _ = name_users_file(toml, newer="original")
-    assert list_sent_users(toml) == [HIRED]
-    original.unlink()
-    assert list_sent_users(toml) == [HIRED]
-
-
-def test_an_edit_of_a_node_s_copy_is_not_undone(toml: Path) -> None:
-    """Older releases sent only that copy, so people edited it."""
-    original, copy = name_users_file(toml, newer="copy")
-    assert list_sent_users(toml) == []
+    assert list_sent(toml, "users") == [DISMISSED]
+    write_private(toml.parent / edited, HIRED)
+    os.utime(toml.parent / edited, (0, time_s))
+    assert list_sent(toml, "users") == []
     (problem,) = list_missing_files(desire_host(toml, "ams"), frozenset())
-    assert f"{copy} is newer" in problem
-    shutil.copyfile(copy, original)
-    os.utime(original, (0, 1))
-    assert list_sent_users(toml) == [HIRED]
+    write_private(toml.parent / "secrets/users", (toml.parent / edited).read_bytes())
+    run_advice(problem)
+    assert list_sent(toml, "users") == [HIRED]
+
+
+def test_a_copy_does_not_hide_an_edit_of_the_server_s_environment(toml: Path) -> None:
+    write_private(toml.parent / "secrets/environment", "KEY = 'old'\n")
+    copy_secrets_to_node_dir(toml.parent, "ams", NodeKind.DATABASE)
+    write_private(toml.parent / "secrets/environment", "KEY = 'new'\n")
+    with pytest.raises(BundleMissing, match="differs from its copy") as refusal:
+        desire_host(toml, "ams")
+    run_advice(refusal.value.message)
+    assert list_sent(toml, "environment") == [b"KEY = 'new'\n"]
+    assert "environment" not in on_host(toml, "wit")
+
+
+@pytest.mark.parametrize("node", ["ams", "wit"])
+def test_a_node_stops_using_a_deleted_heartbeat_url(toml: Path, node: str) -> None:
+    for home in (toml.parent, toml.parent / "nodes" / node):
+        write_private(home / "secrets/heartbeat-url", "https://beat.example/1\n")
+    facts = done(desire_host(toml, node))
+    assert list_removed_files(desire_host(toml, node), facts, RELEASE) == []
+    (toml.parent / "secrets/heartbeat-url").unlink()
+    assert list_removed_files(desire_host(toml, node), facts, RELEASE) == [f"{ETC}/secrets/heartbeat-url"]
+    assert list_units_using_removed(desire_host(toml, node), facts, RELEASE) == {STEWARD}
+
+
+def test_a_different_copy_of_an_ssh_key_leaves_the_node_and_is_not_lost(toml: Path) -> None:
+    write_private(toml.parent / "secrets/id_ed25519", "one\n")
+    write_private(toml.parent / "nodes/ams/secrets/id_ed25519", "another\n")
+    set_key(toml, "provision", ssh_key="secrets/id_ed25519")
+    assert on_host(toml, "ams") == in_directory(toml, "ams") == {*SECRETS, "order-key"}
+    assert [each.read_text() for each in sorted(toml.parent.glob("secrets/id_ed25519*"))] == ["one\n", "another\n"]
 
 
 def test_an_ssh_key_does_not_return_to_a_node_after_it_has_moved(toml: Path) -> None:
