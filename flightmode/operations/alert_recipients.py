@@ -135,7 +135,8 @@ def remove_person(cluster_dir: ClusterDir, key: str) -> None:
     secrets, changed = _secrets_dir(cluster_dir), remove_person_table(read_config_text(cluster_dir.path), key)
     write_admissions(secrets, read_admissions(secrets) | {key: DeputyAdmission((), time.time())})
     replace_file_text(cluster_dir.path, changed)
-    (secrets / addresses_secret_name(key)).unlink(missing_ok=True)
+    for directory in (secrets, *cluster_dir.home.glob("nodes/*/secrets")):
+        (directory / addresses_secret_name(key)).unlink(missing_ok=True)
     _certificate_path(cluster_dir, key).unlink(missing_ok=True)
 
 

@@ -30,7 +30,11 @@ from flightmode.pki.revocation import issue_node_certificate
 from flightmode.postgres.adopt.obstacles import AdoptableServer, inspect_for_adoption
 from flightmode.postgres.system.environment import ENVIRONMENT, render_environment_file
 from flightmode.provision.adopt_inspect import inspect_remote_postgres
-from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir, list_named_secrets
+from flightmode.provision.distribute_node_secrets import (
+    copy_secrets_to_node_dir,
+    list_named_secrets,
+    refuse_copy_conflicts,
+)
 from flightmode.provision.read_config_referenced_files import read_named_files
 from flightmode.remote.ssh import SshLogin
 
@@ -97,8 +101,9 @@ def create_cluster_dir(
 
 
 def reissue_certificates(directory: Path) -> NewClusterDir:
-    """Issue new certificates from the directory's CA.  Raises ConfigMissing, PlaceUnusable."""
+    """Issue new certificates from the directory's CA.  Raises BundleMissing, ConfigMissing, PlaceUnusable."""
     config = load_cluster_dir(directory / _TOML).config
+    refuse_copy_conflicts(config, directory / _TOML)
     _issue_credentials(directory, config, renew=True)
     return NewClusterDir(directory / _TOML, config)
 

@@ -165,6 +165,8 @@ class DesiredHost:
     """The user's files that it reads.  `referenced_files_plan.py` adds them to `files`."""
     wal_dir: str = ""
     """The directory of a witness's copy of the WAL."""
+    conflicts: tuple[str, ...] = ()
+    """Contradictions among the operator's files for this host.  They prevent a plan, but not its removal."""
 
     @property
     def has_entry(self) -> bool:
@@ -201,6 +203,8 @@ class HostBundle:
     """The certificates of a database node's PostgreSQL and proxy (`pki/postgres_and_proxy_certificates.py`)."""
     withheld: tuple[str, ...] = ()
     """The names that a node must not have in secrets/, whatever its kind."""
+    conflicts: tuple[str, ...] = ()
+    """See `DesiredHost.conflicts`."""
 
 
 def build_base_host(config: Config, name: str, bundle: HostBundle) -> DesiredHost:
@@ -280,6 +284,7 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
         str(locations_of(config, name).socket_dir) if database else "",
         bootstraps=name == bootstrap_node_name(config),
         unwanted=unwanted,
+        conflicts=bundle.conflicts,
         proxy_user=PROXY_USER if _has_separate_proxy_user(config, name) else user,
         staging_user=config.postgres.staging_user if database else "",
     )

@@ -3,18 +3,21 @@
 import hashlib
 import os.path
 import shutil
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.derive_entry_site import CA_SECRET, DNS_SECRET
-from flightmode.errors import shell_quote
+from flightmode.errors import BundleMissing, shell_quote
 from flightmode.model import floating_address, staging_site
 from flightmode.model.config_referenced_file import NamedFile
 from flightmode.model.member import NodeKind
+from flightmode.notify.build_channels import HEARTBEAT_SECRET
 from flightmode.pki.passwords import BOTH
 from flightmode.pki.private_files import make_private_directory, write_private
+from flightmode.postgres.system.environment import ENVIRONMENT
+from flightmode.provision.read_config_referenced_files import read_named_files
 from flightmode.provision.secret_catalog import ALL_SECRETS, NOT_SECRET, SecretHolder, find_secret
 
 _NOT_FOR_A_WITNESS: Final = tuple(
@@ -64,16 +67,28 @@ def remove_private_copies(home: Path, node: str, names: Iterable[str]) -> None:
         copy.unlink(missing_ok=True)
 
 
-def describe_copy_conflict(home: Path, node: str, name: str) -> str:
-    """Say what to do if this secret differs from its copy in nodes/NAME.  Otherwise return an empty text.
+def list_copy_conflicts(home: Path, node: str, named: Iterable[str]) -> Iterator[str]:
+    """Describe the copies in nodes/NAME that contradict secrets/.  Each sentence continues after the node's name.
 
     Earlier releases sent the copy, so people edited either file.  Their times don't tell which is right.
     """
-    original, copy = home / "secrets" / name, home / "nodes" / node / "secrets" / name
-    if not _are_readable(original, copy) or copy.read_bytes() == original.read_bytes():
-        return ""
-    copies = f"{shell_quote(home)}/nodes/*/secrets/{shell_quote(name)}"
-    return f"{original} differs from its copy {copy}. Put the right content into the first, and run `rm {copies}`"
+    originals, copies = home / "secrets", home / "nodes" / node / "secrets"
+    for original, copy in ((originals / name, copies / name) for name in (ENVIRONMENT, *named)):
+        if _are_readable(original, copy) and copy.read_bytes() != original.read_bytes():
+            yield f"has a different copy of {original}. Put the right content there, and run `rm {shell_quote(copy)}`"
+    original, copy = originals / HEARTBEAT_SECRET, copies / HEARTBEAT_SECRET
+    if _are_readable(copy) and not os.path.exists(original):
+        yield f"has a copy of {original}, which is missing. Move the copy there, or run `rm {shell_quote(copy)}`"
+
+
+def refuse_copy_conflicts(config: Config, toml: Path) -> None:
+    """Raise BundleMissing if `list_copy_conflicts` finds one for any node."""
+    home, problems = toml.parent, list[str]()
+    for node in config.nodes:
+        named = list_named_secrets(home, read_named_files(config, toml, node))
+        problems += (f"{node} {each}" for each in list_copy_conflicts(home, node, named))
+    if problems:
+        raise BundleMissing("\n  ".join(problems), hint=f"ls -l {shell_quote(home)}/nodes/*/secrets")
 
 
 def _are_readable(*paths: Path) -> bool:
@@ -89,9 +104,11 @@ def copy_secrets_to_node_dir(home: Path, name: str, kind: NodeKind, named: Colle
     mine = home / "nodes" / name / "secrets"
     make_private_directory(mine.parent)
     extra = named if kind is NodeKind.DATABASE else ()
+    # The user may have edited these: see `list_copy_conflicts`.
+    kept = [each for each in (ENVIRONMENT, *extra) if (mine / each).exists()]
 
     def left_out(_: str, names: list[str]) -> list[str]:
-        return [each for each in names if not (_is_for_a_node(each, kind) or each in extra)]
+        return [each for each in names if each in kept or not (_is_for_a_node(each, kind) or each in extra)]
 
     shutil.copytree(home / "secrets", mine, dirs_exist_ok=True, ignore=left_out)
     for each in list_withheld_secrets(kind):

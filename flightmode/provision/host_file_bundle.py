@@ -1,6 +1,6 @@
 """Reads a host's files from the directory of `flightmode init`, and creates missing ones."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 from ipaddress import ip_address
 from pathlib import Path
@@ -9,7 +9,6 @@ from flightmode.config import Config
 from flightmode.config.derive_entry_site import CERTIFICATE_SECRET
 from flightmode.errors import BundleMissing, CertificateInvalid, shell_quote
 from flightmode.model import status_page_push_report
-from flightmode.model.config_referenced_file import NamedFile
 from flightmode.model.member import NodeKind
 from flightmode.model.plural import format_count
 from flightmode.model.signing_keys import ORDER_KEY
@@ -36,7 +35,7 @@ from flightmode.provision.app_login_passwords import login_password_files
 from flightmode.provision.desired_state import HostBundle
 from flightmode.provision.distribute_node_secrets import (
     OF_THE_ENTRY,
-    describe_copy_conflict,
+    list_copy_conflicts,
     list_named_secrets,
     list_private_secrets,
     remove_private_copies,
@@ -65,16 +64,10 @@ def load_host_bundle(config: Config, toml: Path, name: str) -> HostBundle:
     for part in load_host_hooks(config):
         own = part.add_to_bundle(config, home, name, own)
     page_key = _read_status_page_key(config, home / "secrets") if name in config.nodes else {}
-    named = tuple(_mark_copy_conflict(each, home, name) for each in named)
     return replace(own, files={**own.files, **page_key}, named=named)
 
 
-def _mark_copy_conflict(file: NamedFile, home: Path, node: str) -> NamedFile:
-    problem = "".join(describe_copy_conflict(home, node, name) for name in list_named_secrets(home, [file]))
-    return replace(file, content=None, problem=problem) if problem else file
-
-
-def _load_node_bundle(config: Config, toml: Path, name: str, named: Iterable[str]) -> HostBundle:
+def _load_node_bundle(config: Config, toml: Path, name: str, named: Collection[str]) -> HostBundle:
     home = toml.parent
     mine = home / "nodes" / name
     files = {f"tls/{path.name}": path.read_bytes() for path in sorted((mine / "tls").glob("*"))}
@@ -85,7 +78,8 @@ def _load_node_bundle(config: Config, toml: Path, name: str, named: Iterable[str
     if apps is not None:
         files[f"tls/{APPS}"] = apps
     private = list_private_secrets(config, home)
-    remove_private_copies(home, name, private)
+    is_database = config.nodes[name].kind is NodeKind.DATABASE
+    remove_private_copies(home, name, private if is_database else (*private, *named))
     # The operator edits these in secrets/, so a node's copy may be outdated.
     edited = (*OF_THE_ENTRY, CERTIFICATE_SECRET, API_TOKEN, ORDER_KEY, HEARTBEAT_SECRET, *named)
     files |= {
@@ -93,10 +87,7 @@ def _load_node_bundle(config: Config, toml: Path, name: str, named: Iterable[str
         for path in sorted((mine / "secrets").glob("*"))
         if path.name not in edited and not path.match(addresses_secret_name("*"))
     }
-    if config.nodes[name].kind is NodeKind.DATABASE:
-        if problem := describe_copy_conflict(home, name, ENVIRONMENT):
-            pair = (shell_quote(each / "secrets" / ENVIRONMENT) for each in (home, mine))
-            raise BundleMissing(problem, hint=f"diff {' '.join(pair)}")
+    if is_database:
         # A copy may be missing: the user has deleted it, or `init` made this node as the witness.
         shared = (home / "secrets" / each for each in (*SECRETS, ENVIRONMENT) if f"secrets/{each}" not in files)
         files |= {f"secrets/{path.name}": path.read_bytes() for path in shared if path.exists()}
@@ -106,11 +97,13 @@ def _load_node_bundle(config: Config, toml: Path, name: str, named: Iterable[str
     files |= _read_alert_addresses(config, home / "secrets")
     if revoked := read_serials(home / "secrets" / REVOKED):
         files[f"secrets/{REVOKED}"] = render_serials(revoked).encode()
+    removed = sorted(read_admissions(home / "secrets").keys() - config.people.keys())
     return HostBundle(
         {"flightmode.toml": decode_text_file(toml.read_bytes()).encode(), **files},
         frozenset(app for app in config.provision.apps if app_certificates.has_etcd_access(home, app)),
         update_revocation_list(home),
-        withheld=private,
+        withheld=(*private, *map(addresses_secret_name, removed)),
+        conflicts=tuple(list_copy_conflicts(home, name, named)),
     )
 
 

@@ -60,6 +60,7 @@ from flightmode.provision.restart_commands import (
     restart_agent_command,
     takeover_or_restart_command,
 )
+from flightmode.provision.secret_cautions import list_secret_cautions
 from flightmode.provision.settings_old_release_refuses import list_unknown_settings
 from flightmode.provision.step import HostPlan as HostPlan
 from flightmode.provision.step import ProvisionStep as ProvisionStep
@@ -94,7 +95,7 @@ def plan_host_steps(
     unfit = _list_obstacles(config, wanted, facts, release, now_s, present) + unfit
     if unfit:
         return HostPlan(wanted.name, unfit, ())
-    cautions = list_wal_cautions(config, wanted, facts)
+    cautions = (*list_wal_cautions(config, wanted, facts), *list_secret_cautions(wanted, facts, release))
     wanted = adapt_wal_units(config, keep_refusing_unsigned(wanted, facts), facts, release)
     wanted = memory_requirements.adapt_to_memory(add_file_copies(wanted, present), facts.memory_mb)
     wanted, parts = nat.adapt_to_nat(wanted) if facts.behind_nat else wanted, load_host_hooks()
@@ -136,7 +137,7 @@ def _list_obstacles(
     unfit = list_host_problems(config, wanted, facts, now_s)
     unfit += list_unknown_settings(config, facts, release)
     unfit += tuple(each for part in load_host_hooks() for each in part.list_obstacles(config, wanted, facts, release))
-    unfit += tuple(list_missing_files(wanted, present))
+    unfit += (*list_missing_files(wanted, present), *wanted.conflicts)
     unfit += nat.list_nat_port_conflicts(wanted, config.proxy.port) if facts.behind_nat else ()
     if not facts.release:  # A machine that serves must not block a run that helps the others.
         unfit += tuple(memory_requirements.report_too_little_memory(wanted, facts.memory_mb))

@@ -132,7 +132,7 @@ ALL_SECRETS: Final = (
         _DATABASES,
         "whatever your own `archive_command` reaches",
         names=(ENVIRONMENT,),
-        by_hand=f"Replace the keys in it, also in `nodes/*/secrets/`, {_PROVISION}",
+        by_hand=f"Replace the keys in it, {_PROVISION}. Then run `flightmode restart` for each database node",
     ),
     SecretKind("the backups' passphrase", _DATABASES, "the content of the backups", names=(PASSPHRASE,)),
     SecretKind(

@@ -69,7 +69,7 @@ from flightmode.pki.revocation import issue_node_certificate, revoke_node_certif
 from flightmode.polling import Poll
 from flightmode.provision.apply import plan_all_hosts, run_plans
 from flightmode.provision.desired_state import ETCD, UNITS
-from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
+from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir, refuse_copy_conflicts
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
@@ -301,6 +301,7 @@ class NodeReplacer:
         names = [*new.config.nodes, *new.config.provision.apps]
         for name in names:
             load_host_bundle(new.config, toml, name)
+        refuse_copy_conflicts(new.config, toml)
         list_expiry_warnings(new.config, toml, names)
 
     async def _require_healthy_status(self, without: set[str]) -> Status:

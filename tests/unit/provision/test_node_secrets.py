@@ -11,19 +11,21 @@ import pytest
 import tomlkit
 
 from flightmode.daemon.check_command_checks import check_secrets
-from flightmode.errors import BundleMissing
 from flightmode.model import staging_site
 from flightmode.model.member import NodeKind
+from flightmode.operations.alert_recipients import remove_person
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import SECRETS, write_private
 from flightmode.provision.desired_state import AGENT, ETC, STEWARD, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
-from flightmode.provision.host_facts import FileState, render_facts_script
+from flightmode.provision.host_facts import FileState, HostFacts, render_facts_script
 from flightmode.provision.host_file_bundle import load_host_bundle
+from flightmode.provision.plan import plan_host_steps
 from flightmode.provision.plan_file_removals import list_removed_files, list_units_using_removed
-from flightmode.provision.referenced_files_plan import add_file_copies, list_missing_files
+from flightmode.provision.referenced_files_plan import add_file_copies
 from flightmode.provision.secret_catalog import NOT_SECRET
+from flightmode.provision.step import HostPlan
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import RELEASE, done, planned, titles, want
 
@@ -184,8 +186,17 @@ def list_sent(toml: Path, name: str) -> list[bytes]:
     return [each.content for each in desire_host(toml, "ams").files if each.path.endswith(f"/{name}")]
 
 
-def run_advice(problem: str) -> None:
+def plan_node(toml: Path, node: str, facts: HostFacts | None = None) -> HostPlan:
+    host = desire_host(toml, node)
+    facts = facts or done(host)
+    return plan_host_steps(load_cluster_dir(toml).config, host, facts, RELEASE, facts.clock_s)
+
+
+def follow_advice(toml: Path, node: str) -> None:
+    """The node's plan must be refused, until the command in the refusal has run."""
+    (problem,) = plan_node(toml, node).unfit
     subprocess.run(["sh", "-c", problem.split("`")[1]], check=True)
+    assert plan_node(toml, node).unfit == ()
 
 
 @pytest.mark.parametrize("edited", ["secrets/users", "nodes/ams/secrets/users"])
@@ -202,20 +213,23 @@ def test_no_edit_of_a_named_file_or_of_its_copy_is_hidden(
     assert list_sent(toml, "users") == [DISMISSED]
     write_private(toml.parent / edited, HIRED)
     os.utime(toml.parent / edited, (0, time_s))
-    assert list_sent(toml, "users") == []
-    (problem,) = list_missing_files(desire_host(toml, "ams"), frozenset())
-    write_private(toml.parent / "secrets/users", (toml.parent / edited).read_bytes())
-    run_advice(problem)
+    assert "ams has a different copy" in flightmode(capsys, "init", toml.parent, "--renew").err
+    assert (toml.parent / edited).read_bytes() == HIRED
+    follow_advice(toml, "ams")
+    write_private(toml.parent / "secrets/users", HIRED)
     assert list_sent(toml, "users") == [HIRED]
 
 
 def test_a_copy_does_not_hide_an_edit_of_the_server_s_environment(toml: Path) -> None:
     write_private(toml.parent / "secrets/environment", "KEY = 'old'\n")
     copy_secrets_to_node_dir(toml.parent, "ams", NodeKind.DATABASE)
+    facts = done(desire_host(toml, "ams"))
+    assert plan_node(toml, "ams", facts).cautions == ()
     write_private(toml.parent / "secrets/environment", "KEY = 'new'\n")
-    with pytest.raises(BundleMissing, match="differs from its copy") as refusal:
-        desire_host(toml, "ams")
-    run_advice(refusal.value.message)
+    copy_secrets_to_node_dir(toml.parent, "ams", NodeKind.DATABASE)
+    follow_advice(toml, "ams")
+    (caution,) = plan_node(toml, "ams", facts).cautions
+    assert caution.endswith("only after `flightmode restart ams`")
     assert list_sent(toml, "environment") == [b"KEY = 'new'\n"]
     assert "environment" not in on_host(toml, "wit")
 
@@ -227,8 +241,30 @@ def test_a_node_stops_using_a_deleted_heartbeat_url(toml: Path, node: str) -> No
     facts = done(desire_host(toml, node))
     assert list_removed_files(desire_host(toml, node), facts, RELEASE) == []
     (toml.parent / "secrets/heartbeat-url").unlink()
+    follow_advice(toml, node)
+    (caution,) = plan_node(toml, node, facts).cautions
+    assert caution.startswith("stops the outside heartbeat")
     assert list_removed_files(desire_host(toml, node), facts, RELEASE) == [f"{ETC}/secrets/heartbeat-url"]
     assert list_units_using_removed(desire_host(toml, node), facts, RELEASE) == {STEWARD}
+
+
+def test_the_nodes_lose_the_addresses_of_a_removed_person(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    write_private(toml.parent / "secrets/people-jo", "secret\n")
+    toml.write_text(f'{toml.read_text()}\n[people.jo]\nname = "Jo"\n')
+    assert flightmode(capsys, "init", toml.parent, "--renew").status == 0
+    facts = done(desire_host(toml, "wit"))
+    remove_person(load_cluster_dir(toml), "jo")
+    assert list_removed_files(desire_host(toml, "wit"), facts, RELEASE) == [f"{ETC}/secrets/people-jo"]
+    assert not [*toml.parent.rglob("people-jo")]
+
+
+def test_the_proxy_s_users_do_not_reach_the_witness_once_their_file_is_deleted(toml: Path) -> None:
+    write_private(toml.parent / "secrets/users", HIRED)
+    set_key(toml, "proxy", users_file="secrets/users")
+    as_an_older_init(toml)
+    assert on_host(toml, "wit") == OF_A_WITNESS
+    (toml.parent / "secrets/users").unlink()
+    assert on_host(toml, "wit") == OF_A_WITNESS
 
 
 def test_a_different_copy_of_an_ssh_key_leaves_the_node_and_is_not_lost(toml: Path) -> None:
