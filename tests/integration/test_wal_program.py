@@ -116,6 +116,14 @@ def test_a_silent_witness_does_not_hold_a_fast_shutdown(rig: WalRig) -> None:
 
 
 @slow
+def test_the_witness_says_why_it_drops_a_silent_connection(rig: WalRig) -> None:
+    rig.write_order(rig.ams)
+    rig.await_flush(rig.ams)
+    with socket.create_connection((HOST, rig.port)):
+        until_blocking(lambda: "silent for too long" in (rig.base / "serve.log").read_text(), "the reason is logged")
+
+
+@slow
 def test_one_log_goes_on_after_restarts_and_a_torn_end(rig: WalRig) -> None:
     rig.write_order(rig.ams)
     rig.await_flush(rig.ams)

@@ -71,9 +71,19 @@ pub fn serve_store(options: ServeOptions) -> io::Result<()> {
         }
         let shared = Arc::clone(&shared);
         std::thread::Builder::new().spawn(move || match serve_connection(&shared, socket) {
-            Err(error) if !has_peer_left(&error) => eprintln!("flightmode-wal: {}: {error}", peer.ip()),
+            Err(error) if !has_peer_left(&error) => {
+                eprintln!("flightmode-wal: {}: {}", peer.ip(), describe_error(&error))
+            }
             _ => (),
         })?;
+    }
+}
+
+/// Linux reports a socket's timeout as "Resource temporarily unavailable".
+fn describe_error(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::WouldBlock => "the connection was silent for too long".to_owned(),
+        _ => error.to_string(),
     }
 }
 
@@ -216,7 +226,7 @@ impl Peer {
 
     /// Says why, and reads on for a moment: closing with unread bytes would reset the connection.
     fn refuse(&mut self, why: &io::Error) -> io::Result<()> {
-        self.send(&Control::Refused(why.to_string()).into())?;
+        self.send(&Control::Refused(describe_error(why)).into())?;
         self.stream.sock.set_read_timeout(Some(HANDSHAKE_WITHIN))?;
         let deadline = Instant::now() + HANDSHAKE_WITHIN;
         while Instant::now() < deadline && self.stream.sock.read(&mut self.buffer).is_ok_and(|count| count > 0) {}
