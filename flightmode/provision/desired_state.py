@@ -166,7 +166,7 @@ class DesiredHost:
     wal_dir: str = ""
     """The directory of a witness's copy of the WAL."""
     conflicts: tuple[str, ...] = ()
-    """Contradictions among the operator's files for this host.  They prevent a plan, but not its removal."""
+    """Contradictions among the operator's files for this host.  They prevent a plan, but not an uninstall."""
 
     @property
     def has_entry(self) -> bool:

@@ -75,7 +75,10 @@ def list_copy_conflicts(home: Path, node: str, named: Iterable[str]) -> Iterator
     originals, copies = home / "secrets", home / "nodes" / node / "secrets"
     for original, copy in ((originals / name, copies / name) for name in (ENVIRONMENT, *named)):
         if _are_readable(original, copy) and copy.read_bytes() != original.read_bytes():
-            yield f"has a different copy of {original}. Put the right content there, and run `rm {shell_quote(copy)}`"
+            yield (
+                f"has a different copy of {original.name}. Put the right content into {original}. "
+                f"Then delete the copy: `rm {shell_quote(copy)}`"
+            )
     original, copy = originals / HEARTBEAT_SECRET, copies / HEARTBEAT_SECRET
     if _are_readable(copy) and not os.path.exists(original):
         yield f"has a copy of {original}, which is missing. Move the copy there, or run `rm {shell_quote(copy)}`"

@@ -26,6 +26,7 @@ from flightmode.pki.certificate_checks import is_expired
 from flightmode.pki.private_files import APPS, write_public
 from flightmode.pki.revocation import issue_node_certificate
 from flightmode.provision.apply import plan_all_hosts
+from flightmode.provision.distribute_node_secrets import refuse_copy_conflicts
 
 _SHOWS_WITHIN_S: Final = 3.0
 
@@ -50,6 +51,7 @@ async def renew_certificates(
 
     Raises BundleMissing, NodeUnnamed, RequestWrong, RequestRefused, RequestUnfinished, StepFailed.
     """
+    refuse_copy_conflicts(cluster_dir.config, cluster_dir.path.absolute())
     if without:
         return await _trust_ca_without_lost(cluster_dir, without, access, wait_s=wait_s, report=report)
     if old_ca_path(cluster_dir.path).exists():

@@ -366,6 +366,8 @@ class NodeReplacer:
             host = with_ca_files_only(host)
         async with self._access.connect_to_hosts(cluster_dir, [host]) as remotes:
             plans = await plan_all_hosts(cluster_dir.config, [host], remotes, None)
+            for words in (words for each in plans for words in each.cautions):
+                self._report(Caution(f"{name} {words}"))
             await run_plans(plans, remotes, NOTHING_NEW, self._report)
 
         def well(status: Status) -> bool:

@@ -34,7 +34,7 @@ from flightmode.operations.checks.node_identity import check_no_node_moved
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client, submit_and_wait
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress_events import Report
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, end_drains, finish_rollout
 from flightmode.provision.apply import prepare_release_for_plans, run_plans
@@ -162,6 +162,9 @@ class RollingUpdate:
                     break
                 if _has_reboot_step(plan):
                     before = (await remotes[name].run(BOOT_ID)).out
+                # An upgrade has reported them for all machines already.
+                for words in () if self._release.name else plan.cautions:
+                    self._report(Caution(f"{name} {words}"))
                 await run_plans([plan], remotes, self._release, self._report)
             if _has_reboot_step(plan):
                 await wait_for_reboot(self._cluster_dir, host, before, self._wait_s)

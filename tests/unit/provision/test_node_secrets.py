@@ -214,6 +214,7 @@ def test_no_edit_of_a_named_file_or_of_its_copy_is_hidden(
     write_private(toml.parent / edited, HIRED)
     os.utime(toml.parent / edited, (0, time_s))
     assert "ams has a different copy" in flightmode(capsys, "init", toml.parent, "--renew").err
+    assert "ams has a different copy" in flightmode(capsys, "certs", "renew", "--config", toml).err
     assert (toml.parent / edited).read_bytes() == HIRED
     follow_advice(toml, "ams")
     write_private(toml.parent / "secrets/users", HIRED)

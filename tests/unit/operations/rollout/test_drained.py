@@ -268,3 +268,13 @@ def test_a_new_entry_ends_with_what_to_do_next(world: World) -> None:
     assert "on ams and fra, listening on 127.0.0.1:8000" in told
     assert "Point the DNS records" in told
     assert "3. flightmode entry --config" in told
+
+
+async def test_an_update_reports_the_cautions_of_a_machine_that_it_changes(world: World) -> None:
+    async def plan(hosts: list[DesiredHost], remotes: Mapping[str, object]) -> list[HostPlan]:
+        return [replace(each, cautions=("needs a restart",)) for each in await world.plans(hosts, remotes)]
+
+    world.outdated = {"fra"}
+    rolling = RollingUpdate(world.cluster_dir, plan, NOTHING_NEW, wait_s=0, report=world.news.append)
+    await rolling.update_all(primary_last=False)
+    assert world.cautions == "fra needs a restart"
