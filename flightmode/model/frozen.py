@@ -15,6 +15,8 @@ def frozen(kind: type[T]) -> type[T]:
     """
     made: Any = dataclass(frozen=True, slots=True, repr=False)(kind)
     made.__setattr__ = made.__delattr__ = _refuse_change
+    if "__weakref__" in vars(made):
+        del made.__weakref__  # Debian 12's Python copies it from the old class, which then stays too.
     if "__repr__" not in vars(made):
         made.__repr__ = _format_value
     return made  # type: ignore[no-any-return]
