@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import socket
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import suppress
@@ -10,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.api.server import connection_admission
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
@@ -20,7 +22,7 @@ from flightmode.store.etcd_messages import build_watch_request
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import APPS, NAMES, Face
-from tests.wait import WAIT_S
+from tests.wait import WAIT_S, until
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 GET = b"GET /deeds HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -128,3 +130,35 @@ async def test_stalled_connections_are_closed_and_working_ones_are_not(
 async def test_a_silent_connection_is_closed_within_ten_seconds(node: Node) -> None:
     async with asyncio.timeout(10):
         await is_closed(await node.sends("lost", b""))
+
+
+async def test_a_client_that_stays_after_its_bad_request_does_not_close_the_port(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """uvicorn closes that connection twice: for the bad body, and for the answer that it can't send any more."""
+    monkeypatch.setattr("asyncio.constants.SSL_SHUTDOWN_TIMEOUT", 2 * WAIT_S)
+    monkeypatch.setattr(connection_admission, "FROM_ONE_ADDRESS", 1)
+    monkeypatch.setattr(connection_admission.ClientConnection, "is_idle", lambda *_: True)
+
+    def send_bad_body() -> ssl.SSLSocket:
+        plain = socket.create_connection(("127.0.0.1", node.port), WAIT_S)
+        link = client_context(node.home / "web", "client").wrap_socket(plain, server_hostname="127.0.0.1")
+        link.sendall(b"GET /deeds HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nno chunk\r\n")
+        assert b" 400 " in link.recv()
+        return link
+
+    with await asyncio.to_thread(send_bad_body) as stays:
+        await until(lambda: not any("run_asgi" in repr(each.get_coro()) for each in asyncio.all_tasks()))
+        assert b" 200 " in await hears(await node.sends("new", GET), b"\r\n")
+        # Read past TLS, until the server has closed the socket itself.
+        while await asyncio.to_thread(socket.socket.recv, stays, 4096):
+            continue
+
+
+async def test_a_server_that_can_accept_no_more_ends_with_the_reason(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(asyncio.get_running_loop(), "sock_accept", lambda _: 1 / 0)
+    app = make_app(Face(), MemoryStore(MemoryCluster()), "main", AccessControl(None, NAMES))
+    listening = bind("127.0.0.1", 0)
+    server = ApiServer(app, listening, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
+    with pytest.raises(ZeroDivisionError):
+        await asyncio.wait_for(server.run(), WAIT_S)

@@ -16,6 +16,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol, RequestResponseCycle
 from flightmode.api.server.connection_admission import ClientConnection, ConnectionGate
 from flightmode.model.deputy_certificate_names import fingerprint_of
 from flightmode.model.node_users import PROXY_OF, PROXY_UNIT_NAME
+from flightmode.timeouts import limit_time
 
 _GRACE_S = 1
 REQUEST_S = 5.0
@@ -61,12 +62,14 @@ class ApiServer:
         """Serve until stopped.
 
         Open connections then get one second, but the port is freed at once.
+        If accepting fails, this raises the failure, so that the agent replaces the process.
         """
         serving = asyncio.ensure_future(self._server.serve(sockets=[]))
         self._receiving = asyncio.create_task(
             self._door.accept_connections(self._listening, self._tls, self._create_protocol)
         )
         self._receiving.add_done_callback(lambda _: self._listening.close())
+        self._receiving.add_done_callback(lambda _: self._server.stop())
         try:
             await asyncio.shield(serving)
         except asyncio.CancelledError:
@@ -76,6 +79,8 @@ class ApiServer:
         finally:
             self.stop()
             await asyncio.gather(self._receiving, return_exceptions=True)
+        if not self._receiving.cancelled():
+            self._receiving.result()
 
     def _create_protocol(self, guest: ClientConnection) -> "PeerProtocol":
         protocol = PeerProtocol(self._config, self._server.server_state, {})
@@ -104,7 +109,7 @@ class _QuietServer(uvicorn.Server):
         """Renew the header `Date` each second.  uvicorn would wake ten times as often, to look for a stop."""
         while not await self.on_tick(0):
             with suppress(TimeoutError):
-                async with asyncio.timeout(1):
+                async with limit_time(1):
                     await self._stopped.wait()
 
     @contextmanager
@@ -125,6 +130,7 @@ class PeerProtocol(H11Protocol):
 
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
+        self._socket = transport.get_extra_info("socket")
         peer = transport.get_extra_info("peercert")
         name, serial = common_name(peer), peer["serialNumber"] if peer else None
         der = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
@@ -188,7 +194,12 @@ class PeerProtocol(H11Protocol):
         return self._silent_s if asked is None or asked.response_complete else None
 
     def hang_up(self) -> None:
-        self.transport.abort()
+        if not self.transport.is_closing():
+            self.transport.abort()
+            return
+        # After a second `close`, asyncio's `abort` does nothing, or raises on Debian 12.
+        with suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
 
 
 @dataclass(frozen=True, slots=True)
