@@ -2,9 +2,8 @@
 
 import asyncio
 import base64
-import io
 import shutil
-import tarfile
+import subprocess
 from dataclasses import replace
 from typing import Any
 
@@ -53,8 +52,7 @@ def regains(me: Founder, node: str) -> None:
     """Delete the cluster directory, and rebuild it with `flightmode regain` on that node."""
     shutil.rmtree(me.home)
     made = me.hosts.ssh(node, "cd && flightmode regain cluster >&2 && tar -c cluster | base64")
-    with tarfile.open(fileobj=io.BytesIO(base64.b64decode(made))) as archive:
-        archive.extractall(me.home.parent, filter="data")
+    subprocess.run(["tar", "-x", "--no-same-owner", "-C", me.home.parent], input=base64.b64decode(made), check=True)
 
 
 async def who_lost_the_directory_comes_back_in(me: Founder, application: ProxiedWorkload) -> None:

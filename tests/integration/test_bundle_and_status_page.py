@@ -4,7 +4,7 @@ import asyncio
 import json
 import re
 import socket
-import tarfile
+import subprocess
 import time
 from collections.abc import AsyncIterator
 from functools import partial
@@ -57,8 +57,7 @@ async def made() -> AsyncIterator[tuple[Live, StatusPage]]:
 
 
 def files_in(path: Path) -> dict[str, str]:
-    with tarfile.open(path) as archive:
-        archive.extractall(path.parent, filter="data")
+    subprocess.run(["tar", "-xf", path, "--no-same-owner", "-C", path.parent], check=True)
     root = path.parent / "flightmode-bundle"
     return {str(e.relative_to(root)): e.read_text() for e in root.rglob("*") if e.is_file()}
 

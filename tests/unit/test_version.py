@@ -2,7 +2,7 @@
 
 import re
 import shutil
-import tarfile
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -32,8 +32,8 @@ def copies(checkout: Path) -> list[Path]:
     shallow, export, archive = (checkout.parent / name for name in ("shallow", "export", "a.tar"))
     git(checkout, "clone", "--quiet", "--depth=1", checkout.as_uri(), str(shallow))
     git(checkout, "archive", f"--output={archive}", "HEAD")
-    with tarfile.open(archive) as opened:
-        opened.extractall(export, filter="data")
+    export.mkdir()
+    subprocess.run(["tar", "-xf", archive, "-C", export], check=True)
     return [checkout, shallow, export]
 
 

@@ -37,7 +37,8 @@ class Entry:
 
     def hang_up(self) -> None:
         for each in self.writers:
-            each.transport.abort()
+            if not each.is_closing():
+                each.transport.abort()
 
 
 @pytest.fixture
