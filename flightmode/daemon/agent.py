@@ -54,6 +54,7 @@ from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.store.etcd_leader_placement import EtcdPlacement
 from flightmode.store.etcd_maintenance import EtcdUpkeep
 from flightmode.store.signed_request_guard import RequestGuard
+from flightmode.timeouts import limit_time
 from flightmode.witness_wal.order_files import WalSenderFiles, WitnessAddress
 
 if TYPE_CHECKING:
@@ -202,7 +203,7 @@ async def _stop_api_first(serving: asyncio.Task[None]) -> None:
 
 async def _renew_before_exit(agent: Agent) -> None:
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(_LAST_LOOKS_WITHIN_S):
+        async with limit_time(_LAST_LOOKS_WITHIN_S):
             await agent.renew_before_exit()
 
 

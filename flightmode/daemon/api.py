@@ -58,6 +58,7 @@ from flightmode.pki.tls_contexts import fast_client_context, fast_server_context
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.signals import reset_signals
 from flightmode.store.signed_store import SignedStore
+from flightmode.timeouts import limit_time
 
 with hide_uvicorn_command():
     from flightmode.api.server.https import ApiServer
@@ -224,7 +225,7 @@ async def _send_roster_to_agent(
         # A proxy that floods this process must not keep the agent busy.
         await asyncio.sleep(_BETWEEN_ROSTERS_S)
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(every_s):
+            async with limit_time(every_s):
                 await inbox.roster_changed.wait()
 
 

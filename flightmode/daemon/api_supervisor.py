@@ -25,6 +25,7 @@ from flightmode.model.decision import Decision
 from flightmode.model.proxy_stop_confirmations import ProxyRoster
 from flightmode.model.view import View
 from flightmode.process.python_module import module_argv
+from flightmode.timeouts import limit_time
 
 if TYPE_CHECKING:
     from flightmode.config import Config
@@ -237,7 +238,7 @@ class _ApiProcess:
         missed = 0
         while missed < _BEATS_MISSED:
             try:
-                async with asyncio.timeout(beat_s):
+                async with limit_time(beat_s):
                     await spoke.wait()
                 spoke.clear()
                 missed = 0
@@ -251,7 +252,7 @@ class _ApiProcess:
         """Close the link, which ends the process.  Kill it if it takes too long."""
         self.link.close()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_ENDS_WITHIN_S):
+            async with limit_time(_ENDS_WITHIN_S):
                 await self.process.wait()
         if self.process.returncode is None:
             self.process.kill()

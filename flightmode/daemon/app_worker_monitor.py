@@ -26,6 +26,7 @@ from flightmode.parts.app.workers.lease_keeper import LeaseKeeper
 from flightmode.parts.app.workers.local_app_state import AppWatcher
 from flightmode.pki import read_secret
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
+from flightmode.timeouts import limit_time
 
 if TYPE_CHECKING:
     from flightmode.config import Config
@@ -65,7 +66,7 @@ class LocalWorkers:
         """Look once, with a deadline, because the proxy's first report waits for it."""
         try:
             # Python 3.11's `wait_for` would swallow a stop that comes just as the look ends.
-            async with asyncio.timeout(within_s):
+            async with limit_time(within_s):
                 await self.inspect_app()
         except TimeoutError:
             self._report = _HANGS

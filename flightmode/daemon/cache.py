@@ -23,6 +23,7 @@ from flightmode.parts.cache.rules import startup_role
 from flightmode.pki.private_files import write_private
 from flightmode.signals import reset_signals
 from flightmode.store import codec
+from flightmode.timeouts import limit_time
 
 _POLL_S: Final = 0.25
 _HANDS_OVER_S: Final = 10.0
@@ -134,7 +135,7 @@ async def reload_server(local: LocalCacheNode) -> None:
     began_ns = time.time_ns()
     if local.started.read_text() != digest_fixed_settings(local.directory):
         raise OSError("more than the server's secrets have changed")
-    async with asyncio.timeout(_RELOADS_S):
+    async with limit_time(_RELOADS_S):
         await reload_secrets(local.build_client(NODE), local.me, local.directory)
     os.utime(local.started, ns=(began_ns, began_ns))
 

@@ -30,6 +30,7 @@ from flightmode.proxy.process_takeover_protocol import (
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.proxy.topology import TopologyUpdate
 from flightmode.store.etcd import EtcdStore
+from flightmode.timeouts import limit_time
 
 if TYPE_CHECKING:
     from flightmode.config import Config
@@ -64,7 +65,7 @@ async def wait_for_topology(config: "Config", places: ProxyPaths, clock: Callabl
     watcher = ClusterWatcher(way, config.cluster.name, policy_of(config), clock, hear)
     watching = asyncio.create_task(watcher.run())
     try:
-        async with asyncio.timeout(_PRIMARY_WITHIN_S):
+        async with limit_time(_PRIMARY_WITHIN_S):
             return await found
     except TimeoutError:
         raise TakeOverFailed(

@@ -14,6 +14,7 @@ from flightmode.model.policy import Policy
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.proxy.process_takeover_protocol import notify_systemd
 from flightmode.store import keys
+from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("daemon.relief")
 
@@ -46,7 +47,7 @@ async def take_over_as_agent(
         await wait_until_safe_to_swap(hands, policy)
         turn.stop_stand_in()
     try:
-        async with asyncio.timeout(_ENDS_WITHIN_S):
+        async with limit_time(_ENDS_WITHIN_S):
             await turn.acquire()
     except TimeoutError:
         raise PortTaken(
@@ -68,7 +69,7 @@ async def take_over_as_stand_in(
     await wait_until_safe_to_swap(hands, policy)
     notify_systemd("READY=1\nSTATUS=ready to stand in when the agent exits")
     try:
-        async with asyncio.timeout(_NEEDED_WITHIN_S):
+        async with limit_time(_NEEDED_WITHIN_S):
             await turn.acquire()
             listening = await _bind_when_port_free(bind, _NEEDED_WITHIN_S)
     except (TimeoutError, PortTaken):

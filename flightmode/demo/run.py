@@ -35,6 +35,7 @@ from flightmode.demo.restore_dropped_table import drop_and_restore
 from flightmode.demo.undo_wrong_update import MISTAKE, update_and_undo
 from flightmode.errors import ProgramMissing, RehearsalFailed
 from flightmode.model.plural import format_count
+from flightmode.timeouts import limit_time
 
 CLIENTS = 16
 HOSTS = (*NODES, APP)
@@ -127,7 +128,7 @@ async def _run_until_interrupted(lab: Lab, console: Console, wanted: DemoOptions
 async def await_with_timeout(longest_s: float, playing: Awaitable[bool]) -> bool:
     """Return the result of `playing`.  Raises RehearsalFailed after `longest_s`."""
     try:
-        async with asyncio.timeout(longest_s) as bound:
+        async with limit_time(longest_s) as bound:
             return await playing
     except Exception as error:
         if not bound.expired():

@@ -16,6 +16,7 @@ from flightmode.machine.pending_update_queries import NEWER_KERNEL, REFRESHING, 
 from flightmode.machine.port import MachineLoad, PendingUpdates
 from flightmode.model.format_duration import humanize_duration
 from flightmode.process.landlock import has_landlock
+from flightmode.timeouts import limit_time
 
 _REBOOT: Final = Path("/run/reboot-required")
 _PACKAGES: Final = Path("/run/reboot-required.pkgs")
@@ -126,7 +127,7 @@ async def _run_command(path: str, *argv: str) -> str:
         env={"LC_ALL": "C", "PATH": path, **settings},
     )
     try:
-        async with asyncio.timeout(_WITHIN_S):
+        async with limit_time(_WITHIN_S):
             told, wrong = await process.communicate()
     finally:
         if process.returncode is None:

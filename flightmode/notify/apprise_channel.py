@@ -15,6 +15,7 @@ from flightmode.notify.port import Notification
 from flightmode.notify.smtp_connection_check import probe_smtp_server, try_connection
 from flightmode.process import run_program
 from flightmode.process.python_module import module_argv
+from flightmode.timeouts import limit_time
 
 WITHIN_S: Final = 45.0
 
@@ -40,7 +41,7 @@ class AppriseChannel:
             stderr=asyncio.subprocess.DEVNULL,
         )
         try:
-            async with asyncio.timeout(WITHIN_S):
+            async with limit_time(WITHIN_S):
                 await process.communicate(told.encode())
         except TimeoutError:
             raise NotDelivered(f"{self.label} did not answer within {WITHIN_S:.0f} s") from None

@@ -6,6 +6,7 @@ from urllib.parse import urlsplit
 
 from flightmode.errors import NotDelivered
 from flightmode.notify.http_client import WITHIN_S
+from flightmode.timeouts import limit_time
 
 
 async def try_connection(url: str) -> None:
@@ -18,7 +19,7 @@ async def try_connection(url: str) -> None:
     if not host:
         raise NotDelivered("its address is no valid URL")
     try:
-        async with asyncio.timeout(WITHIN_S):
+        async with limit_time(WITHIN_S):
             _, writer = await asyncio.open_connection(host, port, happy_eyeballs_delay=0.25)
     except (OSError, ValueError) as failure:
         # The host may be a part of a mistyped secret, and the error's text would quote it.

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from flightmode.process.secrets_unix_group import hide_secrets
+from flightmode.timeouts import limit_time
 
 _PIECE_BYTES: Final = 1 << 20
 
@@ -58,7 +59,7 @@ async def run_program(
     stdin = DEVNULL if given is None else PIPE if isinstance(given, bytes) else given
     process = await _start_as_user(argv, environment, user, stdin)
     try:
-        async with asyncio.timeout(within_s):
+        async with limit_time(within_s):
             output, complaint = await process.communicate(given if isinstance(given, bytes) else None)
     finally:
         await _kill_process_group(process)

@@ -13,6 +13,7 @@ from typing import Final
 
 from flightmode.errors import WitnessWalUnavailable
 from flightmode.remote.ssh import SSH_ERRORS, SshHost, SshInput, SshOutput
+from flightmode.timeouts import limit_time
 
 _NAME: Final = re.compile(r"wal(\.of-[0-9T]+)?/[0-9]{10}/(header\.json|[0-9A-F]{16}\.pieces)")
 _PATIENCE_S: Final = 30.0
@@ -76,7 +77,7 @@ async def _stream_files(witness: SshHost, pack: str, primary: SshHost, draft: st
     try:
         receiver = await primary.start_command(f"tar --no-same-owner -xmf - -C {draft}", None, (0, 0))
         try:
-            async with asyncio.timeout(_PATIENCE_S) as limit:
+            async with limit_time(_PATIENCE_S) as limit:
                 files, is_whole = await _filter_archive(sender.stdout, receiver.stdin, most_bytes, limit)
                 receiver.stdin.write_eof()
                 if (await receiver.wait()).exit_status != 0:

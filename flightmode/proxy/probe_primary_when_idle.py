@@ -18,6 +18,7 @@ import structlog
 
 from flightmode.model.api_and_ssh_address import LOOPBACK_BY_WILDCARD
 from flightmode.model.proxy_traffic import EVERY_S, NO_ROOM, IdleProbeResult, ProxySample
+from flightmode.timeouts import limit_time
 
 if TYPE_CHECKING:
     from flightmode.config import Config
@@ -90,7 +91,7 @@ async def probe_own_port(proxy: "Proxy") -> str | None:
         return None
     host = LOOPBACK_BY_WILDCARD.get(proxy.host, proxy.host)
     try:
-        async with asyncio.timeout(_WITHIN_S):
+        async with limit_time(_WITHIN_S):
             reader, writer = await asyncio.open_connection(host, proxy.port)
             try:
                 writer.write(_SSL_REQUEST)

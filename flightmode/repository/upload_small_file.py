@@ -17,6 +17,7 @@ from flightmode.errors import ArchiveUnreachable
 from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest_settings import ArchiveConfig
 from flightmode.repository.run_pgbackrest import classify_error
+from flightmode.timeouts import limit_time
 
 _SILENT_S: Final = 60.0
 """A thread can't be cancelled, so it must give up by itself."""
@@ -38,7 +39,7 @@ async def upload(config: ArchiveConfig, name: str, content: bytes | IO[bytes], w
         content.seek(0, os.SEEK_END)
         content.seek(0)
     try:
-        async with asyncio.timeout(within_s):
+        async with limit_time(within_s):
             match config.place.kind:
                 case BackupStorageKind.S3:
                     await asyncio.to_thread(_upload_to_bucket, config, path, content, min(within_s, _SILENT_S))

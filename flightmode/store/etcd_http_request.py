@@ -22,6 +22,7 @@ import aiohttp
 
 from flightmode.model.host_process_releases import USER_AGENT, release_from_path
 from flightmode.store.etcd_messages import Json, MalformedEtcdAnswer, extract_error_text
+from flightmode.timeouts import limit_time_until
 
 AddressInfo = tuple[Any, ...]
 """One row of `socket.getaddrinfo`."""
@@ -63,7 +64,7 @@ class EtcdGateway:
     @asynccontextmanager
     async def enforce_deadline(self, ends_at_s: float) -> AsyncIterator[None]:
         """Raise TimeoutError at `ends_at_s` of the loop's time, or when the gateway is closed."""
-        async with asyncio.timeout_at(ends_at_s) as wait:
+        async with limit_time_until(ends_at_s) as wait:
             self._waits.add(wait)
             try:
                 yield

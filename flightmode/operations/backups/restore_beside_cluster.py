@@ -1,6 +1,5 @@
 """Restores the data of an earlier moment, beside the running cluster."""
 
-import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
@@ -24,6 +23,7 @@ from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWri
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups.restore_and_replay import CompletedRestore, LookAhead, Recoverer
+from flightmode.timeouts import limit_time
 
 _STORED_S: Final = 120.0
 _POLL_S: Final = 0.5
@@ -142,7 +142,7 @@ class NodeRestore:
 
     async def _await_segments(self, segments: set[str], within_s: float) -> None:
         try:
-            async with asyncio.timeout(within_s):
+            async with limit_time(within_s):
                 await self._wait_until_archived(segments, None)
         except TimeoutError:
             raise ArchiveUnreachable(f"the upload took more than {within_s:g} s") from None

@@ -4,7 +4,6 @@ A fresh machine has only `C.UTF-8`.  As a standby it would copy a database with 
 then refuse that database's clients after a switchover.
 """
 
-import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
@@ -19,6 +18,7 @@ from flightmode.provision.desired_state import FENCE
 from flightmode.provision.locale_generation import build_locale_command, find_localedef_recipe
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.remote.port import RemoteHost
+from flightmode.timeouts import limit_time
 
 USED: Final = """
 SELECT unnest(ARRAY[datcollate, datctype]) FROM pg_database WHERE datallowconn
@@ -87,7 +87,7 @@ async def _find_missing_locales(
     unknown, why = "It is unknown whether {} has the databases' locales: {}", "no database answers"
     for other in (each for each in others if each in databases):
         try:
-            async with asyncio.timeout(_ANSWER_S):
+            async with limit_time(_ANSWER_S):
                 used = await SuperuserPsql(config, other, remotes[other]).run_script("list the locales", USED)
             break
         except TimeoutError:

@@ -12,6 +12,7 @@ from flightmode.model.api_and_ssh_address import STALE_S, NodeContact
 from flightmode.model.status import OPTIONAL_KEYS, Status
 from flightmode.operations.clients.https import HttpsConnection, RequestNotSent
 from flightmode.store import codec
+from flightmode.timeouts import limit_time
 
 _CONNECT_S = 2.0
 _ANSWER_S = 5.0
@@ -130,7 +131,7 @@ class ClusterClient:
         url = self._nodes[node].url + path
         sent = b"" if body is None else json.dumps(body).encode()
         try:
-            async with self._turns[node], asyncio.timeout(_ANSWER_S):
+            async with self._turns[node], limit_time(_ANSWER_S):
                 status, answer = await self._lines[node].request(method, path, sent, connect_s=_CONNECT_S)
             return NodeResponse(node, status, json.loads(answer))
         except TimeoutError as failure:

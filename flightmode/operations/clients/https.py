@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 import h11
 
 from flightmode.model.api_and_ssh_address import bracket_ipv6
+from flightmode.timeouts import limit_time
 
 _PIECE_BYTES = 65536
 
@@ -74,7 +75,7 @@ class HttpsConnection:
                 return reader, writer
         self.close()
         try:
-            async with asyncio.timeout(connect_s):
+            async with limit_time(connect_s):
                 self._streams = await asyncio.open_connection(self.host, self.port, ssl=self.tls)
         except TimeoutError:
             raise RequestNotSent(f"no connection within {connect_s:g} s") from None

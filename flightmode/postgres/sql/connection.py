@@ -21,6 +21,7 @@ from flightmode.postgres.settings import SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.login import PINNED, connect
 from flightmode.postgres.sql.login_sqlstate import NO_DATABASE, is_temporary_refusal, probe_login_sqlstate
 from flightmode.postgres.system.uncancellable_thread_work import wait_despite_cancel
+from flightmode.timeouts import limit_time
 
 Connection = AsyncConnection[tuple[Any, ...]]
 
@@ -106,7 +107,7 @@ async def _connect_as_superuser(config: PostgresConfig, within_s: float, databas
         options=session_options(config),
     )
     try:
-        async with asyncio.timeout(within_s):
+        async with limit_time(within_s):
             return await connecting
     except TimeoutError:
         raise ServerSilent(f"PostgreSQL did not answer within {within_s:g} s") from None

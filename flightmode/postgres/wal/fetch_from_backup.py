@@ -33,6 +33,7 @@ from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal.ask_leader_about_wal import LeaderQueries
 from flightmode.postgres.wal.sync_standby_logical_slots import segment_number
+from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("postgres.refilling")
 
@@ -149,7 +150,7 @@ class BackupWalRefiller:
     ) -> None:
         began_s = time.monotonic()
         try:
-            async with asyncio.timeout(within_s):
+            async with limit_time(within_s):
                 await self._fetch_segments(backups, leader, lack)
         except TimeoutError:
             raise ArchiveError(f"WAL did not arrive within {within_s:.0f} s: a copy is quicker") from None

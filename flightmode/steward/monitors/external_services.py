@@ -19,6 +19,7 @@ from flightmode.health.preflight import DependenciesReport, DependencyState
 from flightmode.steward.duty import DutyContext
 from flightmode.steward.monitors.domain_expiry import DomainExpiryCache
 from flightmode.steward.website_probe import FAILURES, MonitoredPage, describe_request_error, probe_page
+from flightmode.timeouts import limit_time
 
 NAME: Final = SERVICES
 EVERY_S: Final = 20.0
@@ -97,7 +98,7 @@ async def _fetch_certificate_expiry(url: str) -> float | None:
     if parts.scheme != "https":
         return None
     tls, port = ssl.create_default_context(), parts.port or _HTTPS_PORT
-    async with asyncio.timeout(_WITHIN_S):
+    async with limit_time(_WITHIN_S):
         _, writer = await asyncio.open_connection(parts.hostname, port, ssl=tls)
     # Don't wait for the peer's TLS shutdown.
     writer.transport.abort()

@@ -10,6 +10,7 @@ from flightmode.errors import FlightmodeError
 from flightmode.model.history_record import DEPLOYS_PATH
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.timeouts import limit_time
 
 _WITHIN_S: Final = 1.5
 
@@ -32,7 +33,7 @@ async def _post_to_nodes(cluster_dir: ClusterDir, body: dict[str, str]) -> None:
     """Post to every node.  An older release answers 404, and one record is enough."""
     with suppress(FlightmodeError, TimeoutError):
         async with (
-            asyncio.timeout(_WITHIN_S),
+            limit_time(_WITHIN_S),
             operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster,
         ):
             posts = (cluster.post_to(node, DEPLOYS_PATH, body) for node in cluster.nodes)

@@ -18,6 +18,7 @@ from flightmode.operations.rollout.provision import Amend, provision
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.remote.port import RemoteHost
 from flightmode.store import codec
+from flightmode.timeouts import limit_time
 
 _STORE_WITHIN_S: Final = 20.0
 
@@ -77,7 +78,7 @@ class _NetworkDrillAccess:
 
     async def store_result(self, production: ClusterDir, result: DrillResultRecord) -> None:
         async with (
-            asyncio.timeout(_STORE_WITHIN_S),
+            limit_time(_STORE_WITHIN_S),
             operator_client(production, production.find_operator_cert(None, None)) as cluster,
         ):
             await cluster.post(DISASTER_PATH, codec.to_data(result))
@@ -87,7 +88,7 @@ async def _ask(production: ClusterDir, path: str) -> Mapping[str, Any]:
     """Return production's answer.  It is empty if production is down."""
     try:
         async with (
-            asyncio.timeout(_STORE_WITHIN_S),
+            limit_time(_STORE_WITHIN_S),
             operator_client(production, production.find_operator_cert(None, None)) as cluster,
         ):
             body: Mapping[str, Any] = (await cluster.get_best(path)).body

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from flightmode.errors import FaultRefused, FaultUnknown
 from flightmode.model.drill_fault import SOCKET_VARIABLE, DrillFaultKind, FaultOrder, Obstacles
+from flightmode.timeouts import limit_time
 
 _NO_RUNNER: Final = "it has no fault runner; `flightmode upgrade` installs one"
 _PATIENCE_S: Final = 30.0
@@ -51,7 +52,7 @@ class FaultRunnerClient:
             text = f"its fault runner does not answer at {self._socket}: {failure.strerror}"
             raise FaultRefused(text) from None
         try:
-            async with asyncio.timeout(_PATIENCE_S):
+            async with limit_time(_PATIENCE_S):
                 writer.write(json.dumps(asked).encode() + b"\n")
                 answer: dict[str, Any] = json.loads(await reader.readline())
         except (OSError, ValueError):

@@ -21,6 +21,7 @@ from flightmode.parts.entry.rules.drain_requests import drop_stale_drains
 from flightmode.parts.entry.rules.overview_queries import RECORDS_FRESH_S, REPORT_FRESH_S
 from flightmode.parts.entry.store.records import EntryRecords, EntryState
 from flightmode.store import keys
+from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("api.entries")
 
@@ -162,7 +163,7 @@ class EntryReportCache:
                 if self._copy is not None and (watching is None or watching.done()):
                     watching = asyncio.create_task(self._watch_etcd(self._cached_revision(), changed))
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_CONFIRM_S if has_read else _AGAIN_S):
+                    async with limit_time(_CONFIRM_S if has_read else _AGAIN_S):
                         await changed.wait()
         finally:
             if watching is not None:

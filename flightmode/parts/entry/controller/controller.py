@@ -28,6 +28,7 @@ from flightmode.parts.entry.rules.haproxy_config import CUSTOMERS, plan_marker_b
 from flightmode.parts.entry.rules.haproxy_routes_to_nginx import BODIES
 from flightmode.parts.entry.rules.order_acceptance import OrdersRevision, have_orders_changed, report_interval_s
 from flightmode.pki.validate_site_certificate import describe_certificate
+from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("entry.controller")
 
@@ -82,7 +83,7 @@ class EntryController:
                 except Exception:
                     _log.exception("internal error in the entry's controller")
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(began_s + every_s - self._now_s()):
+                    async with limit_time(began_s + every_s - self._now_s()):
                         await self._woken.wait()
         finally:
             await self._nodes.close()

@@ -17,6 +17,7 @@ from flightmode.model.entry import REPORT_PATH, EntryOrders, EntryReport
 from flightmode.operations.clients.https import HttpsConnection
 from flightmode.pki.tls_contexts import ReloadingClientTls
 from flightmode.store import codec
+from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("entry.nodes")
 
@@ -63,7 +64,7 @@ class EntryReportSender:
     async def _send_report(self, url: str, body: bytes) -> tuple[str, bytes]:
         """Return the problem, if any, and the answer.  The problem never quotes the answer."""
         try:
-            async with asyncio.timeout(_WITHIN_S):
+            async with limit_time(_WITHIN_S):
                 status, answer = await self._link_to(url).request("POST", REPORT_PATH, body, connect_s=_WITHIN_S)
         except (OSError, FlightmodeError) as failure:
             return str(failure) or "no answer in time", b""

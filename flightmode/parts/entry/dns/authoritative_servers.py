@@ -14,6 +14,7 @@ from flightmode.model.entry import DnsRecordSet
 from flightmode.parts.entry.dns.port import DEADLINE_S, NameServer
 from flightmode.parts.entry.dns.record_types import RecordLocation, build_record_set
 from flightmode.parts.entry.dns.tcp_exchange import exchange_message, extract_records
+from flightmode.timeouts import limit_time
 
 _ANSWERS_S: Final = 5.0
 _MOST_ADDRESSES: Final = 2
@@ -36,7 +37,7 @@ class AuthoritativeServers:
             return tuple(NameServer(each, (each,)) for each in self.given)
         try:
             resolver = self.resolver or dns.asyncresolver.Resolver()
-            async with asyncio.timeout(DEADLINE_S):
+            async with limit_time(DEADLINE_S):
                 listed = await resolver.resolve(f"{zone}.", "NS")
                 names = sorted(each.to_text().lower() for each in listed)
                 return tuple(await asyncio.gather(*(_resolve_name_server(resolver, each) for each in names)))
@@ -51,7 +52,7 @@ class AuthoritativeServers:
         for address in server.addresses:
             query = dns.message.make_query(name, kind, flags=0)
             try:
-                async with asyncio.timeout(self.answers_s):
+                async with limit_time(self.answers_s):
                     answer = await exchange_message(query, address, self.port)
                 return build_record_set(place, extract_records(answer, place, address))
             except TimeoutError:

@@ -1,6 +1,5 @@
 """What all providers share: the deadline, and a fresh look at the records before each change."""
 
-import asyncio
 from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -10,6 +9,7 @@ from flightmode.errors import DnsChanged, DnsError, DnsRefused
 from flightmode.model.entry import DnsRecordSet
 from flightmode.parts.entry.dns.port import DEADLINE_S
 from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation, build_record_set, locate_in_zone
+from flightmode.timeouts import limit_time
 
 Steps = Iterable[Awaitable[object]]
 """Requests that each make one change.  A generator, so that a failure leaves none unawaited."""
@@ -77,7 +77,7 @@ class CheckedDnsProvider:
     @asynccontextmanager
     async def _deadline_guard(self) -> AsyncIterator[None]:
         try:
-            async with asyncio.timeout(self.deadline_s):
+            async with limit_time(self.deadline_s):
                 yield
         except TimeoutError:
             raise deadline_error(self.deadline_s) from None

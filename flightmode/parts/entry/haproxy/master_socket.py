@@ -12,6 +12,7 @@ from typing import Final
 from flightmode.errors import HaproxyRefuses, HaproxySilent
 from flightmode.model.haproxy import ROUTER_SOCKET, HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
 from flightmode.polling import Poll
+from flightmode.timeouts import limit_time
 
 SOCKET: Final = "master.sock"
 _WITHIN_S: Final = 3.0
@@ -109,7 +110,7 @@ class HaproxyMaster:
 
     async def _send_command(self, command: str) -> str:
         try:
-            async with asyncio.timeout(_WITHIN_S):
+            async with limit_time(_WITHIN_S):
                 reader, writer = await asyncio.open_unix_connection(self._socket)
                 try:
                     writer.write(f"{command}\n".encode())

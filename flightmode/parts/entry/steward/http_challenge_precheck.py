@@ -18,6 +18,7 @@ from flightmode.errors import DnsError
 from flightmode.model.entry import DnsDutyState, EntrySite
 from flightmode.parts.entry.rules.certificate_renewal import published_addresses
 from flightmode.steward.website_probe import FAILURES, describe_request_error
+from flightmode.timeouts import limit_time
 
 WITHIN_S: Final = 5.0
 _MOST_BYTES: Final = 1024
@@ -108,7 +109,7 @@ class HttpChallengeCheck:
         path = f"/.well-known/acme-challenge/{token}"
         url = URL.build(scheme="http", host=address, port=self.site.http_port, path=path)
         try:
-            async with asyncio.timeout(self.within_s):
+            async with limit_time(self.within_s):
                 status, body, target = await _http_get(session, url, domain)
                 # A CDN may redirect to HTTPS.  The authority follows, and verifies no certificate.
                 if target.scheme == "https" and target.raw_host == domain:

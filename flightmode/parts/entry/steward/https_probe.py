@@ -18,6 +18,7 @@ import h11
 from flightmode.model.entry import EntrySite
 from flightmode.parts.entry.rules.probe_streaks import EVERY_S, ProbeResult
 from flightmode.steward.website_probe import describe_request_error
+from flightmode.timeouts import limit_time
 
 PROBES_A_CONNECTION: Final = 10
 """So the certificate is verified every 30 seconds."""
@@ -47,7 +48,7 @@ class _Connection:
     async def is_reusable(self) -> bool:
         """Read the rest of the response, unless that takes long."""
         try:
-            async with asyncio.timeout(_BODY_WITHIN_S):
+            async with limit_time(_BODY_WITHIN_S):
                 while not isinstance(await self._read_next_event(), h11.EndOfMessage):
                     continue
             self.http.start_next_cycle()
@@ -82,7 +83,7 @@ class HttpsProbe:
         try:
             if not _has_route(address):
                 return None
-            async with asyncio.timeout(self._within_s):
+            async with limit_time(self._within_s):
                 status = await self._probe_open_connection(address, verifies)
                 if status is None:
                     connection = await self._connect(address, verifies)

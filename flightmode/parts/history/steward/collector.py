@@ -23,6 +23,7 @@ from flightmode.parts.history.steward.peer_clock_poller import PeerPoller
 from flightmode.parts.history.steward.traffic_counts import TrafficCounter
 from flightmode.postgres.health.log_errors import LogErrorReader
 from flightmode.steward.loop import StewardClocks
+from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("steward.record")
 
@@ -207,7 +208,7 @@ class RecordCollector:
 
     async def _read_etcd_events(self, term: int) -> None:
         try:
-            async with asyncio.timeout(_STORE_S):
+            async with limit_time(_STORE_S):
                 await self._sources.store.emit_new_events(term, self.add_event)
         except (StoreError, TimeoutError):
             self._sources.store.emit_alert_events(
