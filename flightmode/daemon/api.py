@@ -118,6 +118,7 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         tls = fast_server_context(places.tls_dir)
         server = ApiServer(app, listening, tls, _build_connection_gate(config), access.is_known_certificate)
         serving = asyncio.create_task(server.run())
+        serving.add_done_callback(lambda _: writer.close())  # A failed server ends this process, with its reason.
         tasks = [asyncio.create_task(_send_roster_to_agent(writer, serving, inbox, setup.beat_s))]
         tasks.append(asyncio.create_task(poll_proxy_reports(inbox, peers, to_peers)))
         tasks += [asyncio.create_task(run()) for part in api.parts for run in part.tasks]
