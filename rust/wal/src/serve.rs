@@ -72,7 +72,7 @@ pub fn serve_store(options: ServeOptions) -> io::Result<()> {
         let shared = Arc::clone(&shared);
         std::thread::Builder::new().spawn(move || match serve_connection(&shared, socket) {
             Err(error) if !has_peer_left(&error) => {
-                eprintln!("flightmode-wal: {}: {}", peer.ip(), describe_error(&error))
+                eprintln!("flightmode-wal: {}: {}", peer.ip(), describe_error(&error));
             }
             _ => (),
         })?;
