@@ -10,6 +10,7 @@ mod count_errors;
 mod disconnect;
 mod epilogue;
 mod exchange;
+mod hangup;
 mod invalidate;
 mod limits;
 mod notifications;
@@ -75,8 +76,7 @@ pub struct Relay {
     pub was_held_s: f64,
     /// When the client last sent something.
     pub heard_s: f64,
-    /// When to look whether a client has left, while its requests wait behind a read.
-    hangup_check: Option<Timer>,
+    hangup_check: Option<hangup::HangupCheck>,
     /// How often the current statement hit a stale plan.
     pub stale_plans: u32,
     /// How often the current statement was rerun because its server was lost.
@@ -208,10 +208,11 @@ impl Relay {
         if let Poll::Ready(Some(event)) = self.events.poll_recv(cx) {
             return Poll::Ready(WakeReason::Event(event));
         }
-        if let Some(woken) = self.poll_timers(cx).or_else(|| self.poll_hangup(cx)) {
+        let (limit, stalled) = (self.buffer_limit(), self.must_pause_reading());
+        let reads_client = !stalled && self.wants_client_input(limit);
+        if let Some(woken) = self.poll_timers(cx).or_else(|| self.poll_hangup(reads_client, cx)) {
             return Poll::Ready(woken);
         }
-        let (limit, stalled) = (self.buffer_limit(), self.must_pause_reading());
         if let Some(held) = self.phase.server_mut() {
             if self.to_client.len() < limit && !stalled {
                 match read(&mut held.server.stream, &mut held.server.unread, cx) {
@@ -221,10 +222,7 @@ impl Relay {
                 }
             }
         }
-        let unsent = self.phase.server().map_or(0, |held| held.server.unsent.len());
-        let has_room = unsent < limit && self.to_client.len() < limit && !self.has_reply_backlog(limit);
-        let wants_more = self.source.wants_more(limit) && !replay::holds_requests(self);
-        if !self.phase.is_ending() && !stalled && has_room && wants_more {
+        if reads_client {
             match read(&mut self.stream, &mut self.source.unread, cx) {
                 Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(WakeReason::ClientGone),
                 Poll::Ready(Ok(length)) => {
@@ -238,6 +236,11 @@ impl Relay {
         release_buffer(&mut self.to_client);
         self.rest = PollState::Asleep;
         Poll::Pending
+    }
+
+    fn wants_client_input(&self, limit: usize) -> bool {
+        let wants_more = self.source.wants_more(limit) && !replay::holds_requests(self);
+        wants_more && self.has_buffer_room(limit) && !self.phase.is_ending()
     }
 
     /// Polls the timer of the current phase, if it has one.
@@ -265,7 +268,7 @@ impl Relay {
         let (length, limit) = (self.to_client.len(), self.buffer_limit());
         let was_full = length >= limit;
         if write(&mut self.stream, &mut self.to_client, cx).is_err() {
-            // A client may send its last requests and leave. They still run, although the proxy holds them back.
+            // A client may send its last requests and leave. They still run, unless one is slow (see `hangup`).
             if !self.source.whole_messages().any(|message| message[0] == b'X') || is_ending {
                 return Poll::Ready(WakeReason::ClientGone);
             }

@@ -1,20 +1,16 @@
 //! Ends a client's wait, statement or connection.
 
-use std::future::Future;
-use std::task::Context;
-
-use flightmode_pooler::hold::ClientActivity;
 use flightmode_pooler::session::AwaitsError;
 use tokio::time::timeout;
 
 use super::takeover::KeepAliveGuard;
 use super::{
-    has_hung_up, hold_timeout_error, replay, server, start_timer, Duration, ErrorFields, FromClient, FromServer,
-    HeldServer, Phase, Rc, Relay, ServerListens, TxStatus, WakeReason, CANCEL_ABANDONED,
+    hold_timeout_error, server, Duration, ErrorFields, FromClient, FromServer, HeldServer, Phase, Rc, Relay,
+    ServerListens, TxStatus, CANCEL_ABANDONED,
 };
 
 /// How long a statement may keep running after its client has left.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+pub(super) const LAST_WORDS: Duration = Duration::from_secs(1);
 /// Pipelined messages arrive within this time, even if a packet had to be sent again.
 const MOMENT_S: f64 = 0.5;
 
@@ -126,27 +122,6 @@ impl Relay {
             AwaitsError::Yes
         } else {
             AwaitsError::Unknown
-        }
-    }
-
-    /// Notices a client that has left during a slow read. Its socket is not read while a request
-    /// waits behind that read, so the read would keep its server.
-    pub(super) fn poll_hangup(&mut self, cx: &mut Context) -> Option<WakeReason> {
-        let is_reading = || matches!(self.session.activity(), ClientActivity::Read { .. });
-        if !replay::holds_requests(self) || !is_reading() {
-            self.hangup_check = None;
-            return None;
-        }
-        loop {
-            let timer = self.hangup_check.get_or_insert_with(|| start_timer(LAST_WORDS));
-            if timer.as_mut().poll(cx).is_pending() {
-                return None;
-            }
-            self.hangup_check = None;
-            let has_terminated = self.source.whole_messages().any(|message| message[0] == b'X');
-            if has_terminated || self.stream.socket().is_some_and(has_hung_up) {
-                return Some(WakeReason::ClientGone);
-            }
         }
     }
 

@@ -91,7 +91,7 @@ impl Relay {
     }
 
     /// The proxy's own replies count too: no server slows down a client that only sends Sync.
-    fn has_buffer_room(&self, limit: usize) -> bool {
+    pub(super) fn has_buffer_room(&self, limit: usize) -> bool {
         self.to_client.len() < limit
             && !self.has_reply_backlog(limit)
             && self.phase.server().is_none_or(|held| held.server.unsent.len() < limit)

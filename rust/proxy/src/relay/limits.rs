@@ -60,6 +60,7 @@ impl Relay {
 
     /// Handles the `ReadyForQuery` that ends a client's query or group.
     pub fn on_client_ready(&mut self, status: TxStatus) {
+        self.restart_hangup_check();
         self.statements.on_ready();
         let behind = self.session.replies().is_running();
         let now_s = self.shard.now_s();

@@ -56,7 +56,7 @@ pub fn is_commit_heard(phase: &Phase) -> bool {
 }
 
 /// Whether the proxy keeps a request of the client back. Its socket is not read then, so that the
-/// request still runs if the client hangs up, as it would without a proxy.
+/// request still runs if the client hangs up, as it would without a proxy. `hangup` limits that wait.
 pub fn holds_requests(relay: &Relay) -> bool {
     relay.source.has_whole_message()
         && (awaits_proof(&relay.phase) || catalog_lookup::is_looking_up(relay) || relay.waits_for_epilogue())
