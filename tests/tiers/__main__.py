@@ -47,11 +47,12 @@ CORE_PARTS = (
     Part("cluster", ("-m", "core and alone", "tests/integration/test_end_to_end.py")),
     Part("house", ("-m", "core", "tests/house"), is_filler=True),
 )
-EXTENDED_PARTS = (
-    Part("extended-parallel", ("-m", f"{EXTENDED} and {PARALLEL}", *_SIDE_BY_SIDE)),
-    Part("extended", ("-m", f"{EXTENDED} and not {PARALLEL}")),
-)
+_PARALLEL_PART = Part("extended-parallel", ("-m", f"{EXTENDED} and {PARALLEL}", *_SIDE_BY_SIDE))
+_SERIAL_PART = Part("extended", ("-m", f"{EXTENDED} and not {PARALLEL}"))
+EXTENDED_PARTS = (_PARALLEL_PART, _SERIAL_PART)
 STORY_PARTS = (Part("stories", ("-m", STORY, "tests/hosts"), needs_every_file=True),)
+ALL_PARTS = (_SERIAL_PART, *STORY_PARTS, _PARALLEL_PART, *CORE_PARTS)
+"""What CI runs least comes first. It fails most often, and a fix starts the run again."""
 
 
 def main(argv: Sequence[str]) -> int:
@@ -75,7 +76,7 @@ def main(argv: Sequence[str]) -> int:
             parser.error(f"--all judges a commit by every test, and takes no options for pytest: {for_pytest[0]}")
         if not imports_from(ROOT, "flightmode"):
             sys.exit(f"Python does not find flightmode in {ROOT}. Unset PYTHONPATH, or run ./dev clean --all.")
-        every = {part.name: part.arguments for part in CORE_PARTS + EXTENDED_PARTS + STORY_PARTS}
+        every = {part.name: part.arguments for part in ALL_PARTS}
         return resumable.run_all(every, ROOT, REPORTS, record=wanted.record)
     parts = slice_of(wanted.slice) if wanted.slice else wanted.parts or CORE_PARTS
     return run(parts, for_pytest, record=wanted.record)
