@@ -26,6 +26,7 @@ from flightmode.pki.password_change_log import CHANGES
 from flightmode.pki.passwords import API_TOKEN, BOTH
 from flightmode.pki.private_files import APPS, CLIENTS
 from flightmode.pki.revoked_serials import REVOKED
+from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision.distribute_node_secrets import OF_THE_ENTRY, list_withheld_secrets
 from flightmode.provision.kept_memory import SYSTEM_SLICE_DROP_IN
@@ -64,6 +65,7 @@ FIREWALL = "flightmode-firewall.service"
 PROXY = "flightmode-proxy.service"
 PROXY_SOCKET = "flightmode-proxy.socket"
 ETC = "/etc/flightmode"
+SERVER_ENV = f"{ETC}/secrets/{ENVIRONMENT}"
 TOML = f"{ETC}/flightmode.toml"
 AUTHORITY = f"{ETC}/tls/ca.crt"
 STATE = "/var/lib/flightmode"

@@ -45,12 +45,12 @@ def list_private_secrets(config: Config, home: Path) -> tuple[str, ...]:
 
 def list_named_secrets(home: Path, named: Iterable[NamedFile]) -> list[str]:
     """Those of the named files that are the user's own in secrets/."""
-    return _list_names_in_secrets(home, (Path(each.source) for each in named if os.path.exists(each.source)))
+    return _list_names_in_secrets(home, (Path(each.source) for each in named))
 
 
 def _list_names_in_secrets(home: Path, paths: Iterable[Path]) -> list[str]:
     names = (each.name for each in paths if each.parent.resolve() == (home / "secrets").resolve())
-    return [each for each in names if not _is_for_a_node(each, NodeKind.DATABASE)]
+    return [each for each in dict.fromkeys(names) if not _is_for_a_node(each, NodeKind.DATABASE)]
 
 
 def remove_private_copies(home: Path, node: str, names: Iterable[str]) -> None:
@@ -67,7 +67,7 @@ def remove_private_copies(home: Path, node: str, names: Iterable[str]) -> None:
         copy.unlink(missing_ok=True)
 
 
-def list_copy_conflicts(home: Path, node: str, named: Iterable[str]) -> Iterator[str]:
+def list_copy_conflicts(home: Path, node: str, named: Collection[str]) -> Iterator[str]:
     """Describe the copies in nodes/NAME that contradict secrets/.  Each sentence continues after the node's name.
 
     Earlier releases sent the copy, so people edited either file.  Their times don't tell which is right.
@@ -79,9 +79,12 @@ def list_copy_conflicts(home: Path, node: str, named: Iterable[str]) -> Iterator
                 f"has a different copy of {original.name}. Put the right content into {original}. "
                 f"Then delete the copy: `rm {shell_quote(copy)}`"
             )
-    original, copy = originals / HEARTBEAT_SECRET, copies / HEARTBEAT_SECRET
-    if _are_readable(copy) and not os.path.exists(original):
-        yield f"has a copy of {original}, which is missing. Move the copy there, or run `rm {shell_quote(copy)}`"
+    for original, copy in ((originals / name, copies / name) for name in (HEARTBEAT_SECRET, ENVIRONMENT, *named)):
+        if _are_readable(copy) and not os.path.exists(original):
+            yield (
+                f"has a copy of {original}, which is missing. If you still need the file, put the right content there. "
+                f"If nodes need different ones, read docs/how-to/files.md first. Then run `rm {shell_quote(copy)}`"
+            )
 
 
 def refuse_copy_conflicts(config: Config, toml: Path) -> None:

@@ -26,6 +26,7 @@ from flightmode.provision.desired_state import (
     AUTHORITY,
     CONGESTION,
     KERNEL,
+    SERVER_ENV,
     TOML,
     UNITS,
     WAL_UNITS,
@@ -192,6 +193,11 @@ class HostFacts:
         digest = hashlib.sha256(file.content).hexdigest()
         return self.held.get(file.path) != FileState(file.owned.mode, file.owned.owner, digest)
 
+    def lacks_content(self, file: DesiredFile) -> bool:
+        """Whether the file is missing, or has another content."""
+        held = self.held.get(file.path)
+        return held is None or held.digest != hashlib.sha256(file.content).hexdigest()
+
     def is_unit_active(self, unit: str) -> bool:
         """Whether the unit is active.  Only the units that the script asked about are known."""
         return unit in self.units and self.units[unit].active == "active"
@@ -320,7 +326,7 @@ def _paths_to_probe(wanted: DesiredHost) -> Iterable[str]:
     files = (file.path for file in (*wanted.files, *wanted.app_files))
     unwanted = (*wanted.unwanted, *list_unwanted_files(wanted), *nat.PATHS, *(f"{UNITS}/{n}" for n in WAL_UNITS))
     named = referenced_files_plan.list_paths_to_probe(wanted)
-    return dict.fromkeys([*wanted.directories, *files, *unwanted, *named, KERNEL, AGENT_S, JOB_SETTINGS])
+    return dict.fromkeys([*wanted.directories, *files, *unwanted, *named, KERNEL, AGENT_S, JOB_SETTINGS, SERVER_ENV])
 
 
 def _render_disk_probe(wanted: DesiredHost) -> str:

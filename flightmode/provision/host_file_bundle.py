@@ -97,6 +97,7 @@ def _load_node_bundle(config: Config, toml: Path, name: str, named: Collection[s
     files |= _read_alert_addresses(config, home / "secrets")
     if revoked := read_serials(home / "secrets" / REVOKED):
         files[f"secrets/{REVOKED}"] = render_serials(revoked).encode()
+    # This also refuses a damaged list, with which a node would admit no deputy.
     removed = sorted(read_admissions(home / "secrets").keys() - config.people.keys())
     return HostBundle(
         {"flightmode.toml": decode_text_file(toml.read_bytes()).encode(), **files},
@@ -164,8 +165,6 @@ def _read_alert_addresses(config: Config, secrets: Path) -> dict[str, bytes]:
             text = f"{path} is missing: it holds the alert addresses of {person}"
             raise BundleMissing(text, hint=f"flightmode people add {person} --help")
         found[f"secrets/{path.name}"] = f"{read_private_text(path)}\n".encode()
-    # A node that gets a damaged list would admit no deputy.
-    read_admissions(secrets)
     for path in (secrets / HEARTBEAT_SECRET, secrets / ADMISSIONS):
         if path.exists():
             found[f"secrets/{path.name}"] = f"{read_private_text(path)}\n".encode()

@@ -4,7 +4,6 @@ import inspect
 import json
 import shlex
 from collections.abc import Collection
-from hashlib import sha256
 
 from flightmode.config import Config
 from flightmode.config.derived_values import postgres_parameters
@@ -28,9 +27,8 @@ sys.exit("\\n".join("[postgres.parameters]: " + each for each in complaints(aske
 
 def is_db_config_changing(wanted: DesiredHost, facts: HostFacts) -> bool:
     """Whether this is a database host whose flightmode.toml changes."""
-    held = facts.held.get(TOML)
-    new = (sha256(file.content).hexdigest() for file in wanted.files if file.path == TOML)
-    return wanted.role is HostRole.DATABASE and any(held is None or held.digest != it for it in new)
+    new = (file for file in wanted.files if file.path == TOML)
+    return wanted.role is HostRole.DATABASE and any(map(facts.lacks_content, new))
 
 
 async def find_rejected_settings(

@@ -1,5 +1,6 @@
 """The steps and plans of `provision`, as values."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
 
@@ -88,3 +89,8 @@ class HostPlan:
         # Until the first deploy, a machine that has everything must have nothing to do.
         app = "" if self.app is AppWork.RELEASE and not self.steps else self.app.value
         return [each for each in (app, LOSES_ENTRY if self.loses_entry else "") if each]
+
+
+def list_cautions(plans: Iterable[HostPlan]) -> list[str]:
+    """Return the plans' cautions as whole sentences."""
+    return [f"{plan.name} {words}" for plan in plans for words in plan.cautions]

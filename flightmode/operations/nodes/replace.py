@@ -80,6 +80,7 @@ from flightmode.provision.rollout.reconcile_etcd_members import (
     nodes_without_member,
     remove_stray_member,
 )
+from flightmode.provision.step import list_cautions
 from flightmode.provision.uninstall import plan_uninstall
 from flightmode.remote.ssh import forget_host_key
 from flightmode.store.etcd_members import EtcdMember
@@ -366,8 +367,8 @@ class NodeReplacer:
             host = with_ca_files_only(host)
         async with self._access.connect_to_hosts(cluster_dir, [host]) as remotes:
             plans = await plan_all_hosts(cluster_dir.config, [host], remotes, None)
-            for words in (words for each in plans for words in each.cautions):
-                self._report(Caution(f"{name} {words}"))
+            for words in list_cautions(plans):
+                self._report(Caution(words))
             await run_plans(plans, remotes, NOTHING_NEW, self._report)
 
         def well(status: Status) -> bool:

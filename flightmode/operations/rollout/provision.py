@@ -58,7 +58,7 @@ from flightmode.provision.release.wheels import FlightmodeRelease, build_release
 from flightmode.provision.rollout.host_restart_order import split_off_restarts
 from flightmode.provision.rollout.reconcile_etcd_members import promote_learners
 from flightmode.provision.run_timing import split_time_by_phase
-from flightmode.provision.step import AppWork
+from flightmode.provision.step import AppWork, list_cautions
 from flightmode.remote.port import RemoteHost
 from flightmode.repository.pgbackrest_settings import PASSPHRASE
 
@@ -298,7 +298,7 @@ async def _connect_and_plan(
         report(f"checking {', '.join(names)} and building the Flightmode packages")
         release = await asyncio.to_thread(build_release)
         plans = await plan_all_hosts(config, hosts, remotes, release)
-        for words in (f"{each.name} {words}" for each in plans for words in each.cautions):
+        for words in list_cautions(plans):
             report(Caution(words))
         await check_etcd_data_present(cluster_dir, known, remotes)
         if any(each.has_database and each.steps for each in plans):

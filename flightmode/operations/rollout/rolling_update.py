@@ -44,6 +44,7 @@ from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.rollout import host_restart_order
+from flightmode.provision.step import list_cautions
 from flightmode.remote.port import RemoteHost
 from flightmode.remote.ssh import REFUSED_AGAIN_S
 
@@ -86,6 +87,7 @@ class RollingUpdate:
         self._lost, self._again = lost, drains_as
         self.drains = entry_machines(cluster_dir.config) if drains_as else ()
         self._planned = dict[str, tuple[DesiredHost, HostPlan]]()
+        self._warned = set[str]()
         self.rollout = Rollout(cluster_dir, (), wait_s, report, lost, with_app)
         """What the parts have done, and left, in `update_all`."""
 
@@ -105,7 +107,7 @@ class RollingUpdate:
             # For all machines at once: no build may begin, or fail, in the middle of an upgrade.
             hosts = [self.desired_host(name) for name in order]
             async with connect_to_hosts(self._cluster_dir, hosts) as remotes:
-                plans = await self._planner(hosts, remotes)
+                plans = await self._plan_hosts(hosts, remotes)
                 await prepare_release_for_plans(plans, remotes, self._release, self._report)
         for name in order:
             steps += await self._drain_and_update(name, primary_last=primary_last)
@@ -145,7 +147,16 @@ class RollingUpdate:
         await check_no_node_moved(self._cluster_dir, self._lost)
         hosts = [self.desired_host(name) for name in names]
         async with connect_to_hosts(self._cluster_dir, hosts) as remotes:
-            return await self._planner(hosts, remotes)
+            return await self._plan_hosts(hosts, remotes)
+
+    async def _plan_hosts(self, hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:
+        """Plan them, and report each caution once, also that of a plan without steps."""
+        plans = await self._planner(hosts, remotes)
+        for words in list_cautions(plans):
+            if words not in self._warned:
+                self._warned.add(words)
+                self._report(Caution(words))
+        return plans
 
     async def _update_machine(self, name: str) -> int:
         """Update one machine, and wait until the cluster is healthy again."""
@@ -153,7 +164,7 @@ class RollingUpdate:
         for _ in range(self._rounds):
             before = ""
             async with connect_to_hosts(self._cluster_dir, [host]) as remotes:
-                (plan,) = await self._planner([host], remotes)
+                (plan,) = await self._plan_hosts([host], remotes)
                 self._planned[name] = (host, plan)
                 if not plan.steps:
                     break
@@ -162,9 +173,6 @@ class RollingUpdate:
                     break
                 if _has_reboot_step(plan):
                     before = (await remotes[name].run(BOOT_ID)).out
-                # An upgrade has reported them for all machines already.
-                for words in () if self._release.name else plan.cautions:
-                    self._report(Caution(f"{name} {words}"))
                 await run_plans([plan], remotes, self._release, self._report)
             if _has_reboot_step(plan):
                 await wait_for_reboot(self._cluster_dir, host, before, self._wait_s)

@@ -12,7 +12,7 @@ from flightmode.operations.checks.wait_for_proxy_reports import wait_for_proxies
 from flightmode.operations.checks.witness_wal_port import warn_of_unreachable_store
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.operations.local.progress_events import Report
 from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
 from flightmode.operations.rollout.close_etcd_to_apps import close_etcd_to_apps
 from flightmode.operations.rollout.rolling_update import RollingUpdate, find_primary
@@ -42,13 +42,9 @@ async def prepare_release_upgrade(
     await find_primary(cluster_dir)
     report("building the Flightmode packages")
     release = await asyncio.to_thread(build_release)
-    warned = set[str]()
 
     async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:
         plans = await plan_all_hosts(cluster_dir.config, hosts, remotes, release, fence_too=True)
-        for words in sorted({f"{each.name} {words}" for each in plans for words in each.cautions} - warned):
-            warned.add(words)
-            report(Caution(words))
         return [replace(each, app=AppWork.NOTHING) for each in plans]
 
     return RollingUpdate(cluster_dir, planner, release, wait_s=wait_s, report=report), release.name

@@ -192,11 +192,11 @@ def plan_node(toml: Path, node: str, facts: HostFacts | None = None) -> HostPlan
     return plan_host_steps(load_cluster_dir(toml).config, host, facts, RELEASE, facts.clock_s)
 
 
-def follow_advice(toml: Path, node: str) -> None:
+def follow_advice(toml: Path, node: str, facts: HostFacts | None = None) -> None:
     """The node's plan must be refused, until the command in the refusal has run."""
-    (problem,) = plan_node(toml, node).unfit
+    (problem,) = plan_node(toml, node, facts).unfit
     subprocess.run(["sh", "-c", problem.split("`")[1]], check=True)
-    assert plan_node(toml, node).unfit == ()
+    assert plan_node(toml, node, facts).unfit == ()
 
 
 @pytest.mark.parametrize("edited", ["secrets/users", "nodes/ams/secrets/users"])
@@ -219,6 +219,30 @@ def test_no_edit_of_a_named_file_or_of_its_copy_is_hidden(
     follow_advice(toml, "ams")
     write_private(toml.parent / "secrets/users", HIRED)
     assert list_sent(toml, "users") == [HIRED]
+
+
+@pytest.mark.parametrize("name", ["users", "environment"])
+def test_deleting_a_file_brings_no_older_content_back(toml: Path, name: str) -> None:
+    write_private(toml.parent / "secrets/users", HIRED)
+    write_private(toml.parent / "secrets" / name, HIRED)
+    set_key(toml, "proxy", users_file="secrets/users")
+    set_key(toml, "app", command="gunicorn shop.wsgi")
+    facts = done(desire_host(toml, "ams"))
+    write_private(toml.parent / "nodes/ams/secrets" / name, DISMISSED)
+    (toml.parent / "secrets" / name).unlink()
+    follow_advice(toml, "ams", facts)
+    assert list_sent(toml, name) == []
+
+
+def test_a_node_says_that_it_keeps_a_deleted_environment(toml: Path) -> None:
+    write_private(toml.parent / "secrets/environment", "KEY = 'old'\n")
+    facts = done(desire_host(toml, "ams"))
+    (toml.parent / "secrets/environment").unlink()
+    assert f"{ETC}/secrets/environment" in render_facts_script(desire_host(toml, "ams"))
+    (caution,) = plan_node(toml, "ams", facts).cautions
+    assert caution.startswith(f"keeps {ETC}/secrets/environment")
+    (toml.parent / "secrets/environment").touch()
+    assert list_sent(toml, "environment") == [b""]
 
 
 def test_a_copy_does_not_hide_an_edit_of_the_server_s_environment(toml: Path) -> None:

@@ -270,11 +270,12 @@ def test_a_new_entry_ends_with_what_to_do_next(world: World) -> None:
     assert "3. flightmode entry --config" in told
 
 
-async def test_an_update_reports_the_cautions_of_a_machine_that_it_changes(world: World) -> None:
+async def test_an_update_reports_each_caution_once_also_without_steps(world: World) -> None:
     async def plan(hosts: list[DesiredHost], remotes: Mapping[str, object]) -> list[HostPlan]:
         return [replace(each, cautions=("needs a restart",)) for each in await world.plans(hosts, remotes)]
 
     world.outdated = {"fra"}
     rolling = RollingUpdate(world.cluster_dir, plan, NOTHING_NEW, wait_s=0, report=world.news.append)
+    await rolling.plan_machines(["fra"])
     await rolling.update_all(primary_last=False)
-    assert world.cautions == "fra needs a restart"
+    assert [world.cautions.count(f"{name} needs a restart") for name in ("ams", "fra")] == [1, 1]
