@@ -29,11 +29,11 @@ _ORDER: Final[tuple[AddToState | StateStage, ...]] = (
     add_socket_dir,
     StateStage.BACKGROUND,
     StateStage.SERVICES,
-    add_auto_update_guards,
     with_named_files,
     add_proxy_file_units,
     add_wal_units,
     StateStage.LAST,
+    add_auto_update_guards,
 )
 """Files are written, and units start, in the order in which they are added."""
 

@@ -85,6 +85,12 @@ def test_a_process_with_a_replaced_library_is_reported_until_it_ends(tmp_path: P
     assert machine.list_stale_units() == ()
 
 
+@pytest.mark.parametrize("name", ["ams", "wit", "web"])
+def test_the_hook_looks_at_every_service(name: str) -> None:
+    script = content(name, AFTER_APT)
+    assert [each for each in want(name).units if each.endswith(".service") and each not in script] == []
+
+
 def test_an_older_cluster_gets_the_files_without_a_restart_and_destroy_removes_them() -> None:
     host, ours = want("ams"), (NEEDRESTART, AFTER_APT, APT)
     held = {path: each for path, each in done(host).held.items() if path not in ours}
