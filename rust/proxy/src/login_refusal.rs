@@ -70,6 +70,15 @@ impl ConnectError {
         }
     }
 
+    /// Whether the server is gone, silent, stopping or starting.
+    pub fn is_outage(&self) -> bool {
+        match self {
+            Self::Unreachable(_) | Self::Timeout => true,
+            Self::Refused { sqlstate, .. } => matches!(sqlstate.as_str(), "57P01" | "57P02" | "57P03"),
+            Self::Protocol(_) => false,
+        }
+    }
+
     /// Whose connection limit refused the login, if one did (`miscinit.c`, `postinit.c`).
     pub fn exceeded_limit(&self) -> Option<ConnectionLimit> {
         match self {
@@ -124,6 +133,13 @@ mod tests {
             message: String::new(),
             routine: routine.to_owned(),
         }
+    }
+
+    #[test]
+    fn a_server_that_recovers_is_an_outage_and_a_full_one_is_not() {
+        let codes = ["57P01", "57P03", "53300", "57014", "28P01"];
+        let found = codes.map(|code| ConnectError::from_sqlstate(code, "").is_outage());
+        assert_eq!(found, [true, true, false, false, false]);
     }
 
     #[test]

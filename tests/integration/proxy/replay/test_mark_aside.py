@@ -106,11 +106,17 @@ def test_a_statement_does_not_run_if_its_mark_gets_an_error(rig: Rig) -> None:
         assert (words(wire.until_ready()), effects(rig)) == (["57P03", "I"], ONLY_PARSED)
 
 
+def test_a_shutdown_that_reaches_the_mark_first_asks_for_a_retry(rig: Rig) -> None:
+    with parsed_ahead(rig) as (wire, _), blocked_mark(rig, wire):
+        rig.terminate("wait_event_type = 'Lock'")
+        assert (words(wire.until_ready()), effects(rig)) == (["40001", "I"], ONLY_PARSED)
+
+
 def test_the_rest_of_a_group_is_skipped_if_its_mark_is_lost(rig: Rig) -> None:
     with parsed_ahead(rig) as (wire, _):
         rig.link.lose(Loss(b"mark_table_lock()", "unsent"))
         wire.send(parse(CREATE), bind(), execute(), FLUSH)
-        assert words([wire.next()]) == ["57P03"]
+        assert words([wire.next()]) == ["40001"]
         assert (wire.ask(parse(ORDER), bind(), execute(), SYNC), effects(rig)) == (["I"], ONLY_PARSED)
 
 
@@ -190,5 +196,5 @@ def test_a_statement_that_loses_its_server_before_its_mark_is_not_replayed(rig: 
         with blocked_mark(rig, wire, sql):
             rig.link.cut()
         # The code depends on which of the two connections ends first.
-        assert words(wire.until_ready())[0] in {"57P03", "40001", "08007"}
+        assert words(wire.until_ready())[0] in {"40001", "08007"}
         assert effects(rig) == ONLY_PARSED

@@ -6,6 +6,7 @@
 //! would commit what the group has written. Without a Sync, the mark would make VACUUM FULL fail.
 
 use std::future::Future;
+use std::io;
 use std::pin::Pin;
 use std::task::{ready, Context, Poll};
 
@@ -61,7 +62,7 @@ pub(super) fn spawn_due_mark(relay: &mut Relay) {
     let identity = relay.pool.identity.borrow().clone();
     let within = relay.shard.config().times.connect_timeout();
     *wait = MarkWait::Aside(tokio::task::spawn_local(async move {
-        let target = target.ok_or("the server is no longer in use")?;
+        let target = target.ok_or_else(|| ConnectError::from(io::Error::other("it is no longer in use")))?;
         let mut server = server::connect(&target, &identity, within, 1).await?;
         let query = async { Ok(server.query_as_login_user(MARK_ALONE).await?) };
         let answer = target.patience.run_login(within, query).await?;
@@ -127,12 +128,14 @@ pub(super) fn read_mark_answer(relay: &mut Relay) -> bool {
 /// Refuses the messages that have waited for a new connection.
 pub fn on_mark_failed(relay: &mut Relay, error: &MarkError) {
     tracing::warn!("can't mark a table lock ahead of its statement: {error}");
-    let (sqlstate, hint) = match error.downcast_ref().and_then(ConnectError::exceeded_limit) {
-        Some(_) => (
+    let (sqlstate, hint) = match error.downcast_ref::<ConnectError>() {
+        // This connection may see a crash before the client's own does. Applications retry 40001.
+        Some(cause) if cause.is_outage() => ("40001", "Run the transaction again."),
+        Some(cause) if cause.exceeded_limit().is_some() => (
             "53300",
             "Raise that connection limit, or send the statement in a simple query that begins its transaction.",
         ),
-        None => ("57P03", "Try again."),
+        _ => ("57P03", "Try again."),
     };
     let message = format!("the statement did not run: could not mark its table lock on a second connection: {error}");
     refuse_unsent(relay, sqlstate, message, hint);
