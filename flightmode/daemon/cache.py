@@ -10,7 +10,7 @@ import ssl
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -27,6 +27,9 @@ from flightmode.timeouts import limit_time
 
 _POLL_S: Final = 0.25
 _HANDS_OVER_S: Final = 10.0
+_CATCHES_UP_S: Final = 8.0
+_DRAINS_S: Final = 2.5
+"""How long a paused primary waits for its replicas.  After 5 s, the Sentinels count it as down."""
 _RELOADS_S: Final = 60.0
 _BACK_S: Final = 600.0
 """How long a restarted server may take to copy its primary."""
@@ -115,19 +118,37 @@ async def allow_promotion(local: LocalCacheNode) -> None:
 async def fail_over_before_stop(local: LocalCacheNode) -> None:
     """Before the primary stops, have the Sentinels promote its replica.
 
-    Writes are paused first, so the replica has all that were acknowledged.
+    Writes are paused, and the replicas get the last ones.  The Sentinels would not wait for that.
     """
     seen = await local.build_client().observe_all()
     if seen.primary != local.me or not seen.replicas:
         return
+    # The pause must be short, so a long lag has to shrink before it.
+    await _wait_for_replicas(local, seen.replicas, _CATCHES_UP_S)
     pause = f"CLIENT PAUSE {3000 * _HANDS_OVER_S:.0f} WRITE"
     await local.build_client(NODE).send_commands(local.me, local.cache.server_port, pause)
+    if not await _wait_for_replicas(local, seen.replicas, _DRAINS_S):
+        raise TimeoutError("no replica has caught up, so the cache may lose its last writes")
     able = next(each.host for each in seen.sentinels if each.candidates)
     steerer = replace(local.build_client(STEERER), account="default")
     await steerer.send_commands(able, local.cache.sentinel_port, f"SENTINEL FAILOVER {GROUP}")
     await _wait_until_healthy(
         local, _HANDS_OVER_S, lambda now: ["a new primary"] * (now.elected_primary_host in (None, local.me))
     )
+
+
+async def _wait_for_replicas(local: LocalCacheNode, replicas: Sequence[str], within_s: float) -> bool:
+    """Wait until they have this primary's writes up to now.  Return whether at least one has."""
+    client, until_s = local.build_client(), time.monotonic() + within_s
+    end = await client.read_offset(local.me, follows="")
+    if end is None:
+        return False
+    while True:
+        offsets = await asyncio.gather(*(client.read_offset(host, follows=local.me) for host in replicas))
+        have_all = [each is not None and each >= end for each in offsets]
+        if all(have_all) or time.monotonic() > until_s:
+            return any(have_all)
+        await asyncio.sleep(_POLL_S)
 
 
 async def reload_server(local: LocalCacheNode) -> None:
@@ -145,6 +166,9 @@ async def restart_unit(local: LocalCacheNode, unit: str, *, only_replica: bool =
     before = await local.build_client().observe_all()
     if only_replica and local.me not in before.replicas:
         return
+    hands_over = unit == cache.SERVER and before.primary == local.me and before.replicas
+    if hands_over and not await _wait_for_replicas(local, before.replicas, _CATCHES_UP_S):
+        raise OSError("the cache's replica lags, so a restart of its primary would lose writes. Try again later")
     process = await asyncio.create_subprocess_exec("systemctl", "restart", unit)
     if await process.wait() != 0:
         raise OSError(f"{unit} does not restart: see `journalctl -u {unit}`")

@@ -231,9 +231,17 @@ async def writers(machines: Machines) -> AsyncIterator[dict[str, Writer]]:
     assert [task.exception() for task in tasks if not task.cancelled()] == []
 
 
+async def wait_for_replica(machines: Machines, machine: str) -> None:
+    async with machines.application(machine) as cache:
+        await cache.set("mark", 1)
+        await until(lambda: cache.wait(1, 1000), "the replica has all writes", equals=1)
+
+
 async def test_the_primary_loses_power_and_returns_and_takes_no_write(
     machines: Machines, writers: dict[str, Writer], capsys: pytest.CaptureFixture[str]
 ) -> None:
+    # After a full copy, Redis may send its replica nothing for a second.
+    await wait_for_replica(machines, "fra")
     await machines.lab.power_off("ams")
     lost_s = time.monotonic()
     await writers["fra"].writes()
@@ -267,6 +275,21 @@ async def test_the_primary_loses_power_and_returns_and_takes_no_write(
     with capsys.disabled():
         print(f"\nwithout a cache: {without_s:.1f} s after a power loss, {planned_s:.1f} s planned")
         print(f"writes that a replica refused: {sum(each.refused for each in writers.values())}")
+
+
+async def test_a_planned_stop_waits_for_a_replica_that_lags(machines: Machines, writers: dict[str, Writer]) -> None:
+    stall = f"""table ip stall {{
+        set primary {{ type ipv4_addr; timeout 2500ms; elements = {{ {machines.host["ams"]} }}; }}
+        chain input {{ type filter hook input priority -1; ip saddr @primary tcp sport 6380 drop; }}
+    }}"""
+    assert await (await machines.spawn("fra", "nft", stall)).wait() == 0
+    await writers["ams"].writes()
+    assert await machines.client().read_offset(machines.host["fra"], follows="") is None
+    assert await (await machines.verb("ams", "hand-over")).wait() == 0
+    machines.servers["ams"].terminate()
+    await machines.servers["ams"].wait()
+    await writers["ams"].writes()
+    assert await writers["ams"].lost(0) == set()
 
 
 async def test_a_primary_that_is_cut_off_with_its_application_loses_its_clients(

@@ -10,7 +10,7 @@ import pytest
 import web_site
 
 from flightmode.parts.cache.provision.credentials import cache_url, queue_url
-from tests.integration.test_cache import NODES, Machines
+from tests.integration.test_cache import NODES, Machines, wait_for_replica
 from tests.integration.test_cache import machines as machines
 from tests.wait import until
 
@@ -89,12 +89,6 @@ class Shop:
             return [len([*self.home.glob(f"done/{name}-{kind}-*")]) for kind in ("celery", "rq")]
 
         await until(count, f"the tasks named {name} are done", 180, equals=[100, 100])
-
-
-async def wait_for_replica(machines: Machines, machine: str) -> None:
-    async with machines.application(machine) as cache:
-        await cache.set("mark", 1)
-        await until(lambda: cache.wait(1, 1000), "the replica has all writes", equals=1)
 
 
 async def test_tasks_outlast_a_full_cache_a_failover_and_a_reboot_of_all_machines(

@@ -85,6 +85,18 @@ class CacheAdminClient:
             return None
         return parse_server_info(host, info)
 
+    async def read_offset(self, host: str, *, follows: str) -> int | None:
+        """Return how many bytes of the replication stream a server has applied.
+
+        None without an answer, or if its primary is not `follows`: another stream proves nothing.
+        """
+        try:
+            (info,) = await self.send_commands(host, self.cache.server_port, "INFO replication")
+        except OSError:
+            return None
+        told = _parse_info_fields(info)
+        return int(told["master_repl_offset"]) if told.get("master_host", "") == follows else None
+
     async def observe_sentinel(self, host: str) -> SentinelState | None:
         """Return what a Sentinel says, or None without an answer."""
         # The epoch is read first, so that a new epoch never comes with the old address.
@@ -116,7 +128,7 @@ async def read_reply(reader: asyncio.StreamReader) -> Any:
 
 def parse_server_info(host: str, info: str) -> CacheServerState:
     """Parse the answer to INFO."""
-    told = dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
+    told = _parse_info_fields(info)
     is_loading = told.get("loading") == "1"
     has_keys = any(value.startswith("keys=") for value in told.values())
     used_bytes = int(told.get("used_memory", 0)) - int(told.get("mem_not_counted_for_evict", 0))
@@ -145,6 +157,10 @@ def parse_sentinel_info(
     is_failing_over = "failover_in_progress" in told["flags"]
     epoch = int(told["config-epoch"])
     return SentinelState(host, names, epoch, is_failing_over, tuple(sorted(candidates)))
+
+
+def _parse_info_fields(info: str) -> dict[str, str]:
+    return dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
 
 
 def _pairs_to_dict(pairs: Sequence[str]) -> dict[str, str]:

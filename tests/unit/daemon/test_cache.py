@@ -24,6 +24,8 @@ class Node:
     home: Path
     answers: list[CacheObservation] = field(default_factory=list)
     sent: list[tuple[str, str]] = field(default_factory=list)
+    offsets: list[int | None] = field(default_factory=list)
+    """The replica's next answers.  After them, it has the primary's offset of 10."""
     programs: Mock = field(default_factory=Mock)
 
     def run(self, verb: str, me: str, *answers: CacheObservation) -> cache.LocalCacheNode:
@@ -33,6 +35,9 @@ class Node:
         self.answers[:] = answers
         cache.VERBS[verb](local := cache.LocalCacheNode(self.home))
         return local
+
+    async def read_offset(self, host: str, *, follows: str) -> int | None:
+        return self.offsets.pop(0) if follows and self.offsets else 10
 
     def next(self) -> CacheObservation:
         return self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
@@ -54,6 +59,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
         "observe_server",
         AsyncMock(side_effect=lambda at: made.next().find_server(at)),
     )
+    monkeypatch.setattr(CacheAdminClient, "read_offset", made.read_offset)
     monkeypatch.setattr(cache, "_POLL_S", 0)
     monkeypatch.setattr(os, "execv", made.programs.execv)
     monkeypatch.setattr(subprocess, "run", made.programs.run)
@@ -107,6 +113,26 @@ def test_only_a_primary_with_a_replica_hands_over_and_it_pauses_writes_first(nod
         "SENTINEL FAILOVER cache",
     ]
     assert len(node.answers) == 1
+
+
+def test_a_primary_waits_for_its_replica_before_and_during_the_pause(node: Node) -> None:
+    node.offsets = [None, 9, 10, 9, None, 10]
+    node.run("hand-over", AMS, WHOLE, seen(names=(FRA,) * 3))
+    assert (node.offsets, node.sent[-1][1]) == ([], "SENTINEL FAILOVER cache")
+
+
+@pytest.mark.parametrize("verb", ["hand-over", "restart-server"])
+@pytest.mark.parametrize("offset", [9, None])
+def test_a_replica_that_stays_behind_does_not_take_over(
+    node: Node, monkeypatch: pytest.MonkeyPatch, verb: str, offset: int | None
+) -> None:
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", AsyncMock(side_effect=AssertionError))
+    for limit in ("_CATCHES_UP_S", "_DRAINS_S"):
+        monkeypatch.setattr(cache, limit, -1)
+    node.offsets = [offset] * 2
+    with pytest.raises(OSError, match=r"lose .*writes"):
+        node.run(verb, AMS, WHOLE)
+    assert not [text for _, text in node.sent if "FAILOVER" in text]
 
 
 def test_a_restart_waits_for_what_worked_before(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
