@@ -81,6 +81,11 @@ impl ClientReader {
         self.again.iter().map(|message| &message[..]).chain(unread)
     }
 
+    /// Whether a Terminate is among the waiting messages.
+    pub fn has_terminate(&self) -> bool {
+        self.whole_messages().any(|message| message[0] == b'X')
+    }
+
     /// The input, if it is exactly one request for the fast path (see `wire::round`).
     pub fn as_round(&self) -> Option<RoundRequest> {
         if !self.again.is_empty() || self.part.is_some() || self.unread.len() > COPIED {

@@ -269,7 +269,7 @@ impl Relay {
         let was_full = length >= limit;
         if write(&mut self.stream, &mut self.to_client, cx).is_err() {
             // A client may send its last requests and leave. They still run, unless one is slow (see `hangup`).
-            if !self.source.whole_messages().any(|message| message[0] == b'X') || is_ending {
+            if !self.source.has_terminate() || is_ending {
                 return Poll::Ready(WakeReason::ClientGone);
             }
             self.to_client.clear();

@@ -38,8 +38,7 @@ impl Relay {
                 return None;
             }
             self.hangup_check = None;
-            let has_terminated = self.source.whole_messages().any(|message| message[0] == b'X');
-            if (is_for_reads && has_terminated) || self.stream.socket().is_some_and(has_hung_up) {
+            if (is_for_reads && self.source.has_terminate()) || self.stream.socket().is_some_and(has_hung_up) {
                 return Some(WakeReason::ClientGone);
             }
         }
