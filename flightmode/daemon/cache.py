@@ -19,14 +19,20 @@ from flightmode.model import cache
 from flightmode.model.cache import GROUP, NODE, STEERER, WATCHER, CacheObservation, CacheSettings
 from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.parts.cache.reload_secrets import digest_fixed_settings, reload_secrets
-from flightmode.parts.cache.rules import startup_role
+from flightmode.parts.cache.rules import planned_stop, startup_role
 from flightmode.pki.private_files import write_private
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 from flightmode.timeouts import limit_time
 
+_NO_ANSWER: Final = "the cache does not answer"
 _POLL_S: Final = 0.25
+_REJOINS_S: Final = 30.0
+_COPIES_S: Final = 240.0
+"""How long a planned stop of the primary waits for a silent replica, and for one that answers."""
 _HANDS_OVER_S: Final = 10.0
+_PAUSE_MS: Final = 30_000
+"""Outlasts a hand-over, so that the old primary takes no write before it stops."""
 _CATCHES_UP_S: Final = 8.0
 _DRAINS_S: Final = 2.5
 """How long a paused primary waits for its replicas.  After 5 s, the Sentinels count it as down."""
@@ -116,19 +122,45 @@ async def allow_promotion(local: LocalCacheNode) -> None:
 
 
 async def fail_over_before_stop(local: LocalCacheNode) -> None:
-    """Before the primary stops, have the Sentinels promote its replica.
+    """Before systemd stops the primary, have the Sentinels promote a replica.
 
-    Writes are paused, and the replicas get the last ones.  The Sentinels would not wait for that.
+    This can't refuse the stop.  If it fails, the Sentinels miss the primary, and then pick the
+    replica with the most data.  A failover on request goes by offsets that may be 10 s old.
     """
     seen = await local.build_client().observe_all()
     if seen.primary != local.me or not seen.replicas:
         return
+    await _drain_writes(local, seen.replicas)
+    if not planned_stop.list_stop_needs(local.me, seen):
+        await _promote_replica(local, seen)
+
+
+async def _drain_writes(local: LocalCacheNode, replicas: Sequence[str]) -> None:
+    """Pause writes, and wait until the replicas have the last ones.  The Sentinels would not wait."""
     # The pause must be short, so a long lag has to shrink before it.
-    await _wait_for_replicas(local, seen.replicas, _CATCHES_UP_S)
-    pause = f"CLIENT PAUSE {3000 * _HANDS_OVER_S:.0f} WRITE"
-    await local.build_client(NODE).send_commands(local.me, local.cache.server_port, pause)
-    if not await _wait_for_replicas(local, seen.replicas, _DRAINS_S):
-        raise TimeoutError("no replica has caught up, so the cache may lose its last writes")
+    await _wait_for_replicas(local, replicas, _CATCHES_UP_S)
+    await local.build_client(NODE).send_commands(local.me, local.cache.server_port, f"CLIENT PAUSE {_PAUSE_MS} WRITE")
+    await _wait_for_replicas(local, replicas, _DRAINS_S)
+
+
+async def _wait_for_replicas(local: LocalCacheNode, replicas: Sequence[str], within_s: float) -> None:
+    """Wait until all of them have this primary's writes up to now.  Raises OSError."""
+    client, lagging = local.build_client(), replicas
+    try:
+        async with limit_time(within_s):
+            end = await client.read_offset(local.me, follows="")
+            if end is None:
+                raise ConnectionError("this server no longer answers as the cache's primary")
+            while True:
+                offsets = {host: await client.read_offset(host, follows=local.me) for host in lagging}
+                if not (lagging := planned_stop.list_lagging_replicas(end, offsets)):
+                    return
+                await asyncio.sleep(_POLL_S)
+    except TimeoutError:
+        raise TimeoutError(f"the cache's replica on {', '.join(lagging)} lags, so a stop may lose writes") from None
+
+
+async def _promote_replica(local: LocalCacheNode, seen: CacheObservation) -> None:
     able = next(each.host for each in seen.sentinels if each.candidates)
     steerer = replace(local.build_client(STEERER), account="default")
     await steerer.send_commands(able, local.cache.sentinel_port, f"SENTINEL FAILOVER {GROUP}")
@@ -137,18 +169,49 @@ async def fail_over_before_stop(local: LocalCacheNode) -> None:
     )
 
 
-async def _wait_for_replicas(local: LocalCacheNode, replicas: Sequence[str], within_s: float) -> bool:
-    """Wait until they have this primary's writes up to now.  Return whether at least one has."""
-    client, until_s = local.build_client(), time.monotonic() + within_s
-    end = await client.read_offset(local.me, follows="")
-    if end is None:
-        return False
+async def _hand_over_or_refuse(local: LocalCacheNode) -> bool:
+    """Make it safe to stop this server, or raise OSError.  Return whether it had to hand over."""
+    try:
+        seen = await _wait_until_stoppable(local)
+        if seen.primary != local.me or not seen.replicas:
+            return False
+        await _hand_over(local, seen)
+    except OSError as failure:
+        raise OSError(
+            f"{str(failure) or _NO_ANSWER}. The cache's primary was not stopped, to keep its writes. "
+            "See `flightmode explain FM781`"
+        ) from failure
+    return True
+
+
+async def _wait_until_stoppable(local: LocalCacheNode) -> CacheObservation:
+    began_s = served_s = time.monotonic()
     while True:
-        offsets = await asyncio.gather(*(client.read_offset(host, follows=local.me) for host in replicas))
-        have_all = [each is not None and each >= end for each in offsets]
-        if all(have_all) or time.monotonic() > until_s:
-            return any(have_all)
+        asked_s, seen = time.monotonic(), await local.build_client().observe_all()
+        if planned_stop.serves_as_primary(local.me, seen):
+            served_s = time.monotonic()
+        if not (needs := planned_stop.list_stop_needs(local.me, seen, down_for_s=asked_s - served_s)):
+            return seen
+        within_s = _COPIES_S if len(seen.servers) == len(local.cache.servers) else _REJOINS_S
+        if asked_s - began_s > within_s:
+            raise TimeoutError(f"after {asked_s - began_s:.0f} s, the cache lacks {', '.join(needs)}")
         await asyncio.sleep(_POLL_S)
+
+
+async def _hand_over(local: LocalCacheNode, seen: CacheObservation) -> None:
+    try:
+        await _drain_writes(local, seen.replicas)
+    except OSError:
+        await local.build_client(NODE).send_commands(local.me, local.cache.server_port, "CLIENT UNPAUSE")
+        raise
+    # If this fails, the failover may still come.  So the pause stays until it expires.
+    await _promote_replica(local, seen)
+
+
+async def step_down(local: LocalCacheNode) -> None:
+    """If this server is the primary, hand over and restart it as a replica.  Raises OSError."""
+    if await _hand_over_or_refuse(local):
+        await _call_restart(cache.SERVER)
 
 
 async def reload_server(local: LocalCacheNode) -> None:
@@ -166,13 +229,16 @@ async def restart_unit(local: LocalCacheNode, unit: str, *, only_replica: bool =
     before = await local.build_client().observe_all()
     if only_replica and local.me not in before.replicas:
         return
-    hands_over = unit == cache.SERVER and before.primary == local.me and before.replicas
-    if hands_over and not await _wait_for_replicas(local, before.replicas, _CATCHES_UP_S):
-        raise OSError("the cache's replica lags, so a restart of its primary would lose writes. Try again later")
+    if unit == cache.SERVER:
+        await _hand_over_or_refuse(local)
+    await _call_restart(unit)
+    await _wait_until_healthy(local, _BACK_S, lambda now: startup_role.list_unrecovered_members(before, now))
+
+
+async def _call_restart(unit: str) -> None:
     process = await asyncio.create_subprocess_exec("systemctl", "restart", unit)
     if await process.wait() != 0:
         raise OSError(f"{unit} does not restart: see `journalctl -u {unit}`")
-    await _wait_until_healthy(local, _BACK_S, lambda now: startup_role.list_unrecovered_members(before, now))
 
 
 async def check_local_cache(local: LocalCacheNode) -> None:
@@ -199,6 +265,7 @@ VERBS: Final[dict[str, Callable[[LocalCacheNode], None]]] = {
     "server": run_server,
     "admit": lambda local: asyncio.run(allow_promotion(local)),
     "hand-over": lambda local: asyncio.run(fail_over_before_stop(local)),
+    "step-down": lambda local: asyncio.run(step_down(local)),
     "check": lambda local: asyncio.run(check_local_cache(local)),
     "reload-server": lambda local: asyncio.run(reload_server(local)),
     "restart-sentinel": lambda local: asyncio.run(restart_unit(local, cache.SENTINEL)),
@@ -211,4 +278,4 @@ if __name__ == "__main__":
     try:
         VERBS[sys.argv[1]](LocalCacheNode(Path(sys.argv[2])))
     except OSError as failure:
-        sys.exit(str(failure) or "the cache does not answer")
+        sys.exit(str(failure) or _NO_ANSWER)

@@ -43,6 +43,7 @@ class CacheFacts:
     units: tuple[str, ...] = ()
     program: str = ""
     """`redis` or `valkey`, if a node runs one."""
+    server_port: int | None = None
     peers: tuple[str, ...] = ()
     """The addresses of the replicas and Sentinels that its Sentinel knows."""
     lacks_rules: bool = False

@@ -15,6 +15,7 @@ from flightmode.errors import StepFailed
 from flightmode.machine.pending_update_queries import NEWER_KERNEL, REPLACED_FILE, UPGRADE, count_security_updates
 from flightmode.provision.apt_install import UPDATE, locked_apt_command
 from flightmode.provision.desired_state import AGENT, FENCE, PROXY, DesiredHost, HostRole
+from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.plan import (
     HostPlan,
     ProvisionStep,
@@ -111,7 +112,8 @@ def plan_os_upgrade(config: Config, wanted: DesiredHost, age: OutdatedSoftware) 
         # Reboot after the command has answered, so that the connection closes cleanly.
         # By default, systemd may delay a timer by up to a minute.
         later = "systemd-run --quiet --on-active=1 --timer-property=AccuracySec=1s systemctl reboot"
-        steps = [ProvisionStep("reboot", later, reboots=True)]
+        steps = [step for part in load_host_hooks(config) for step in part.plan_before_reboot(wanted)]
+        steps.append(ProvisionStep("reboot", later, reboots=True))
     else:
         steps = [_unit_restart_step(config, wanted, name) for name in wanted.units if name in age.stale]
     return HostPlan(wanted.name, (), tuple(steps))
@@ -124,7 +126,8 @@ def _unit_restart_step(config: Config, wanted: DesiredHost, name: str) -> Provis
         return proxy_takeover_step()
     if name == AGENT:
         return agent_restart_step()
-    return ProvisionStep(f"restart {name}", f"systemctl restart {name}")
+    commands = (part.restart_commands[name] for part in load_host_hooks(config) if name in part.restart_commands)
+    return ProvisionStep(f"restart {name}", next(commands, f"systemctl restart {name}"))
 
 
 async def plan_os_upgrades(

@@ -67,6 +67,10 @@ class HostHooks:
     """Runs before any unit starts.  It gets the paths of the changed files."""
     plan_after_start: Callable[[Config, DesiredHost, "HostFacts", Collection[str]], Steps] = lambda *_: ()
     """Runs after the core's starts and restarts.  It gets the units that are due for a restart."""
+    restart_commands: Mapping[str, str] = field(default_factory=dict)
+    """By unit: what `upgrade --system` runs in place of `systemctl restart`."""
+    plan_before_reboot: Callable[[DesiredHost], Steps] = lambda _: ()
+    """Runs before `upgrade --system` reboots the host.  A failure prevents the reboot."""
     finish_plan: Callable[[HostPlan, DesiredHost, "HostFacts"], HostPlan] = lambda plan, _host, _facts: plan
     """Notes what is left to do after the steps of all hosts."""
     check_services: Callable[[Config, DesiredHost], Iterable[str]] = lambda *_: ()

@@ -8,6 +8,8 @@ import psycopg
 import pytest
 import trustme
 
+from flightmode.model.cache import RUN_DIR, SERVER
+from flightmode.parts.cache.provision.plan import STEP_DOWN
 from flightmode.pki import write_private
 from tests.hosts.machines import APP, NODES, Founder, founder, missing
 from tests.hosts.test_all_is_lost import STORAGE, backs_up, stored
@@ -88,7 +90,17 @@ def test_the_files_reach_each_machine_that_needs_them_and_a_queue_stays() -> Non
         me.hosts.ssh("ams", "flightmode regain /root/again")
         assert me.hosts.ssh("ams", "cat /root/again/certs/storage.pem") == authority.decode()
 
-        me.does("node", "replace", "ams", "--by", f"osl={me.hosts.machines['osl'].address}")
+        # ams has the cache's primary, and no replica could take its queue.
+        me.hosts.ssh("fra", f"{STEP_DOWN.command} && systemctl stop {SERVER}")
+        replacing = ("node", "replace", "ams", "--by", f"osl={me.hosts.machines['osl'].address}")
+        refused = me.types(*replacing, "--config", str(me.toml))
+        assert refused.status != 0
+        assert "lacks a working replica on fra" in " ".join(refused.out.split())
+        me.hosts.ssh("fra", f"systemctl start {SERVER}")
+        # This makes a restart of fra's server due, which must wait for osl.
+        me.edits("memory_mb = 40", "memory_mb = 48")
+        me.does(*replacing)
+        assert "maxmemory 48mb" in me.hosts.ssh("fra", f"cat {RUN_DIR}/server.conf")
         assert show_file(me, "osl", CA) == "600 postgres"
         assert ask_queue(me, "LLEN celery") == [":100"]
         stored(me, time.time())

@@ -292,6 +292,36 @@ async def test_a_planned_stop_waits_for_a_replica_that_lags(machines: Machines, 
     assert await writers["ams"].lost(0) == set()
 
 
+async def test_a_restart_of_the_primary_is_refused_until_its_replica_has_every_write(
+    machines: Machines, writers: dict[str, Writer]
+) -> None:
+    # These machines have no systemd.  This test stops the server when `systemctl` was called.
+    systemctl, called = machines.home / "systemctl", machines.home / "called"
+    systemctl.write_text(f"#!/bin/sh\ntouch {called}\n")
+    systemctl.chmod(0o700)
+    restart = ("env", f"PATH={machines.home}:/usr/bin", sys.executable, "-m", "flightmode.daemon.cache")
+    restart += ("restart-server", machines.path("ams", names.DIRECTORY))
+
+    await machines.lab.isolate_host("fra")
+    assert await (await machines.spawn("ams", *restart)).wait() == 1
+    assert "primary was not stopped" in (machines.home / "ams.log").read_text()
+    assert not called.exists()
+    await writers["ams"].writes()
+
+    await machines.lab.reconnect_host("fra")
+    await wait_for_replica(machines, "ams")
+    restarting = await machines.spawn("ams", *restart)
+    await until(called.exists, "the restart begins")
+    assert (await machines.client().observe_all()).primary == machines.host["fra"]
+    machines.servers["ams"].terminate()
+    await machines.servers["ams"].wait()
+    await machines.verb("ams", "server")
+    assert await restarting.wait() == 0
+    await machines.is_whole("fra")
+    await writers["ams"].writes()
+    assert await writers["ams"].lost(0) == set()
+
+
 async def test_a_primary_that_is_cut_off_with_its_application_loses_its_clients(
     machines: Machines, writers: dict[str, Writer], capsys: pytest.CaptureFixture[str]
 ) -> None:

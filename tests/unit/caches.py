@@ -8,6 +8,7 @@ from flightmode.model.cache import CacheNode, CacheObservation, CacheServerState
 AMS, FRA, WIT = "10.0.0.1", "10.0.0.2", "10.0.0.3"
 NODES = CacheNode("ams", AMS, True), CacheNode("fra", FRA, True), CacheNode("wit", WIT, False)
 CACHE = CacheTopology(NODES, 6380, 26379)
+THREE_SERVERS = replace(CACHE, nodes=tuple(replace(each, has_server=True) for each in NODES))
 PRIMARY = CacheServerState(AMS)
 REPLICA = CacheServerState(FRA, follows=AMS, is_synced=True, is_promotable=True)
 

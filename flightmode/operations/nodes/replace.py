@@ -140,6 +140,8 @@ class NodeReplacer:
                 await check_standby_extensions(cluster_dir.config, exchange.out, remotes)
         # A lost machine serves no customers.
         async with drain_leaving(cluster_dir, [*heard & {exchange.out}], self._access, self._report):
+            for part in load_all_hooks(RolloutHooks):
+                await part.hand_over_node(cluster_dir, exchange.out, self._access, self._report)
             if status.writes == exchange.out:
                 await self._switch_over(cluster_dir, exchange.out)
             write_record(replace_record_path(self._path, exchange.out), text)
@@ -369,6 +371,7 @@ class NodeReplacer:
             plans = await plan_all_hosts(cluster_dir.config, [host], remotes, None)
             for words in list_cautions(plans):
                 self._report(Caution(words))
+            plans = [replace(each, steps=tuple(s for s in each.steps if not s.needs_all_nodes)) for each in plans]
             await run_plans(plans, remotes, NOTHING_NEW, self._report)
 
         def well(status: Status) -> bool:

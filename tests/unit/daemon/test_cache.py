@@ -14,7 +14,10 @@ from flightmode.model.cache import SERVER, CacheObservation, CacheServerState, C
 from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.pki import CertificateAuthority
 from flightmode.store import codec
-from tests.unit.caches import AMS, CACHE, FRA, PRIMARY, REPLICA, WHOLE, seen
+from tests.unit.caches import AMS, CACHE, FRA, PRIMARY, REPLICA, THREE_SERVERS, WHOLE, WIT, seen
+
+PAUSE = "CLIENT PAUSE 30000 WRITE"
+SWAPPED = seen(CacheServerState(FRA), replace(REPLICA, host=AMS, follows=FRA), names=(FRA,) * 3, candidates=(AMS,))
 
 
 @dataclass
@@ -25,8 +28,9 @@ class Node:
     answers: list[CacheObservation] = field(default_factory=list)
     sent: list[tuple[str, str]] = field(default_factory=list)
     offsets: list[int | None] = field(default_factory=list)
-    """The replica's next answers.  After them, it has the primary's offset of 10."""
+    """The replica's next answers.  After them, it has the primary's offset: 10, and 11 once it is paused."""
     programs: Mock = field(default_factory=Mock)
+    systemctl: Mock = field(default_factory=lambda: AsyncMock(return_value=Mock(wait=AsyncMock(return_value=0))))
 
     def run(self, verb: str, me: str, *answers: CacheObservation) -> cache.LocalCacheNode:
         passwords = tuple((each, "x") for each in ("node", "sentinel", "watcher"))
@@ -37,7 +41,7 @@ class Node:
         return local
 
     async def read_offset(self, host: str, *, follows: str) -> int | None:
-        return self.offsets.pop(0) if follows and self.offsets else 10
+        return self.offsets.pop(0) if follows and self.offsets else 10 + ((AMS, PAUSE) in self.sent)
 
     def next(self) -> CacheObservation:
         return self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
@@ -63,7 +67,16 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
     monkeypatch.setattr(cache, "_POLL_S", 0)
     monkeypatch.setattr(os, "execv", made.programs.execv)
     monkeypatch.setattr(subprocess, "run", made.programs.run)
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", made.systemctl)
     return made
+
+
+@pytest.fixture
+def hasty(node: Node, monkeypatch: pytest.MonkeyPatch) -> Node:
+    """A node that gives up after one look."""
+    for limit in ("_CATCHES_UP_S", "_DRAINS_S", "_HANDS_OVER_S", "_REJOINS_S", "_COPIES_S"):
+        monkeypatch.setattr(cache, limit, -1)
+    return node
 
 
 def test_an_empty_server_waits_and_then_starts_as_a_replica_without_priority(node: Node) -> None:
@@ -108,41 +121,88 @@ def test_only_a_primary_with_a_replica_hands_over_and_it_pauses_writes_first(nod
     node.run("hand-over", AMS, seen(PRIMARY))
     assert node.sent == []
     node.run("hand-over", AMS, WHOLE, WHOLE, WHOLE, seen(names=(FRA,) * 3))
-    assert [text for _, text in node.sent] == [
-        "CLIENT PAUSE 30000 WRITE",
-        "SENTINEL FAILOVER cache",
-    ]
+    assert [text for _, text in node.sent] == [PAUSE, "SENTINEL FAILOVER cache"]
     assert len(node.answers) == 1
 
 
 def test_a_primary_waits_for_its_replica_before_and_during_the_pause(node: Node) -> None:
-    node.offsets = [None, 9, 10, 9, None, 10]
+    node.offsets = [None, 9, 10, 10, None, 11]
     node.run("hand-over", AMS, WHOLE, seen(names=(FRA,) * 3))
     assert (node.offsets, node.sent[-1][1]) == ([], "SENTINEL FAILOVER cache")
 
 
-@pytest.mark.parametrize("verb", ["hand-over", "restart-server"])
 @pytest.mark.parametrize("offset", [9, None])
+@pytest.mark.parametrize(
+    ("verb", "before_pause", "sent"),
+    [
+        ("hand-over", [], []),
+        ("hand-over", [10], [PAUSE]),
+        ("restart-server", [], ["CLIENT UNPAUSE"]),
+        ("restart-server", [10], [PAUSE, "CLIENT UNPAUSE"]),
+    ],
+)
 def test_a_replica_that_stays_behind_does_not_take_over(
-    node: Node, monkeypatch: pytest.MonkeyPatch, verb: str, offset: int | None
+    hasty: Node, verb: str, before_pause: list[int], sent: list[str], offset: int | None
 ) -> None:
-    monkeypatch.setattr(asyncio, "create_subprocess_exec", AsyncMock(side_effect=AssertionError))
-    for limit in ("_CATCHES_UP_S", "_DRAINS_S"):
-        monkeypatch.setattr(cache, limit, -1)
-    node.offsets = [offset] * 2
-    with pytest.raises(OSError, match=r"lose .*writes"):
-        node.run(verb, AMS, WHOLE)
-    assert not [text for _, text in node.sent if "FAILOVER" in text]
+    hasty.offsets = [*before_pause, *[offset] * 9]
+    with pytest.raises(OSError, match=f"{FRA} lags, so a stop may lose writes"):
+        hasty.run(verb, AMS, WHOLE)
+    assert [text for _, text in hasty.sent] == sent
+    hasty.systemctl.assert_not_called()
+
+
+def test_each_of_two_replicas_must_catch_up(hasty: Node) -> None:
+    both = replace(seen(PRIMARY, REPLICA, replace(REPLICA, host=WIT), candidates=(FRA, WIT)), cache=THREE_SERVERS)
+    hasty.offsets = [10, 10, 11, *[10] * 9]
+    with pytest.raises(OSError, match=f"replica on {WIT} lags"):
+        hasty.run("hand-over", AMS, both)
+    assert hasty.sent == [(AMS, PAUSE)]
+
+
+def test_a_stop_asks_for_no_failover_that_could_pick_a_stale_third_server(node: Node) -> None:
+    node.run("hand-over", AMS, replace(WHOLE, cache=THREE_SERVERS))
+    assert node.sent == [(AMS, PAUSE)]
+
+
+@pytest.mark.parametrize(
+    ("answer", "lacks", "sent"),
+    [
+        (seen(PRIMARY, candidates=()), "a working replica on fra", []),
+        (seen(PRIMARY, replace(REPLICA, is_synced=False), candidates=()), "a working replica on fra", []),
+        (WHOLE, "a new primary", [PAUSE, "SENTINEL FAILOVER cache"]),
+    ],
+    ids=["out of reach", "stale", "no failover"],
+)
+@pytest.mark.parametrize("verb", ["restart-server", "step-down"])
+def test_a_primary_that_cannot_hand_over_is_not_restarted(
+    hasty: Node, verb: str, answer: CacheObservation, lacks: str, sent: list[str]
+) -> None:
+    with pytest.raises(OSError, match=f"lacks {lacks}. The cache's primary was not stopped"):
+        hasty.run(verb, AMS, answer)
+    assert [text for _, text in hasty.sent] == sent
+    hasty.systemctl.assert_not_called()
+
+
+def test_a_restart_waits_for_a_missing_replica_and_hands_over(node: Node) -> None:
+    node.run("restart-server", AMS, seen(PRIMARY), seen(PRIMARY), WHOLE, SWAPPED)
+    assert [text for _, text in node.sent] == [PAUSE, "SENTINEL FAILOVER cache"]
+    node.systemctl.assert_called_once()
+
+
+def test_only_a_primary_steps_down(node: Node) -> None:
+    node.run("step-down", FRA, WHOLE)
+    node.systemctl.assert_not_called()
+    node.run("step-down", AMS, WHOLE, SWAPPED)
+    assert [text for _, text in node.sent] == [PAUSE, "SENTINEL FAILOVER cache"]
+    node.systemctl.assert_called_once_with("systemctl", "restart", SERVER)
 
 
 def test_a_restart_waits_for_what_worked_before(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    systemctl = AsyncMock(return_value=Mock(wait=AsyncMock(return_value=0)))
-    monkeypatch.setattr(asyncio, "create_subprocess_exec", systemctl)
     monkeypatch.setattr(cache, "_BACK_S", -1)
     node.run("restart-replica", AMS, WHOLE)
-    systemctl.assert_not_called()
-    node.run("restart-server", AMS, seen(PRIMARY))
-    systemctl.assert_called_once_with("systemctl", "restart", SERVER)
+    node.systemctl.assert_not_called()
+    node.run("restart-server", FRA, seen(PRIMARY))
+    node.systemctl.assert_called_once_with("systemctl", "restart", SERVER)
     with pytest.raises(TimeoutError, match=f"lacks the server on {FRA}"):
         node.run("restart-replica", FRA, WHOLE, seen(PRIMARY))
     with pytest.raises(TimeoutError, match="lacks the Sentinel on"):

@@ -26,6 +26,7 @@ from flightmode.parts.cache.provision.credentials import account_password, cache
 from flightmode.pki import write_private
 from flightmode.pki.certificate_checks import is_signed_by_cluster_ca
 from flightmode.provision import service_health_scripts
+from flightmode.provision.apt_upgrade import OutdatedSoftware, plan_os_upgrade
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
@@ -128,6 +129,20 @@ def test_a_new_limit_restarts_the_replica_first_and_each_server_once(tmp_path: P
     assert not is_skipped()
 
 
+def test_an_upgrade_of_debian_hands_over_before_it_stops_the_server() -> None:
+    def list_commands(name: str, *, reboot: bool) -> list[str]:
+        age = OutdatedSoftware((), frozenset({SENTINEL, SERVER}), reboot)
+        return [each.command for each in plan_os_upgrade(parse_config(TEXT + TABLE), want(name), age).steps]
+
+    assert list_commands("ams", reboot=False) == [
+        *map(cache_units.daemon_command, ("restart-sentinel", "restart-server"))
+    ]
+    first, *rest = list_commands("ams", reboot=True)
+    assert cache_units.daemon_command("step-down") in first
+    assert rest == list_commands("wit", reboot=True)
+    assert Path(__file__).parents[3].joinpath(first.partition("site-packages/")[2].split()[0]).is_file()
+
+
 def test_a_sentinel_forgets_a_removed_node_and_flushed_rules_come_back() -> None:
     assert planned("wit", running("wit", peers=("10.0.0.1",))).steps == ()
     (step,) = planned("wit", running("wit", peers=("10.0.0.1", "10.0.0.7"))).steps
@@ -155,6 +170,8 @@ def test_what_a_host_lacks_is_refused_before_any_change() -> None:
     assert "Debian 12 has only Redis" in refusal(BARE, valkey)
     assert "Valkey" not in refusal(replace(BARE, version="13"), valkey)
     assert "with valkey" in refusal(running("ams", program="valkey"))
+    assert "server_port = 7000" in refusal(running("ams", server_port=7000))
+    assert not refusal(running("ams", server_port=6380))
     assert "at most 255" in refusal(running("ams", memory_mb=1535))
     assert "knows no [cache]" in refusal(running("ams", release_predates=True))
     assert "cache.server_port" in refusal(running("ams", holders=(PortHolder(6380, "", "nc"),)))
@@ -174,6 +191,7 @@ def test_the_facts_are_read_from_the_host_s_files(tmp_path: Path) -> None:
     said = subprocess.run(["sh", "-c", tools + text], capture_output=True, text=True, check=True)
     found = (parse_facts(f"{said.stdout}end") or BARE).cache
     assert (found.program, found.peers, found.units) == ("redis", ("10.0.0.7",), (SENTINEL,))
+    assert found.server_port == 6380
     assert all((found.is_installed, found.lacks_rules, found.memory_mb))
 
 

@@ -21,6 +21,8 @@ HOOKS = HostHooks(
     plan_removal=plan.plan_removal,
     plan_before_start=plan.plan_firewall,
     plan_after_start=plan.plan_restarts,
+    restart_commands=plan.RESTART_COMMANDS,
+    plan_before_reboot=plan.plan_step_down,
     check_services=plan.check_services,
     plan_uninstall={UninstallStage.AFTER_STOP: plan.plan_rules_removal},
 )

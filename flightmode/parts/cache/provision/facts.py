@@ -25,6 +25,7 @@ nft list table {TABLE} >/dev/null 2>&1 || echo "cache open"
 awk '$1 == "MemTotal:" {{ print "cache memory", int($2 / 1024) }}' /proc/meminfo
 sed -n 's|.*/usr/bin/\\([a-z]*\\)-server.*|cache program \\1\\n|p' \
 {DIRECTORY}/{cache.SETTINGS} 2>/dev/null
+sed -n 's|.*"server_port": *\\([0-9]*\\).*|cache port \\1\\n|p' {DIRECTORY}/{cache.SETTINGS} 2>/dev/null
 awk '$2 ~ /^known-/ {{ print "cache peer", $4 }}' {STATE_DIR}/{cache.SENTINEL_CONF} 2>/dev/null
 {_render_last_reload(cache.SERVER, cache.RUN_DIR)}
 {_render_last_reload(cache.PROXY, cache.PROXY_RUN_DIR)}
@@ -50,6 +51,7 @@ def parse_cache_facts(answer: str) -> CacheFacts:
         is_installed="installed" in found,
         units=tuple(found.get("unit", ())),
         program=next(iter(found.get("program", ())), ""),
+        server_port=next(map(int, found.get("port", ())), None),
         peers=tuple(found.get("peer", ())),
         lacks_rules="open" in found,
         release_predates="predates" in found,

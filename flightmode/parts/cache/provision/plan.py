@@ -9,6 +9,7 @@ from flightmode.config import Config
 from flightmode.config.derived_values import cache_of
 from flightmode.model import cache as names
 from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER
+from flightmode.model.host_process_releases import CURRENT
 from flightmode.parts.cache.provision.conf import NO_EVICTION
 from flightmode.parts.cache.provision.units import LOAD_RULES, RELOAD_PROXY, RELOAD_SERVER, RULES, TABLE, daemon_command
 from flightmode.provision.desired_state import UNITS, DesiredHost
@@ -20,6 +21,17 @@ RULES_GONE: Final = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete tab
 RENEW_PROXY: Final = ProvisionStep(
     f"reload or restart {PROXY}", f"{RELOAD_PROXY} || systemctl restart {PROXY}", in_turn=True
 )
+_CAN_STEP_DOWN: Final = f"ls {CURRENT}/lib/python3*/site-packages/flightmode/parts/cache/rules/planned_stop.py"
+STEP_DOWN: Final = ProvisionStep(
+    "hand over the cache's primary, if it is here",
+    f"""if ! systemctl is-active --quiet {SERVER}; then :
+elif {_CAN_STEP_DOWN} >/dev/null 2>&1; then {daemon_command("step-down")}
+else echo "this node's release is too old for that, so the cache may lose writes"
+fi""",
+    tells=True,
+)
+"""An older release is not refused: a cluster with a broken node can't upgrade first."""
+RESTART_COMMANDS: Final = {SENTINEL: daemon_command("restart-sentinel"), SERVER: daemon_command("restart-server")}
 _SHARE: Final = 6
 """A sixth of the memory.  With its fork and its buffers, the server then takes under a half."""
 _KEYS: Final = {PROXY: "port", SERVER: "server_port", SENTINEL: "sentinel_port"}
@@ -37,6 +49,11 @@ def list_host_obstacles(config: Config, wanted: DesiredHost, facts: HostFacts, r
         yield (
             f"runs the cache with {found.program}, whose data {table.server} may not read. To "
             "begin with an empty cache, remove [cache], run `flightmode provision`, and add it back"
+        )
+    if SENTINEL in wanted.units and found.server_port not in (None, table.server_port):
+        yield (
+            f"runs the cache with server_port = {found.server_port}. Its servers would lose each other during a "
+            "change. Set that port again, or remove [cache], run `flightmode provision`, and add it back"
         )
     most_mb = (found.memory_mb or 0) // _SHARE
     if SERVER in wanted.units and 0 < most_mb < (table.memory_mb or 0):
@@ -98,7 +115,7 @@ def plan_restarts(config: Config, wanted: DesiredHost, facts: HostFacts, due: Co
         return []
     knows_strangers = not {*facts.cache.peers} <= {each.host for each in cache.nodes}
     if SENTINEL in due or (knows_strangers and facts.is_unit_active(SENTINEL)):
-        steps.append(ProvisionStep(f"restart {SENTINEL}", daemon_command("restart-sentinel"), in_turn=True))
+        steps.append(ProvisionStep(f"restart {SENTINEL}", RESTART_COMMANDS[SENTINEL], in_turn=True))
     if SERVER in due:
         # Hosts take turns in the order of the database, whose primary may be the cache's replica.
         # So a single replica restarts before the turns, and skips its own.
@@ -108,11 +125,16 @@ def plan_restarts(config: Config, wanted: DesiredHost, facts: HostFacts, due: Co
         started = f"{RUN_DIR}/{names.STARTED}"
         files = " ".join(each.path for each in wanted.files if SERVER in each.restarts)
         is_new = f'[ -e {started} ] && [ -z "$(find {files} -newer {started})" ]'
-        command = f"{is_new} || {RELOAD_SERVER} || {daemon_command('restart-server')}"
-        steps.append(ProvisionStep(f"reload or restart {SERVER}", command, in_turn=True))
+        command = f"{is_new} || {RELOAD_SERVER} || {RESTART_COMMANDS[SERVER]}"
+        steps.append(ProvisionStep(f"reload or restart {SERVER}", command, in_turn=True, needs_all_nodes=True))
     if PROXY in due:
         steps.append(RENEW_PROXY)
     return steps
+
+
+def plan_step_down(wanted: DesiredHost) -> list[ProvisionStep]:
+    """Hand over before a reboot.  The unit's own stop could not refuse it."""
+    return [STEP_DOWN] if SERVER in wanted.units else []
 
 
 def plan_removal(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:

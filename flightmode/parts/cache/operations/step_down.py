@@ -1,0 +1,27 @@
+"""Moves the cache's primary away from a node that is about to leave the cluster."""
+
+from flightmode.config.derived_values import cache_of
+from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.operations.nodes.reinstall import load_desired_host
+from flightmode.operations.rollout.machine_access_interface import ClusterAccess
+from flightmode.parts.cache.provision.plan import STEP_DOWN
+from flightmode.provision.apply import run_plans
+from flightmode.provision.release.wheels import NOTHING_NEW
+from flightmode.provision.step import HostPlan
+
+
+async def step_down_node(cluster_dir: ClusterDir, name: str, access: ClusterAccess, report: Report) -> None:
+    """Hand over while the other nodes' firewalls still admit this one.  Raises StepFailed.
+
+    A machine without SSH must remain replaceable, so it only gets a caution.
+    """
+    cache = cache_of(cluster_dir.config)
+    if cache is None or name not in (each.name for each in cache.servers):
+        return
+    try:
+        async with access.connect_to_hosts(cluster_dir, [load_desired_host(cluster_dir, name)]) as remotes:
+            await run_plans([HostPlan(name, (), (STEP_DOWN,))], remotes, NOTHING_NEW, report)
+    except (HostUnreachable, HostRefused, HostKeyChanged):
+        report(Caution(f"SSH does not reach {name}. If the cache's primary still runs there, it may lose writes."))
