@@ -12,8 +12,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from flightmode.config import parse_config
-from flightmode.daemon.cache import LocalCacheNode
 from flightmode.model import cache
+from flightmode.parts.cache.local_node import LocalCacheNode
 from flightmode.parts.cache.provision.credentials import account_password, read_cache_credentials
 from flightmode.pki import CertificateAuthority
 from flightmode.provision.desired_state import HostBundle

@@ -16,11 +16,11 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
 from flightmode.config import parse_config
-from flightmode.daemon.cache import LocalCacheNode
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.model import cache as names
 from flightmode.model.cache import CacheObservation
 from flightmode.operations.credentials.new_authority import forget_old_authorities
+from flightmode.parts.cache.local_node import LocalCacheNode
 from flightmode.parts.cache.provision.credentials import (
     account_password,
     cache_url,

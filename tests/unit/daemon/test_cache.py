@@ -11,6 +11,7 @@ import pytest
 
 from flightmode.daemon import cache
 from flightmode.model.cache import SERVER, CacheObservation, CacheServerState, CacheSettings
+from flightmode.parts.cache import hand_over, local_node
 from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.pki import CertificateAuthority
 from flightmode.store import codec
@@ -64,7 +65,8 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
         AsyncMock(side_effect=lambda at: made.next().find_server(at)),
     )
     monkeypatch.setattr(CacheAdminClient, "read_offset", made.read_offset)
-    monkeypatch.setattr(cache, "_POLL_S", 0)
+    for module in (cache, hand_over, local_node):
+        monkeypatch.setattr(module, "POLL_S", 0)
     monkeypatch.setattr(os, "execv", made.programs.execv)
     monkeypatch.setattr(subprocess, "run", made.programs.run)
     monkeypatch.setattr(asyncio, "create_subprocess_exec", made.systemctl)
@@ -75,7 +77,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
 def hasty(node: Node, monkeypatch: pytest.MonkeyPatch) -> Node:
     """A node that gives up after one look."""
     for limit in ("_CATCHES_UP_S", "_DRAINS_S", "_HANDS_OVER_S", "_REJOINS_S", "_COPIES_S"):
-        monkeypatch.setattr(cache, limit, -1)
+        monkeypatch.setattr(hand_over, limit, -1)
     return node
 
 
