@@ -93,6 +93,7 @@ class NodeReplacer:
 
     def __init__(self, path: Path, *, wait_s: float, report: Report, access: ClusterAccess = NETWORK) -> None:
         self._path, self._wait_s, self._report, self._access = path, wait_s, report, access
+        self._handed_over = set[str]()
 
     @property
     def cluster_dir(self) -> ClusterDir:
@@ -140,8 +141,7 @@ class NodeReplacer:
                 await check_standby_extensions(cluster_dir.config, exchange.out, remotes)
         # A lost machine serves no customers.
         async with drain_leaving(cluster_dir, [*heard & {exchange.out}], self._access, self._report):
-            for part in load_all_hooks(RolloutHooks):
-                await part.hand_over_node(cluster_dir, exchange.out, self._access, self._report)
+            await self._hand_over_parts(cluster_dir, exchange.out)
             if status.writes == exchange.out:
                 await self._switch_over(cluster_dir, exchange.out)
             write_record(replace_record_path(self._path, exchange.out), text)
@@ -247,6 +247,8 @@ class NodeReplacer:
     async def _finish_replacement(self, cluster_dir: ClusterDir, gone: list[str]) -> None:
         old = self._config_with_outgoing(cluster_dir, gone)
         self._check_certificates(cluster_dir)
+        for name in gone:
+            await self._hand_over_parts(old, name)
         await self._switch_over_if_outgoing(old, gone)
         newcomers, known = await self._update_etcd_members(cluster_dir, old)
         lost = nodes_without_member(known, cluster_dir.config)
@@ -324,6 +326,13 @@ class NodeReplacer:
             text = f"the cluster is not healthy: {status.route}{told}"
             raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(self._path)}")
         return status
+
+    async def _hand_over_parts(self, old: ClusterDir, name: str) -> None:
+        """Do it once in each run, because a part may return to that node during an interruption."""
+        if name not in self._handed_over:
+            for part in load_all_hooks(RolloutHooks):
+                await part.hand_over_node(old, name, self._access, self._report)
+            self._handed_over.add(name)
 
     async def _switch_over(self, cluster_dir: ClusterDir, primary: str) -> None:
         """Switch over to another node.  Raises RequestRefused, RequestUnfinished."""

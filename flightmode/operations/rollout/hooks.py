@@ -51,7 +51,7 @@ class RolloutHooks:
     drain_leaving: Callable[[ClusterDir, Sequence[str], "ClusterAccess", Report], Drain] = lambda *_: nullcontext()
     """Keep customers away from machines that leave the cluster."""
     hand_over_node: Callable[[ClusterDir, str, "ClusterAccess", Report], Awaitable[object]] = _do_nothing
-    """Move the part's data off a node before its replacement begins.  The node may be lost."""
+    """Move the part's data off a node that is being replaced.  The node may be lost."""
     end_drain: Callable[[ClusterDir, str, str, float, Report], Awaitable[object]] = _do_nothing
     """Let customers return, if the machine is still there.  The number is the time to wait."""
     update_services: Callable[[Rollout], Awaitable[int]] = _do_nothing

@@ -237,8 +237,10 @@ class Machine:
             return RemoteCommandResult(0, f"{looked}clock {time.time()}\nend\n", "")
         if command.startswith("mv ") and "secrets/" in command:
             self.world.note(f"{name} has new passwords")
-        if name in self.world.broken and "does not stop" in command:
+        if name in self.world.broken and ("does not stop" in command or "step-down" in command):
             return RemoteCommandResult(1, "", "Read-only file system")
+        if "step-down" in command:
+            self.world.note(f"the cache leaves {name}")
         if "does not stop" in command:
             self.world.note(f"{name} is taken off")
             self.world.alive.discard(name)

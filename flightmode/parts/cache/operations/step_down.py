@@ -1,7 +1,7 @@
 """Moves the cache's primary away from a node that is about to leave the cluster."""
 
 from flightmode.config.derived_values import cache_of
-from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable
+from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, StepFailed
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.nodes.reinstall import load_desired_host
@@ -23,5 +23,8 @@ async def step_down_node(cluster_dir: ClusterDir, name: str, access: ClusterAcce
     try:
         async with access.connect_to_hosts(cluster_dir, [load_desired_host(cluster_dir, name)]) as remotes:
             await run_plans([HostPlan(name, (), (STEP_DOWN,))], remotes, NOTHING_NEW, report)
+    except StepFailed as failure:
+        text = f"{failure.message}. If {name} is broken, power it off first. The cache may then lose writes"
+        raise StepFailed(text, hint="flightmode explain FM781") from None
     except (HostUnreachable, HostRefused, HostKeyChanged):
         report(Caution(f"SSH does not reach {name}. If the cache's primary still runs there, it may lose writes."))

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from flightmode.config.schema import NodeSettings
-from flightmode.errors import CertificateInvalid, HostUnfit, HostUnreachable, RequestRefused, RequestWrong
+from flightmode.errors import CertificateInvalid, HostUnfit, HostUnreachable, RequestRefused, RequestWrong, StepFailed
 from flightmode.model.member import NodeKind
 from flightmode.model.status import Status, StatusFinding
 from flightmode.operations.checks import cluster_health
@@ -69,6 +69,27 @@ async def test_an_exchange_goes_its_way(toml: Path) -> None:
     ]
     assert [*load_cluster_dir(toml).config.nodes] == ["par", "fra", "wit"]
     require_nothing_pending(load_cluster_dir(toml))
+
+
+async def test_the_cache_leaves_first_and_again_after_an_interruption(toml: Path) -> None:
+    replace_file_text(toml, f"{read_config_text(toml)}\n[cache]\nmemory_mb = 32\n")
+    world = World()
+    world.cut_at(FOLLOW)
+    with pytest.raises(Cut):
+        await exchanging(toml, world).replace_node(by("10.0.0.4"))
+    await exchanging(toml, world).finish_pending()
+    assert world.told[:4] == ["the cache leaves ams", "fra leads", FOLLOW, "the cache leaves ams"]
+
+
+async def test_a_node_whose_cache_cannot_leave_is_replaced_only_once_it_is_off(toml: Path) -> None:
+    replace_file_text(toml, before := f"{read_config_text(toml)}\n[cache]\nmemory_mb = 32\n")
+    world = World(writes="fra", alive={"fra", "wit"}, broken={"ams"})
+    with pytest.raises(StepFailed, match="If ams is broken, power it off"):
+        await exchanging(toml, world).replace_node(by("10.0.0.4"))
+    assert (world.told, read_config_text(toml)) == ([], before)
+    world.away.add("ams")
+    await exchanging(toml, world).replace_node(by("10.0.0.4"))
+    assert world.told[-1] == "provision par fra wit"
 
 
 async def test_the_primary_stays_if_its_standby_lacks_an_extension(toml: Path) -> None:
