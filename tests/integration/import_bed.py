@@ -1,6 +1,5 @@
 """A source on which we are no superuser, for the tests and the bench of `flightmode import`."""
 
-import asyncio
 import os
 import sys
 from collections.abc import AsyncIterator, Iterator
@@ -100,12 +99,9 @@ async def over_ssh(path: Path) -> AsyncIterator[None]:
         return line.replace(PYTHON, reads_all + sys.executable).replace(ETC, str(home))
 
     hosts = [each.host for each in load_cluster_dir(path).config.nodes.values()]
-    children = list[asyncio.subprocess.Process]()
-    async with ssh_server(home / "key", rewritten, hosts, children) as port:
+    async with ssh_server(home / "key", rewritten, hosts) as port:
         toml = tomlkit.parse(read_config_text(path))
         toml["provision"] = {"ssh_port": port, "ssh_key": str(home / "key")}
         toml["databases"] = {"shop": {}}
         write_private(path, tomlkit.dumps(toml))
         yield
-        # A worker ends only after it has sent its result.
-        await asyncio.gather(*(each.wait() for each in children))

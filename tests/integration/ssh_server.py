@@ -10,6 +10,9 @@ from pathlib import Path
 import asyncssh
 from ports import free_port
 
+from flightmode.process import _kill_process_group
+from tests.wait import until
+
 
 class _Open(asyncssh.SSHServer):
     def begin_auth(self, username: str) -> bool:
@@ -18,15 +21,13 @@ class _Open(asyncssh.SSHServer):
 
 @asynccontextmanager
 async def ssh_server(
-    key: Path,
-    rewritten: Callable[[str], str],
-    hosts: Sequence[str] = ("127.0.0.1",),
-    children: list[asyncio.subprocess.Process] | None = None,
+    key: Path, rewritten: Callable[[str], str], hosts: Sequence[str] = ("127.0.0.1",)
 ) -> AsyncIterator[int]:
     """Yield the port.  The new file `key` is the host's key, and will do for a client too.
 
-    `children` collects the commands' processes.
+    The block ends only when asyncio has seen each command end.  A loop that closes earlier leaks the process.
     """
+    children = list[asyncio.subprocess.Process]()
 
     async def serve(session: asyncssh.SSHServerProcess[bytes]) -> None:
         argv = ["sh", "-c", rewritten(session.command or "")]
@@ -36,8 +37,7 @@ async def ssh_server(
             feed, reads = os.openpty()
             shown, writes, argv = os.dup(feed), os.dup(reads), ["--ctty", *argv]
         child = await asyncio.create_subprocess_exec("setsid", *argv, stdin=reads, stdout=writes, stderr=writes)
-        if children is not None:
-            children.append(child)
+        children.append(child)
         os.close(reads)
         os.close(writes)
         feeding = asyncio.create_task(_feed(session, feed, child.pid))
@@ -58,7 +58,11 @@ async def ssh_server(
         process_factory=serve,
         encoding=None,
     ) as server:
-        yield server.get_port()
+        try:
+            yield server.get_port()
+            await until(lambda: all(each.returncode is not None for each in children), "the commands have ended")
+        finally:
+            await asyncio.gather(*map(_kill_process_group, children))
 
 
 async def _feed(session: asyncssh.SSHServerProcess[bytes], descriptor: int, pid: int) -> None:
