@@ -394,6 +394,8 @@ class Committed:
     on_standby: bool
     completes_standby: bool
     """The witness's log leads to this commit, from the end of a standby on this timeline if there is one."""
+    is_unneeded: bool = False
+    """It was written before the witness's log began, and no standby had a slot then."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,6 +41,8 @@ class SimWitness:
         self.logs: dict[int, WitnessLog] = {}
         self.rows: set[int] = set()
         """Every row that it has ever flushed, also before it was replaced."""
+        self.unneeded_rows: set[int | None] = set()
+        """The rows before a log that began while no standby had a slot.  It could complete nobody with them."""
         self.troubles: list[str] = []
         """hung | down | full | slow | loses files; one may be there twice."""
         self.slow_s = 0.0
@@ -102,6 +104,8 @@ class SimWalSender:
         if log is None or not begin <= log.end <= data.wal.flushed_end:
             earlier = data.wal.records[: data.wal.index(begin)]
             log = witness.logs[order.term] = WitnessLog(begin, begin, data.system, data.history, earlier)
+            if all(slot.lost for slot in data.slots.values()):
+                witness.unneeded_rows.update(record.row for record in earlier)
         self.link = WitnessLink(witness, server, order.term, log)
         server.senders[WITNESS] = self.link.walsender
         self.link.walsender.pump()
@@ -126,6 +130,7 @@ class SimWalSender:
             on_witness=row in self.witness.rows,
             on_standby=max(ends, default=0) >= end,
             completes_standby=log is not None and log.begin <= max(ends, default=end) and end <= log.end,
+            is_unneeded=row in self.witness.unneeded_rows,
         )
         world.history.add(commit)
 

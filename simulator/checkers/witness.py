@@ -16,9 +16,13 @@ def sync_mode_ignores_witness(history: History, policy: Policy) -> Iterator[Viol
 
 
 def awaited_witness_has_commits(history: History, policy: Policy) -> Iterator[Violation]:
-    """S13: only a standby that counted a moment ago may have confirmed a commit in its place."""
+    """S13: only a standby that counted a moment ago may have confirmed a commit in its place.
+
+    A slow session may acknowledge a row that is older than the witness's log.  The log must reach
+    back to it only if a standby could continue from there (docs/guarantees.md).
+    """
     for commit in history.of(Committed):
-        if commit.witness_named and not (commit.on_witness or commit.on_standby):
+        if commit.witness_named and not (commit.on_witness or commit.on_standby or commit.is_unneeded):
             yield Violation(commit.at_s, "S13", f"the witness is waited for, and lacks row {commit.row}")
             return
 

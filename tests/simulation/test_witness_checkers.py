@@ -28,6 +28,8 @@ SOUND = Committed(
         (SOUND, []),
         (replace(SOUND, is_sync=True), ["S2"]),
         (replace(SOUND, on_witness=False), ["S13"]),
+        (replace(SOUND, on_witness=False, is_unneeded=True), []),
+        (replace(SOUND, completes_standby=False, is_unneeded=True), ["S13"]),
         (replace(SOUND, has_waited=False), ["S13"]),
         (replace(SOUND, completes_standby=False), ["S13"]),
         (replace(SOUND, completes_standby=False, at_s=11.0), []),
