@@ -23,6 +23,7 @@ from flightmode.parts.app.provision.environment import (
 from flightmode.parts.cache.provision import facts as cache_facts
 from flightmode.parts.cache.provision import units as cache_units
 from flightmode.parts.cache.provision.credentials import account_password, cache_tls_dir
+from flightmode.parts.cache.provision.plan import build_step_down
 from flightmode.pki import write_private
 from flightmode.pki.certificate_checks import is_signed_by_cluster_ca
 from flightmode.provision import service_health_scripts
@@ -36,6 +37,7 @@ from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import BARE, BUNDLE, NOW_S, RELEASE, TEXT, done
 
+CHECKOUT = Path(__file__).parents[3]
 TABLE = "\n[cache]\nmemory_mb = 256\n"
 ACCOUNTS = ("default", "node", "sentinel", "watcher")
 OWN = replace(BUNDLE, cache={"tls/peer.pem": b"pem", **dict.fromkeys(ACCOUNTS, b"word")})
@@ -129,18 +131,47 @@ def test_a_new_limit_restarts_the_replica_first_and_each_server_once(tmp_path: P
     assert not is_skipped()
 
 
-def test_an_upgrade_of_debian_hands_over_before_it_stops_the_server() -> None:
-    def list_commands(name: str, *, reboot: bool) -> list[str]:
-        age = OutdatedSoftware((), frozenset({SENTINEL, SERVER}), reboot)
-        return [each.command for each in plan_os_upgrade(parse_config(TEXT + TABLE), want(name), age).steps]
+def list_upgrade_commands(name: str, *, reboot: bool) -> list[str]:
+    age = OutdatedSoftware((), frozenset({SENTINEL, SERVER}), reboot)
+    return [each.command for each in plan_os_upgrade(parse_config(TEXT + TABLE), want(name), age).steps]
 
-    assert list_commands("ams", reboot=False) == [
-        *map(cache_units.daemon_command, ("restart-sentinel", "restart-server"))
-    ]
-    first, *rest = list_commands("ams", reboot=True)
-    assert cache_units.daemon_command("step-down") in first
-    assert rest == list_commands("wit", reboot=True)
-    assert Path(__file__).parents[3].joinpath(first.partition("site-packages/")[2].split()[0]).is_file()
+
+def run_on_node(command: str, release: Path, systemctl: str = "echo active") -> tuple[int, str]:
+    """Run a step in a real shell.  A verb of the cache's daemon only prints its name."""
+    for verb in ("step-down", "restart-server", "restart-sentinel"):
+        command = command.replace(cache_units.daemon_command(verb), f"echo {verb}")
+    script = f"systemctl() {{ {systemctl}; }}\n{command.replace(f'{CURRENT}/lib/python3*/site-packages', str(release))}"
+    ran = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False)
+    return ran.returncode, (ran.stdout + ran.stderr).strip()
+
+
+@pytest.mark.parametrize(
+    ("systemctl", "outcome"),
+    [
+        *((f"echo {state}", (0, "step-down")) for state in ("active", "activating", "reloading", "")),
+        *((f"echo {state}", (0, "")) for state in ("inactive", "failed")),
+        ("echo no bus >&2; false", (1, "no bus")),
+    ],
+)
+def test_only_a_server_that_is_seen_stopped_reboots_without_a_hand_over(
+    systemctl: str, outcome: tuple[int, str]
+) -> None:
+    first, *rest = list_upgrade_commands("ams", reboot=True)
+    assert run_on_node(first, CHECKOUT, systemctl) == outcome
+    assert rest == list_upgrade_commands("wit", reboot=True)
+
+
+def test_an_upgrade_of_debian_restarts_the_cache_through_its_daemon() -> None:
+    ran = [run_on_node(each, CHECKOUT) for each in list_upgrade_commands("ams", reboot=False)]
+    assert ran == [(0, "restart-sentinel"), (0, "restart-server")]
+
+
+def test_an_older_release_stops_an_upgrade_of_debian_but_no_replacement(tmp_path: Path) -> None:
+    for command in (list_upgrade_commands("ams", reboot=True)[0], list_upgrade_commands("ams", reboot=False)[1]):
+        status, said = run_on_node(command, tmp_path)
+        assert (status, said.endswith("Run `flightmode upgrade` first")) == (1, True)
+    status, said = run_on_node(build_step_down(allows_old_release=True).command, tmp_path)
+    assert (status, said.endswith("may lose writes")) == (0, True)
 
 
 def test_a_sentinel_forgets_a_removed_node_and_flushed_rules_come_back() -> None:

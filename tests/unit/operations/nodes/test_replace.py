@@ -92,6 +92,14 @@ async def test_a_node_whose_cache_cannot_leave_is_replaced_only_once_it_is_off(t
     assert world.told[-1] == "provision par fra wit"
 
 
+async def test_a_connection_that_breaks_while_the_cache_leaves_ends_the_replacement(toml: Path) -> None:
+    replace_file_text(toml, before := f"{read_config_text(toml)}\n[cache]\nmemory_mb = 32\n")
+    world = World(when=Mock(side_effect=HostUnreachable("the connection broke")))
+    with pytest.raises(StepFailed, match="the connection broke"):
+        await exchanging(toml, world).replace_node(by("10.0.0.4"))
+    assert (world.told, read_config_text(toml)) == (["the cache leaves ams"], before)
+
+
 async def test_the_primary_stays_if_its_standby_lacks_an_extension(toml: Path) -> None:
     world, before = World(lacks_library={"fra"}), read_config_text(toml)
     with pytest.raises(RequestRefused, match=r"queries would fail on fra: no vector\.so"):
