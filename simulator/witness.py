@@ -30,6 +30,8 @@ class WitnessLog:
     history: TimelineHistory
     records: list[Record]
     """All up to `end`.  Those before `begin` stand for the backups."""
+    unneeded_until: int = 0
+    """Where it first began, if no standby had a slot then.  Earlier rows count as archived, or restore nothing."""
 
 
 class SimWitness:
@@ -41,8 +43,6 @@ class SimWitness:
         self.logs: dict[int, WitnessLog] = {}
         self.rows: set[int] = set()
         """Every row that it has ever flushed, also before it was replaced."""
-        self.unneeded_rows: set[int | None] = set()
-        """The rows before a log that began while no standby had a slot.  It could complete nobody with them."""
         self.troubles: list[str] = []
         """hung | down | full | slow | loses files; one may be there twice."""
         self.slow_s = 0.0
@@ -105,7 +105,7 @@ class SimWalSender:
             earlier = data.wal.records[: data.wal.index(begin)]
             log = witness.logs[order.term] = WitnessLog(begin, begin, data.system, data.history, earlier)
             if all(slot.lost for slot in data.slots.values()):
-                witness.unneeded_rows.update(record.row for record in earlier)
+                log.unneeded_until = begin
         self.link = WitnessLink(witness, server, order.term, log)
         server.senders[WITNESS] = self.link.walsender
         self.link.walsender.pump()
@@ -130,7 +130,7 @@ class SimWalSender:
             on_witness=row in self.witness.rows,
             on_standby=max(ends, default=0) >= end,
             completes_standby=log is not None and log.begin <= max(ends, default=end) and end <= log.end,
-            is_unneeded=row in self.witness.unneeded_rows,
+            is_unneeded=log is not None and end <= log.unneeded_until,
         )
         world.history.add(commit)
 

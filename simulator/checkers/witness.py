@@ -19,7 +19,7 @@ def awaited_witness_has_commits(history: History, policy: Policy) -> Iterator[Vi
     """S13: only a standby that counted a moment ago may have confirmed a commit in its place.
 
     A slow session may acknowledge a row that is older than the witness's log.  The log must reach
-    back to it only if a standby could continue from there (docs/guarantees.md).
+    back to it only for a standby's slot, because this model's backups never lag.
     """
     for commit in history.of(Committed):
         if commit.witness_named and not (commit.on_witness or commit.on_standby or commit.is_unneeded):
