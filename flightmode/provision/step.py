@@ -37,7 +37,7 @@ class ProvisionStep:
     meets: bool = False
     """Whether it ends only when enough other hosts have got as far, as etcd needs a quorum."""
     needs_all_nodes: bool = False
-    """Whether it may fail while a node is missing.  `node replace` takes it after the new node has started."""
+    """Whether it may hand data over to other nodes.  `node replace` takes it after the new node has started."""
     last: bool = False
     """Whether it begins only when nothing else is left to do on any host."""
     reboots: bool = False

@@ -9,7 +9,7 @@ import pytest
 import trustme
 
 from flightmode.model.cache import RUN_DIR, SERVER
-from flightmode.parts.cache.provision.plan import build_step_down
+from flightmode.parts.cache.provision.plan import STEP_DOWN
 from flightmode.pki import write_private
 from tests.hosts.machines import APP, NODES, Founder, founder, missing
 from tests.hosts.test_all_is_lost import STORAGE, backs_up, stored
@@ -91,7 +91,7 @@ def test_the_files_reach_each_machine_that_needs_them_and_a_queue_stays() -> Non
         assert me.hosts.ssh("ams", "cat /root/again/certs/storage.pem") == authority.decode()
 
         # ams has the cache's primary, and no replica could take its queue.
-        me.hosts.ssh("fra", f"{build_step_down().command} && systemctl stop {SERVER}")
+        me.hosts.ssh("fra", f"{STEP_DOWN.command} && systemctl stop {SERVER}")
         replacing = ("node", "replace", "ams", "--by", f"osl={me.hosts.machines['osl'].address}")
         refused = me.types(*replacing, "--config", str(me.toml))
         assert refused.status != 0

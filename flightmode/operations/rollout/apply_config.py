@@ -12,7 +12,7 @@ from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.rollout.create_databases import DatabaseCreator
-from flightmode.operations.rollout.hooks import raise_if_unfinished
+from flightmode.operations.rollout.hooks import check_restart, raise_if_unfinished
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.postgres.sql.login import PINNED
 from flightmode.provision.apply import plan_all_hosts
@@ -54,7 +54,11 @@ async def apply_settings(cluster_dir: ClusterDir, *, wait_s: float, report: Repo
     """
     rolling = config_only_rollout(cluster_dir, wait_s=wait_s, report=report, with_app=True)
     # Have every node's PostgreSQL check the settings before the first node gets them.
-    await rolling.plan_machines(rolling.order_machines(await rolling.find_healthy_primary()))
+    for plan in await rolling.plan_machines(rolling.order_machines(await rolling.find_healthy_primary())):
+        if any(step.needs_all_nodes for step in plan.steps):
+            host = rolling.desired_host(plan.name)
+            async with connect_to_hosts(cluster_dir, [host]) as remotes:
+                await check_restart(host, remotes[host.name])
     databases = DatabaseCreator(cluster_dir, wait_s, report)
     await databases.create_before_rollout()
     steps = await rolling.update_all(primary_last=False)

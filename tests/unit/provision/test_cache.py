@@ -23,12 +23,12 @@ from flightmode.parts.app.provision.environment import (
 from flightmode.parts.cache.provision import facts as cache_facts
 from flightmode.parts.cache.provision import units as cache_units
 from flightmode.parts.cache.provision.credentials import account_password, cache_tls_dir
-from flightmode.parts.cache.provision.plan import build_step_down
+from flightmode.parts.cache.provision.plan import STEP_DOWN, STOPS_SAFELY
 from flightmode.pki import write_private
 from flightmode.pki.certificate_checks import is_signed_by_cluster_ca
 from flightmode.provision import service_health_scripts
 from flightmode.provision.apt_upgrade import OutdatedSoftware, plan_os_upgrade
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired_state import UNITS, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
 from flightmode.provision.host_file_bundle import load_host_bundle
@@ -166,12 +166,17 @@ def test_an_upgrade_of_debian_restarts_the_cache_through_its_daemon() -> None:
     assert ran == [(0, "restart-sentinel"), (0, "restart-server")]
 
 
-def test_an_older_release_stops_an_upgrade_of_debian_but_no_replacement(tmp_path: Path) -> None:
-    for command in (list_upgrade_commands("ams", reboot=True)[0], list_upgrade_commands("ams", reboot=False)[1]):
-        status, said = run_on_node(command, tmp_path)
-        assert (status, said.endswith("Run `flightmode upgrade` first")) == (1, True)
-    status, said = run_on_node(build_step_down(allows_old_release=True).command, tmp_path)
+def test_an_older_release_only_warns_in_a_replacement(tmp_path: Path) -> None:
+    status, said = run_on_node(STEP_DOWN.command, tmp_path)
     assert (status, said.endswith("may lose writes")) == (0, True)
+
+
+def test_a_restart_is_safe_with_this_release_or_before_there_is_a_server(tmp_path: Path) -> None:
+    command = STOPS_SAFELY.replace(UNITS, str(tmp_path))
+    assert run_on_node(command, tmp_path)[0] == 0
+    (tmp_path / SERVER).touch()
+    assert run_on_node(command, tmp_path)[0] != 0
+    assert run_on_node(command, CHECKOUT)[0] == 0
 
 
 def test_a_sentinel_forgets_a_removed_node_and_flushed_rules_come_back() -> None:

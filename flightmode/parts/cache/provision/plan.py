@@ -21,17 +21,19 @@ RULES_GONE: Final = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete tab
 RENEW_PROXY: Final = ProvisionStep(
     f"reload or restart {PROXY}", f"{RELOAD_PROXY} || systemctl restart {PROXY}", in_turn=True
 )
-_CAN_STEP_DOWN: Final = (
-    f"ls {CURRENT}/lib/python3*/site-packages/flightmode/parts/cache/rules/planned_stop.py >/dev/null 2>&1"
+_CAN_STEP_DOWN: Final = f"ls {CURRENT}/lib/python3*/site-packages/flightmode/parts/cache/rules/planned_stop.py"
+STEP_DOWN: Final = ProvisionStep(
+    "hand over the cache's primary, if it is here",
+    f"""state=$(systemctl show --value -p ActiveState {SERVER}) || exit
+if [ "$state" = inactive ] || [ "$state" = failed ]; then :
+elif {_CAN_STEP_DOWN} >/dev/null 2>&1; then {daemon_command("step-down")}
+else echo "this node's release is too old for that, so the cache may lose writes"
+fi""",
+    tells=True,
 )
-_REFUSE_OLD_RELEASE: Final = (
-    "{ echo 'this release may lose writes when it stops the cache. Run `flightmode upgrade` first' >&2; exit 1; }"
-)
-RESTART_COMMANDS: Final = {
-    SENTINEL: daemon_command("restart-sentinel"),
-    SERVER: f"{_CAN_STEP_DOWN} || {_REFUSE_OLD_RELEASE}; {daemon_command('restart-server')}",
-}
-"""For an upgrade of Debian.  Its cluster is healthy, and so can upgrade Flightmode first."""
+"""An older release is not refused here: a cluster with a broken node can't upgrade first."""
+STOPS_SAFELY: Final = f"[ ! -e {UNITS}/{SERVER} ] || {_CAN_STEP_DOWN}"
+RESTART_COMMANDS: Final = {SENTINEL: daemon_command("restart-sentinel"), SERVER: daemon_command("restart-server")}
 _SHARE: Final = 6
 """A sixth of the memory.  With its fork and its buffers, the server then takes under a half."""
 _KEYS: Final = {PROXY: "port", SERVER: "server_port", SENTINEL: "sentinel_port"}
@@ -125,27 +127,16 @@ def plan_restarts(config: Config, wanted: DesiredHost, facts: HostFacts, due: Co
         started = f"{RUN_DIR}/{names.STARTED}"
         files = " ".join(each.path for each in wanted.files if SERVER in each.restarts)
         is_new = f'[ -e {started} ] && [ -z "$(find {files} -newer {started})" ]'
-        command = f"{is_new} || {RELOAD_SERVER} || {daemon_command('restart-server')}"
+        command = f"{is_new} || {RELOAD_SERVER} || {RESTART_COMMANDS[SERVER]}"
         steps.append(ProvisionStep(f"reload or restart {SERVER}", command, in_turn=True, needs_all_nodes=True))
     if PROXY in due:
         steps.append(RENEW_PROXY)
     return steps
 
 
-def build_step_down(*, allows_old_release: bool = False) -> ProvisionStep:
-    """Return the step that hands over.  Only a unit that is seen stopped or absent skips it."""
-    warn = 'echo "this release is too old for that, so the cache may lose writes"'
-    command = f"""state=$(systemctl show --value -p ActiveState {SERVER}) || exit
-if [ "$state" = inactive ] || [ "$state" = failed ]; then :
-elif {_CAN_STEP_DOWN}; then {daemon_command("step-down")}
-else {warn if allows_old_release else _REFUSE_OLD_RELEASE}
-fi"""
-    return ProvisionStep("hand over the cache's primary, if it is here", command, tells=True)
-
-
 def plan_step_down(wanted: DesiredHost) -> list[ProvisionStep]:
     """Hand over before a reboot.  The unit's own stop could not refuse it."""
-    return [build_step_down()] if SERVER in wanted.units else []
+    return [STEP_DOWN] if SERVER in wanted.units else []
 
 
 def plan_removal(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:

@@ -77,7 +77,7 @@ async def test_config_apply_creates_them_once(
     told: list[str], monkeypatch: pytest.MonkeyPatch, primary: str | None
 ) -> None:
     rolling = SimpleNamespace(
-        plan_machines=noting([], ""),
+        plan_machines=noting([], "", []),
         find_healthy_primary=noting([], ""),
         order_machines=lambda _: [],
         update_all=noting(told, "machines"),
