@@ -10,7 +10,7 @@ setup.py runs this file by itself, so it may import only the standard library.
 import time
 from pathlib import Path
 
-NEXT = "0.2.0"
+NEXT = "0.3.0"
 """The release that this source leads to.  The commit with the tag `v` + NEXT is that release."""
 
 STAMP = "version.txt"
