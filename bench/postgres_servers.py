@@ -6,6 +6,7 @@ They only serve to measure what runs in front of them, so they neither flush nor
 import atexit
 import os
 import pwd
+import shlex
 import shutil
 import signal
 import subprocess
@@ -21,6 +22,8 @@ from psycopg.conninfo import make_conninfo
 from scratch import scratch_dir
 
 from flightmode.demo.lab.kill_processes import remove_dir_and_shm
+from flightmode.postgres.proxy_library.build import SOURCES
+from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 HOST = "127.0.0.1"
@@ -92,8 +95,25 @@ def _template(bin_dir: Path) -> Path:
     return base / "data"
 
 
+@cache
+def _programs_with_library(bin_dir: Path, flags: tuple[str, ...]) -> Path:
+    return bin_dir_with_library(bin_dir, flags) if any(SOURCES.glob("*.c")) else bin_dir
+
+
+def _server_environment(flags: Sequence[str]) -> dict[str, str]:
+    """AddressSanitizer must be in a process from its start.  PostgreSQL frees nothing at its exit."""
+    if not any(flag.startswith("-fsanitize=") and "address" in flag for flag in flags):
+        return dict(os.environ)
+    runtime = subprocess.check_output(["gcc", "-print-file-name=libasan.so"], text=True).strip()
+    return {"ASAN_OPTIONS": "detect_leaks=0:abort_on_error=1", **os.environ, "LD_PRELOAD": runtime}
+
+
 class Server:
-    """One PostgreSQL, in `base`/`name`."""
+    """One PostgreSQL, in `base`/`name`.
+
+    It has the proxy's library, built from this checkout, unless `library` is false at its start.
+    The compiler also gets `library_flags`, and those in the variable FLIGHTMODE_LIBRARY_FLAGS.
+    """
 
     def __init__(
         self,
@@ -103,7 +123,11 @@ class Server:
         settings: str = "",
         method: str = "trust",
         bin_dir: Path = BIN,
+        library: bool = True,
+        library_flags: Sequence[str] = (),
     ) -> None:
+        self.library = library
+        self._flags = (*shlex.split(os.environ.get("FLIGHTMODE_LIBRARY_FLAGS", "")), *library_flags)
         self._bin_dir = bin_dir
         self.name = name
         self.port = free_port()
@@ -141,9 +165,11 @@ class Server:
 
     def start(self) -> None:
         """Start it and wait until it answers."""
+        bin_dir = _programs_with_library(self._bin_dir, self._flags) if self.library else self._bin_dir
         with self.log.open("ab") as log:
             self._process = subprocess.Popen(
-                [self._bin_dir / "postgres", "-D", self.data, "-c", f"port={self.port}"],
+                [bin_dir / "postgres", "-D", self.data, "-c", f"port={self.port}"],
+                env=_server_environment(self._flags),
                 stdout=log,
                 stderr=log,
                 user=server_user(),

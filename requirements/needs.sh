@@ -69,8 +69,14 @@ missing_servers() {
     command -v knotd >/dev/null || echo knot
     command -v pebble >/dev/null || echo pebble
     command -v rclone >/dev/null || echo rclone
+    missing_compiler
     missing_cache
     missing_shellcheck
+}
+
+missing_compiler() {
+    command -v gcc >/dev/null || echo gcc
+    [ -e /usr/include/stdlib.h ] || echo libc6-dev
 }
 
 missing_shellcheck() { command -v shellcheck >/dev/null || echo shellcheck; }
@@ -100,7 +106,7 @@ missing_hosts() {
 }
 
 missing_cargo() {
-    command -v cc >/dev/null || printf '%s\n' gcc libc6-dev
+    missing_compiler
     cargo_works || printf '%s\n' cargo-web rustc-web
 }
 
@@ -249,7 +255,7 @@ need_extended() {
     need_promtool
     step "unpack Debian 13's pgBackRest" "can apt-get reach a mirror?" \
         as_root env -C "$ROOT" "$VENV/bin/python" -m hosts.pgbackrest
-    need_conda postgresql=16 postgresql=17 postgresql=18 seaweedfs=4.18 ntfy=2.21.0
+    need_conda postgresql=14 postgresql=16 postgresql=17 postgresql=18 seaweedfs=4.18 ntfy=2.21.0
     need_conda python=3.12 python=3.14
 }
 
