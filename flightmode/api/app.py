@@ -37,6 +37,7 @@ from flightmode.errors import (
     NotAllowed,
     RecordUnavailable,
     RequestOpen,
+    RequestRefused,
     RequestUnknown,
     RequestWrong,
     StoreUnknown,
@@ -47,6 +48,7 @@ _STATUS: dict[type[FlightmodeError], int] = {
     NotAllowed: 403,
     RequestWrong: 400,
     RequestOpen: 409,
+    RequestRefused: 409,
     DrainRefused: 409,
     DrillRefused: 409,
     RequestUnknown: 404,
@@ -113,7 +115,7 @@ def list_all_routes(
         *api.first_aid.list_routes(),
         *processes.list_routes(),
         *PasswordRoutes(secrets_dir).list_routes(),
-        *ClusterRequestRoutes(agent, store, cluster, access.owner, upgrades).list_routes(),
+        *ClusterRequestRoutes(agent, store, cluster, access.owner, upgrades, api.inbox).list_routes(),
     ]
     for part in api.parts:
         at = [endpoint.path for endpoint, _ in routes].index(part.listed_before)

@@ -153,8 +153,13 @@ class Proxy(Section):
         default="strict",
         description="What the proxy does for a transaction whose server is lost. `outcome`: it "
         "finds out whether the transaction has committed. `strict`: it also runs the transaction "
-        "again, unless it is a block that has written. `full`: it also replays those, and relies "
-        "on each `LOCK` passing through a proxy. A user's setting overrides the database's.",
+        "again, unless it is a block that has written. `full` means the same as `strict`. "
+        "A user's setting overrides the database's.",
+    )
+    server_library: bool = Field(
+        default=True,
+        description="Whether the proxy loads Flightmode's library into its sessions in PostgreSQL. Turn it off only "
+        "if it crashes. Without it, a failover can leave commits in doubt, and `status` shows FM676.",
     )
     pool_size: int = Field(default=20, ge=1, le=10_000, description="Server connections for each database and user.")
     min_pool_size: int = Field(

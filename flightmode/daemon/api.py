@@ -195,6 +195,7 @@ def expected_reporters(config: "Config", provisioned_s: float | None = None) -> 
             if site and is_covered_by_certificate(normalize_domain(host), site.domains)
         ),
         uses_origins=needs_replication_origins(config),
+        uses_server_library=config.proxy.server_library,
         app_machines=() if provisioned_s is None else app_machines(config),
         workers=tuple(config.app.workers),
         run_once=config.app.run_once,

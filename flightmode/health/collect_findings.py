@@ -15,6 +15,7 @@ from flightmode.health import (
     node_checks,
     replication_origins_check,
     secret_checks,
+    server_library_checks,
     standby_checks,
     witness_wal_checks,
 )
@@ -55,6 +56,7 @@ _CHECKS: Final[tuple[HealthCheck | CheckStage, ...]] = (
     node_checks.check_clock_skew,
     latency_checks.check_node_latency,
     node_checks.check_pending_restarts,
+    server_library_checks.check_server_library,
     replication_origins_check.check_replication_origins,
     external_service_checks.check_services_reachable,
     secret_checks.check_proxy_user,

@@ -40,6 +40,7 @@ class ExpectedReporters:
     """Those of the parts that it uses."""
     shared_proxy: str = ""
     """Which proxies have the agent's rights, and what to change.  Empty if none has."""
+    uses_server_library: bool = True
 
 
 class EntryEvidence(Protocol):

@@ -316,10 +316,17 @@ class ProxyCutOff(Shortfall):
 
 
 class OriginsMissing(Shortfall):
-    """Replay is on, but the proxies lack the replication origins with which they mark commits."""
+    """A proxy of an older release lacks the replication origins with which it marks commits."""
 
     code = "FM674"
     hint = "flightmode explain FM674"
+
+
+class ServerLibraryMissing(Shortfall):
+    """Proxies work without their library in PostgreSQL: it is missing, crashes, or is turned off."""
+
+    code = "FM676"
+    hint = "flightmode explain FM676"
 
 
 # --------------------------------------------------------------------- the secrets

@@ -1,4 +1,4 @@
-"""The finding about the replication origins, without which proxies can't mark commits."""
+"""The finding about the replication origins, without which proxies of an older release can't mark commits."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -12,11 +12,12 @@ GRACE_S: Final = 60.0
 
 
 def check_replication_origins(facts: HealthFacts) -> Iterator[Finding]:
-    """Judge the steward's report, unless replay is off.  Without a primary, nobody can look."""
+    """Judge the steward's report while an older proxy runs with replay.  Without a primary, nobody can look."""
     evidence, report = facts.evidence, facts.evidence.origins
-    if not evidence.expected.uses_origins or facts.writes is None:
+    has_older = any(each.server_library is None and not each.leaving for _, each in evidence.fresh_proxy_reports())
+    if not has_older or not evidence.expected.uses_origins or facts.writes is None:
         return
-    unknown = "it is unknown whether the proxies have their replication origins"
+    unknown = "it is unknown whether older proxies have their replication origins"
     if report is None:
         if evidence.listened_s > GRACE_S:
             yield lacks.Unseen.build_finding(f"{unknown}: no steward has reported on them")
@@ -24,5 +25,5 @@ def check_replication_origins(facts: HealthFacts) -> Iterator[Finding]:
         if report.failure:
             yield lacks.Unseen.build_finding(f"{unknown}: {report.failure}")
         else:
-            text = "proxies lack replication origins, so a failover can leave commits in doubt"
+            text = "older proxies lack replication origins, so a failover can leave commits in doubt"
             yield lacks.OriginsMissing.build_finding(f"{text}: {'; '.join(report.obstacles)}")

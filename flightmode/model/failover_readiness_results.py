@@ -40,6 +40,8 @@ class NodeReadiness:
     """Some extensions that have a newer version in a database than this machine's files."""
     outdated_indexes: str = ""
     """Some names of the indexes that are older than a fix which asks for their rebuild."""
+    has_server_library: bool | None = None
+    """Whether the file of the proxies' library is there.  None: a witness, or an older release."""
 
 
 @frozen

@@ -122,6 +122,25 @@ class IdleProbeResult:
 
 
 @frozen
+class LibraryLoadFailure:
+    """A node that accepts a proxy's login only without the server library."""
+
+    node: str
+    why: str
+
+
+@frozen
+class ServerLibraryUse:
+    """Where and why a proxy works without its library in PostgreSQL."""
+
+    is_off: bool = False
+    """Whether its settings turn the library off."""
+    crashed_on: tuple[str, ...] = ()
+    """The nodes whose crashes make it leave the library out everywhere."""
+    failures: tuple[LibraryLoadFailure, ...] = ()
+
+
+@frozen
 class ProxyTraffic:
     """A proxy's report about the last minute."""
 
@@ -141,3 +160,5 @@ class ProxyTraffic:
     """For the nodes' records.  None: an older release."""
     app: AppReport | None = None
     """The machine's release and workers.  None: an older Flightmode, or no application."""
+    server_library: ServerLibraryUse | None = None
+    """None: an older release, which marks its commits with replication origins."""

@@ -1,4 +1,4 @@
-"""The replication origins with which proxies mark commits, and the rule for creating them.  Pure.
+"""The replication origins with which older proxies mark commits, and the rule for creating them.  Pure.
 
 A server needs one place in shared memory for each origin that its WAL mentions.  Without it, the
 server dies in recovery.  So origins are only created once every known reader of the WAL has room.

@@ -160,6 +160,7 @@ class HostFacts:
     """The host's list of revoked serial numbers."""
     predates_replay: bool = False
     """Whether the installed release refuses the key `proxy.replay`."""
+    predates_server_library: bool = False
     predates_tune: bool = False
     """Whether the installed release refuses the key `postgres.tune`."""
     predates_access: bool = False
@@ -310,6 +311,7 @@ _EXTENSIONS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/extension
 _TUNING = f"{CURRENT}/lib/python3*/site-packages/flightmode/model/postgres_tuning.py"
 _UNKNOWN_KEYS = f"""\
 [ ! -e {CURRENT} ] || grep -qs ReplayMode {_PROXY_KEYS} || echo unreplayed
+[ ! -e {CURRENT} ] || grep -qs server_library {_PROXY_KEYS} || echo no_library_key
 [ ! -e {CURRENT} ] || ls {_EXTENSIONS} >/dev/null 2>&1 || echo unextended
 [ ! -e {CURRENT} ] || ls {_TUNING} >/dev/null 2>&1 || echo untuned
 [ ! -e {CURRENT} ] || ls {_API_KEYS} >/dev/null 2>&1 || echo unguarded
@@ -440,6 +442,7 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
         password_change="".join(found.get("password", [])),
         revoked=_decode_base64(one("revoked", "")),
         predates_replay="unreplayed" in found,
+        predates_server_library="no_library_key" in found,
         predates_tune="untuned" in found,
         predates_access="unguarded" in found,
         predates_node_group="ungrouped" in found,

@@ -23,6 +23,13 @@ def _list_newer_settings(config: Config) -> list[str]:
     return [*keys, "wildcard in entry.domains"] if has_wildcard else keys
 
 
+def _list_unknown_proxy_keys(config: Config, facts: HostFacts) -> list[str]:
+    keys = ["proxy.replay"] if config.proxy.has_replay_key() and facts.predates_replay else []
+    if "server_library" in config.proxy.model_fields_set and facts.predates_server_library:
+        keys.append("proxy.server_library")
+    return keys
+
+
 def list_unknown_settings(config: Config, facts: HostFacts, release: str) -> tuple[str, ...]:
     """List the settings that the host's release would refuse, if it keeps that release."""
     unfit: tuple[str, ...] = ()
@@ -30,8 +37,8 @@ def list_unknown_settings(config: Config, facts: HostFacts, release: str) -> tup
         unfit += ("runs a release that knows no [entry]: run `flightmode provision` instead",)
     if config.app.command and facts.app.flightmode_predates and facts.release == release != "":
         unfit += ("runs a release that knows no [app]: run `flightmode provision` instead",)
-    if config.proxy.has_replay_key() and facts.predates_replay and facts.release == release:
-        unfit += ("runs a release that knows no proxy.replay: run `flightmode upgrade` instead",)
+    if (of_proxy := _list_unknown_proxy_keys(config, facts)) and facts.release == release:
+        unfit += (f"runs a release that knows no {', '.join(of_proxy)}: run `flightmode upgrade` instead",)
     names_extensions = "extensions" in config.postgres.model_fields_set
     if names_extensions and facts.predates_extensions and facts.release == release:
         unfit += ("runs a release that knows no postgres.extensions: run `flightmode upgrade`",)

@@ -14,7 +14,12 @@ from flightmode.api.routes.major_upgrade import MajorUpgradeRoutes
 from flightmode.api.routes.record_operator_request import PATIENCE_S, store_request
 from flightmode.api.server.auth import OWNER, OWNER_OR_DEPUTY, CallerKind, caller_of
 from flightmode.api.state.agent_state_interface import AgentStateReader, require_view
-from flightmode.errors import NotAllowed, RequestWrong
+from flightmode.api.state.health_findings import collect_health_facts
+from flightmode.api.state.traffic_report_inbox import ReportInbox
+from flightmode.decide.client_routing import compute_route
+from flightmode.errors import NotAllowed, RequestRefused, RequestWrong
+from flightmode.health.finding_codes import ServerLibraryMissing
+from flightmode.health.server_library_checks import explain_switchover_refusal
 from flightmode.model.cluster_state import ClusterRequest, RequestKind
 from flightmode.store.audit_log import AuditLog, read_audit_log
 from flightmode.store.port import Store
@@ -26,8 +31,14 @@ def _build_post_endpoint(
     return POST(path, path[1:], summary, REQUEST_ANSWERS, bodies.Accepted, body, admits=admits)
 
 
-_SWITCH_OVER: Final = _build_post_endpoint(
-    "/switchover", "Make another node the leader, without data loss.", bodies.Switchover, OWNER_OR_DEPUTY
+_SWITCH_OVER: Final = POST(
+    "/switchover",
+    "switchover",
+    "Make another node the leader, without data loss.",
+    REQUEST_ANSWERS | {409: "Another switchover is still open, or the target lacks the server library."},
+    bodies.Accepted,
+    bodies.Switchover,
+    admits=OWNER_OR_DEPUTY,
 )
 _FAIL_OVER: Final = _build_post_endpoint(
     "/failover", "Promote a node even if it may lack commits.", bodies.Failover, OWNER
@@ -50,6 +61,7 @@ class ClusterRequestRoutes:
     cluster: str
     owner: str
     upgrades: MajorUpgradeRoutes
+    inbox: ReportInbox
 
     def list_routes(self) -> list[Route]:
         return [
@@ -68,6 +80,11 @@ class ClusterRequestRoutes:
         body = await bodies.parse_body(request, bodies.Switchover)
         if body.to is not None:
             self._check_database_node(body.to)
+        # The leader's agent can't judge this: only the API has the proxies' reports.
+        view = require_view(self.agent)
+        facts = collect_health_facts(view, compute_route(view), self.inbox.current_evidence())
+        if refusal := explain_switchover_refusal(facts, body.to):
+            raise RequestRefused(refusal, hint=ServerLibraryMissing.hint)
         return await self._submit_request(RequestKind.SWITCHOVER, body.to, caller, within_s=body.within_s)
 
     async def fail_over(self, request: Request) -> Response:

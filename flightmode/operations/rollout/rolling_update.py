@@ -20,6 +20,7 @@ from flightmode.errors import (
     StepFailed,
     shell_quote,
 )
+from flightmode.health.finding_codes import ServerLibraryMissing
 from flightmode.hooks import load_all_hooks
 from flightmode.model.status import Status
 from flightmode.operations.checks.cluster_health import (
@@ -37,6 +38,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, end_drains, finish_rollout
+from flightmode.polling import Poll
 from flightmode.provision.apply import prepare_release_for_plans, run_plans
 from flightmode.provision.desired_state import WAL_UNITS, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
@@ -51,6 +53,8 @@ from flightmode.remote.ssh import REFUSED_AGAIN_S
 SWITCHOVER_WITHIN_S = 60.0
 _POLL_S = 0.2
 _ASK_WITHIN_S = 10.0
+_LIBRARY_S = 35.0
+"""Nodes and proxies notice a repaired server library within this time."""
 BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 
 Planner = Callable[[list[DesiredHost], Mapping[str, RemoteHost]], Awaitable[list[HostPlan]]]
@@ -217,6 +221,7 @@ class RollingUpdate:
         hosts = [self.desired_host(name) for name in primary_and_standbys(await self.fetch_status(), primary)]
         async with connect_to_hosts(self._cluster_dir, hosts) as remotes:
             await check_standby_extensions(self._cluster_dir.config, primary, remotes)
+        await self._wait_for_standby_library(primary)
         async with operator_client(self._cluster_dir, self._cluster_dir.find_operator_cert(None, None)) as cluster:
 
             def led_by_another(status: Status) -> bool:
@@ -228,6 +233,13 @@ class RollingUpdate:
         if (await self.fetch_status()).writes == primary:
             raise RequestRefused(f"{primary} is the primary again", hint="flightmode why")
         await self.wait_until_stable()
+
+    async def _wait_for_standby_library(self, primary: str) -> None:
+        """Wait a while for a standby whose server library may just have been built.  The API judges the result."""
+        async for _ in Poll(_LIBRARY_S, _POLL_S):
+            findings = (await self.fetch_status()).findings or ()
+            if all(each.node in (None, primary) for each in findings if each.code == ServerLibraryMissing.code):
+                return
 
     async def submit_node_request(self, path: str, name: str) -> None:
         """Send a request for one node, and wait until the cluster is healthy again."""

@@ -12,7 +12,8 @@ from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
 from flightmode.errors import PostgresError
-from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.health.customer_evidence import CustomerEvidence, Heard
+from flightmode.model.proxy_traffic import ProxyTraffic, ServerLibraryUse
 from flightmode.model.replication_origins import ORIGINS_DUTY, OriginCapacity, OriginsReport
 from flightmode.postgres.replication_origins import OriginInventory
 from flightmode.steward.create_replication_origins import OriginsDuty
@@ -27,10 +28,13 @@ STUCK = OriginsReport(WALL_S - 61, ("fra runs with track_commit_timestamp = off"
 BLIND = OriginsReport(WALL_S - 61, failure="no answer")
 
 
-def found(report: OriginsReport | None, listened_s: float = 61, mode: str = "full") -> list[str]:
+def found(
+    report: OriginsReport | None, listened_s: float = 61, mode: str = "full", library: ServerLibraryUse | None = None
+) -> list[str]:
     config, about = parse_config(GOOD), view("wit")
     config = config.model_copy(update={"proxy": config.proxy.model_copy(update={"replay": mode})})
-    evidence = CustomerEvidence(expected_reporters(config), listened_s, origins=report)
+    proxies = (Heard("web", 1, ProxyTraffic(server_library=library)),)
+    evidence = CustomerEvidence(expected_reporters(config), listened_s, proxies, origins=report)
     findings = findings_at(about, about.now_s, evidence)
     return [f"{each.code} {each.what}" for each in findings if "origins" in each.what]
 
@@ -43,12 +47,12 @@ def found(report: OriginsReport | None, listened_s: float = 61, mode: str = "ful
         (None, "FM680", "no steward has reported on them"),
     ],
 )
-def test_missing_and_unknown_origins_are_findings_unless_replay_is_off(
+def test_missing_and_unknown_origins_are_findings_while_an_older_proxy_replays(
     report: OriginsReport | None, code: str, end: str
 ) -> None:
     (told,) = found(report)
     assert (told[:5], told[-len(end) :]) == (code, end)
-    assert found(report, mode="off") == []
+    assert found(report, mode="off") == found(report, library=ServerLibraryUse()) == []
 
 
 def test_ready_origins_and_a_short_wait_are_no_finding() -> None:

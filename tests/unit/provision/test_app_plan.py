@@ -104,6 +104,12 @@ def test_an_older_flightmode_gets_no_strict_replay() -> None:
     assert planned(PLAIN, old).unfit == planned(named.replace("strict", "full"), old).unfit == ()
 
 
+def test_an_older_flightmode_gets_no_key_for_the_server_library() -> None:
+    old = replace(has(PLAIN), predates_server_library=True)
+    assert "knows no proxy.server_library" in planned(f"{PLAIN}\n[proxy]\nserver_library = false\n", old).unfit[0]
+    assert planned(PLAIN, old).unfit == ()
+
+
 def test_an_older_flightmode_gets_no_replay_key() -> None:
     old = replace(has(PLAIN), predates_replay=True)
     named = f'{PLAIN}\n[proxy.users.bob]\nreplay = "full"\n'
