@@ -249,6 +249,11 @@ need_image() {
 
 # ------------------------------------------------------------------ the longer tiers
 
+need_new_pgbouncer() {
+    step "unpack Debian 13's PgBouncer" "can apt-get reach a mirror?" \
+        as_root env -C "$ROOT" "$VENV/bin/python" -m hosts.pgbouncer
+}
+
 need_extended() {
     need servers peers browser curl router wrk uwsgi npm
     need_node_driver
