@@ -13,6 +13,7 @@ from postgres_servers import HOST
 from tests.wait import WAIT_S
 
 READY = b"Z\0\0\0\x05"
+CANCEL = (16).to_bytes(4) + (80877102).to_bytes(4)
 
 
 def nothing(_answer: bytes) -> bytes:
@@ -56,6 +57,11 @@ class Link:
         self._listener = socket.create_server((HOST, 0))
         self.port: int = self._listener.getsockname()[1]
         self.losses: list[Loss] = []
+        self.sent = bytearray()
+        """All that it has forwarded to the server."""
+        self.round_trips = 0
+        self.cancels = 0
+        """The cancel requests that the server has dealt with."""
         self._server_port = port
         self._lock = threading.Lock()
         self._pumps: list[tuple[socket.socket, threading.Thread]] = []
@@ -112,13 +118,20 @@ class Link:
                     self._lingering.append(far.dup())
 
     def _pump(self, near: socket.socket, far: socket.socket) -> None:
+        last, is_cancel = far, False
         while True:
             source = select.select([near, far], [], [])[0][0]
             if not (data := source.recv(1 << 20)):
+                self.cancels += is_cancel
                 return
             if source is near and (loss := self._due(data)):
                 self._suffer(loss, near, far)
                 return
+            if source is near:
+                self.sent += data
+                self.round_trips += last is far
+                is_cancel = data.startswith(CANCEL)
+            last = source
             (near if source is far else far).sendall(data)
 
     def _due(self, request: bytes) -> Loss | None:
@@ -130,6 +143,9 @@ class Link:
             return loss
 
     def _suffer(self, loss: Loss, near: socket.socket, far: socket.socket) -> None:
+        # A long request can come in several packets.
+        while loss.when != "unsent" and not _count_ends(loss.request) and (more := near.recv(1 << 20)):
+            loss.request += more
         if loss.lingers:
             loss.far = far.dup()
             self._lingering.append(loss.far)
@@ -142,10 +158,16 @@ class Link:
 
 def _answer(far: socket.socket, request: bytes) -> bytes:
     """Read until each query and Sync has its `ReadyForQuery`, or the server hangs up."""
-    answer, owed, at = b"", 0, 0
-    while at < len(request):
-        owed += request[at] in b"QS"
-        at += 1 + int.from_bytes(request[at + 1 : at + 5])
+    answer, owed = b"", _count_ends(request)
     while (answer[-6:-1] != READY or answer.count(READY) < owed) and (more := far.recv(1 << 20)):
         answer += more
     return answer
+
+
+def _count_ends(request: bytes) -> int:
+    """Count the complete queries and Syncs."""
+    count = at = 0
+    while at + 5 <= len(request):
+        tag, at = request[at], at + 1 + int.from_bytes(request[at + 1 : at + 5])
+        count += tag in b"QS" and at <= len(request)
+    return count

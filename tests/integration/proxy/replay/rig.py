@@ -23,11 +23,11 @@ from tests.integration.server_dirs import room
 from tests.wait import WAIT_S, until_blocking
 
 ON_15_AND_18 = pytest.mark.parametrize("major", ["15", pytest.param("18", marks=pytest.mark.slow)], scope="module")
-"""Since PostgreSQL 16, a rollback carries the origin too."""
 
 ORDER = "INSERT INTO orders (item, run) VALUES ('tea', nextval('runs'))"
 TEA = b"'tea'"
 """Marks the request with `ORDER`. The proxy's own queries don't contain it."""
+READ_ORDERS = "SELECT count(*) FROM orders"
 COMMITTED = ["COMMIT", "I"]
 INSERTED = ["INSERT 0 1", "I"]
 UNKNOWN = ["08007", "I"]
@@ -53,20 +53,22 @@ CREATE FUNCTION gate() RETURNS int LANGUAGE plpgsql AS
   $$BEGIN WHILE pg_relation_size('closed') > 0 LOOP PERFORM pg_sleep(0.02); END LOOP;
   RETURN 1; END$$;
 """
-"""`gate()` returns only while `closed` is empty. It reads no rows: that forbids a replay."""
+"""`gate()` returns only while `closed` is empty."""
 _CLIENTS = "FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"
 
 
 @contextmanager
-def primary(major: str, wal_level: str = "replica") -> Iterator[Server]:
-    """Start a server with the origins, their functions, and the plain roles `app` and `other`."""
-    need(major)
+def primary(major: str, wal_level: str = "replica", more_settings: str = "", **options: Any) -> Iterator[Server]:
+    """Start a server with the library, the origins, and the plain roles `app` and `other`. `Server` gets `options`."""
+    if "bin_dir" not in options:
+        need(major)
+        options["bin_dir"] = FLAVOURS[major].bin_dir
     settings = (
         f"track_commit_timestamp = on\n{origin_limit_setting(int(major))} = {len(NAMES) + 10}\n"
         f"wal_level = {wal_level}\nmax_prepared_transactions = 2\nshared_buffers = '16MB'\n"
     )
     with room("fm-replay-") as base, ExitStack() as stack:
-        server = Server(base, "ams", settings=settings, bin_dir=FLAVOURS[major].bin_dir)
+        server = Server(base, "ams", settings=settings + more_settings, **options)
         stack.callback(server.kill)
         server.create()
         # Only a login with a password may use dblink.
@@ -148,6 +150,12 @@ class Rig:
 
     def runs(self) -> int:
         return int(self.value("SELECT coalesce(pg_sequence_last_value('runs'), 0)"))
+
+    def losses(self) -> dict[tuple[str, str], int]:
+        """Count the results and reasons of `SHOW REPLAY` for lost servers. `postgres` must be an admin."""
+        with self.connect(user="postgres", dbname="flightmode", prepare_threshold=None) as console:
+            rows = console.execute("SHOW REPLAY").fetchall()
+        return {(result, reason or ""): count for _, _, result, reason, count, *_ in rows if "covered" not in result}
 
     def backends(self, condition: str) -> int:
         return int(self.value(f"SELECT count(*) {_CLIENTS} AND {condition}"))
