@@ -260,7 +260,8 @@ need_extended() {
     need_promtool
     step "unpack Debian 13's pgBackRest" "can apt-get reach a mirror?" \
         as_root env -C "$ROOT" "$VENV/bin/python" -m hosts.pgbackrest
-    need_conda postgresql=14 postgresql=16 postgresql=17 postgresql=18 seaweedfs=4.18 ntfy=2.21.0
+    need_new_pgbouncer
+    need_conda postgresql=14 postgresql=16 postgresql=17 postgresql=18 pgvector=0.8.1 seaweedfs=4.18 ntfy=2.21.0
     need_conda python=3.12 python=3.14
 }
 
