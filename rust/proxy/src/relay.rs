@@ -500,6 +500,10 @@ impl Relay {
         };
         self.at.detach_server();
         self.session.on_checked_in();
+        if !held.is_drained() || !self.session.replies().can_release_server() {
+            // The next client would get what this server still sends.
+            return self.pool.remove_lost(&self.shard, held.id);
+        }
         self.last_server = Some(held.id);
         held.server.last_client = Some(self.id);
         let values = self.session.settings().shared_values();

@@ -174,7 +174,7 @@ impl Relay {
                 self.answer_locally(&message, raw);
             }
             // Record the Flush: the client would wait for those replies at the next server too.
-            FromClient::Flush if self.phase.server().is_some() => {
+            FromClient::Flush if self.phase.server().is_some() && !self.session.replies().is_idle() => {
                 self.track_in_session(&message, raw, Requester::Clients);
                 self.send_to_server(raw);
             }
