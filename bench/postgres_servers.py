@@ -100,12 +100,26 @@ def _programs_with_library(bin_dir: Path, flags: tuple[str, ...]) -> Path:
     return bin_dir_with_library(bin_dir, flags) if any(SOURCES.glob("*.c")) else bin_dir
 
 
+@cache
+def _sanitizer_libraries() -> str:
+    """Return AddressSanitizer, and an empty library that starts it before all others.
+
+    Debian's server hangs at its start if one of its own libraries comes first.
+    """
+    base = scratch_dir("fm-sanitizer-")
+    atexit.register(shutil.rmtree, base)
+    give(base)
+    build = ["gcc", "-shared", "-fPIC", "-fsanitize=address", "-Wl,-z,initfirst", "-x", "c", os.devnull]
+    subprocess.run([*build, "-o", base / "first.so"], check=True)
+    runtime = subprocess.check_output(["gcc", "-print-file-name=libasan.so"], text=True).strip()
+    return f"{runtime} {base}/first.so"
+
+
 def _server_environment(flags: Sequence[str]) -> dict[str, str]:
     """AddressSanitizer must be in a process from its start.  PostgreSQL frees nothing at its exit."""
     if not any(flag.startswith("-fsanitize=") and "address" in flag for flag in flags):
         return dict(os.environ)
-    runtime = subprocess.check_output(["gcc", "-print-file-name=libasan.so"], text=True).strip()
-    return {"ASAN_OPTIONS": "detect_leaks=0:abort_on_error=1", **os.environ, "LD_PRELOAD": runtime}
+    return {"ASAN_OPTIONS": "detect_leaks=0:abort_on_error=1", **os.environ, "LD_PRELOAD": _sanitizer_libraries()}
 
 
 class Server:
