@@ -139,13 +139,11 @@ pub fn on_not_committed(moment: ClientActivity) -> LossVerdict {
     }
 }
 
-/// The verdict when a running server refuses the token of a commit, which then does not run.
-pub fn on_token_refused(_: ClientActivity) -> LossVerdict {
+/// The verdict when `query_s` is over, and a cancel request has not ended the statement.
+pub fn on_overdue(_: ClientActivity) -> LossVerdict {
     LossVerdict::Tell(ProxyError {
-        message: "rolled back: the server refused the proxy's mark on the commit, \
-                  because of a cancel request, a new logical slot or a missing right"
-            .into(),
-        ..rollback_error(TxStatus::Idle)
+        message: "the statement ran longer than query_s, and may still commit: a commit waits for its standby".into(),
+        ..unknown_outcome_error("the statement")
     })
 }
 

@@ -7,8 +7,7 @@
 //! Rules
 //! - The client receives the same notices as without a proxy, but SHOW says `warning`.
 //! - The proxy replaces only a literal value in a SET or `set_config`. It can't change a DO block
-//!   or a function. A cursor covers those (see `replay::warning_cursor`). After a commit without
-//!   that cursor, the proxy confirms it by one of its own (see `relay::epilogue`).
+//!   or a function. With the server's library, no commit succeeds with that warning.
 //! - A default of the role, the database or the server is overridden at the login.
 
 use crate::lexer::{tokenize_with_spans, Span, Token};

@@ -161,11 +161,10 @@ impl PendingReplies {
         self.owed.iter().filter(is_ready).count()
     }
 
-    /// How many messages of the last request the server still answers, without its Sync or query.
-    pub fn pending_step_count(&self) -> usize {
-        let sent = (self.owed.iter().rev().skip(1)).filter(|(_, whose)| *whose != Requester::Local);
-        let steps = sent.take_while(|(step, _)| !step.ends_with_ready());
-        steps.filter(|(step, _)| *step != RequestKind::CopyEnd).count()
+    /// The messages that the server still answers, in order.
+    pub fn list_owed(&self) -> Vec<RequestKind> {
+        let sent = self.owed.iter().filter(|(_, whose)| *whose != Requester::Local);
+        sent.map(|(step, _)| *step).collect()
     }
 
     /// Whether the server may serve another client.

@@ -252,16 +252,6 @@ pub struct Preparation {
     pub close: Option<Rc<str>>,
 }
 
-/// Which of the proxy's own statements a server has (see `replay`).
-#[derive(Clone, Copy, Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
-pub struct OwnStatements {
-    pub has_token: bool,
-    pub has_watch: bool,
-    pub has_cursor: bool,
-    pub has_read_proof: bool,
-}
-
 /// The prepared statements on one server.
 #[derive(Debug)]
 pub struct ServerStatements {
@@ -275,7 +265,6 @@ pub struct ServerStatements {
     most: usize,
     /// How many statements have leaked on the server, because an error skipped their Close.
     left_open: usize,
-    pub own: OwnStatements,
     /// A statement under a client's own name was sent, and its DEALLOCATE has not completed.
     pub has_stand_in: bool,
 }
@@ -291,7 +280,6 @@ impl ServerStatements {
             rounds: 0,
             most: most.max(1),
             left_open: 0,
-            own: OwnStatements::default(),
             has_stand_in: false,
         }
     }
@@ -372,7 +360,6 @@ impl ServerStatements {
         self.known.clear();
         self.by_use.clear();
         self.spare.clear();
-        self.own = OwnStatements::default();
     }
 
     /// Lists the statements with their names on the server.
@@ -384,7 +371,6 @@ impl ServerStatements {
     pub fn retain(&mut self, has: impl Fn(&[u8]) -> bool) {
         self.known.retain(|_, (name, _)| has(name.as_bytes()));
         self.by_use.retain(|_, id| self.known.contains_key(id));
-        self.own = OwnStatements::default();
     }
 
     fn evict_oldest(&mut self) -> Option<Rc<str>> {

@@ -4,43 +4,29 @@
 //! does not notice that another server gives the rest of the answer.
 //!
 //! - [`recording`]: records what a unit has sent and seen
-//! - [`commit`]: puts a token into a commit record, and holds the answer until the commit is over
-//! - [`warning_cursor`]: turns warnings on at the very end of a transaction
-//! - [`read_proof`]: asks whether a read has written
-//! - [`replication_origin`]: takes the replication origin that a token needs, and notes transaction
-//!   IDs
+//! - [`receipt`]: reads the reports of the server's library, and asks it about a commit
+//! - [`commit`]: holds an answer until its commit is over, and completes it after a loss
 //! - [`script`]: reads a recording, and decides whether it may run again
-//! - [`obstacles`]: refuses a unit that relies on a lock or a snapshot which its server took with
-//!   it
-//! - [`changed_rows`]: asks whether others have had the rows of an UPDATE or DELETE since its
-//!   answer
-//! - [`xid_horizon`]: tells the transactions before the gap from those in it
-//! - [`key_locks`]: finds the writes that hold a key
-//! - [`generated_uuids`]: makes a replayed INSERT keep the random UUIDs that the client has seen
+//! - [`steps`]: pairs each request with its answers
+//! - [`obstacles`]: refuses a block that has done more than read
 //! - [`reason`]: why a transaction is not covered
 //!
 //! Rules
 //! - A unit runs again only if it provably has not committed, and never can.
-//! - It goes on only if each answer that the client has seen is the same, byte for byte.
-//! - No number of a sequence and no time is forged. The replay draws its own.
+//! - The client has seen nothing of it but plain reads under READ COMMITTED.
+//! - It goes on only if each of those answers is the same, byte for byte.
 //! - Its commit is sent only after that comparison.
 //! - What is not known to stay inside the transaction is never run again.
 //!
 //! docs/explanation/replay.md has the proof.
 
-pub mod changed_rows;
 pub mod commit;
-pub mod generated_uuids;
-pub mod key_locks;
 pub mod obstacles;
-mod partial_output;
-pub mod read_proof;
 pub mod reason;
+pub mod receipt;
 pub mod recording;
-pub mod replication_origin;
 pub mod script;
-pub mod warning_cursor;
-pub mod xid_horizon;
+pub mod steps;
 
 use flightmode_wire::client::FromClient;
 use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
@@ -74,13 +60,4 @@ pub fn split_messages(talker: Peer, mut bytes: &[u8]) -> impl Iterator<Item = &[
 /// Iterates over the messages that were sent to a server.
 pub fn split_requests(sent: &[u8]) -> impl Iterator<Item = FromClient<'_>> {
     split_messages(Peer::Client, sent).filter_map(|raw| FromClient::read(raw[0], &raw[HEADER..]).ok())
-}
-
-/// Writes a moment as an SQL expression. `micros` counts from the year 2000, as Postgres does.
-pub fn format_timestamp(kind: &str, micros: i64) -> String {
-    let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
-    format!(
-        "('2000-01-01 00:00:00+00'::pg_catalog.{kind} OPERATOR(pg_catalog.+) \
-         '{seconds} seconds {rest} microseconds'::pg_catalog.interval)"
-    )
 }

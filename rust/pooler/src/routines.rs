@@ -7,15 +7,12 @@
 //! Rule: err on the safe side. Objects with the same name count as one, whatever their schema, and
 //! a body uses everything that it names.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::rc::Rc;
 
 use crate::lexer::{tokenize, Token};
-use crate::row_access::{opens_cursor, reads_tables, stores_values, takes_locks};
-use crate::statement::table_locks::body_locks_table;
+use crate::row_access::{changes_schema, opens_cursor, stores_values, takes_locks};
 use crate::statement::{find_pins_in_body, Pin};
-use crate::statement_cache::ClassifiedSql;
-use crate::transaction::Effect;
 
 /// The setting by which a session or a transaction opts out of replays.
 pub const SETTING: &str = "flightmode.replay";
@@ -29,28 +26,14 @@ const PINS: [Pin; 4] = [Pin::AdvisoryLock, Pin::Setting, Pin::Temporary, Pin::Fu
 const EFFECT: u16 = 1 << PINS.len();
 /// The bits of [`RowAccess`].
 const HOLDS: u16 = EFFECT << 1;
-const READS: u16 = EFFECT << 2;
-const STORES: u16 = EFFECT << 3;
+const STORES: u16 = EFFECT << 2;
 const OUTLASTS: u16 = HOLDS - 1;
-/// A body names a statement that locks a table, or has dynamic SQL.
-const LOCKS_TABLE: u16 = EFFECT << 4;
-const DYNAMIC: u16 = EFFECT << 5;
-/// The name leads to another table, which has keys.
-const HIDES_KEYS: u16 = EFFECT << 6;
-
-/// The statements that may leave a table's keys alone (see `replay::key_locks`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum WriteKind {
-    Insert,
-    Update,
-}
 
 /// What the functions, triggers, rules and views behind a name may do with rows (see `row_access`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowAccess {
     /// They take a lock, or open a cursor.
     pub holds: bool,
-    pub reads: bool,
     pub stores: bool,
 }
 
@@ -59,17 +42,13 @@ pub struct RowAccess {
 pub struct Routines {
     traits: HashMap<Vec<u8>, u16>,
     has_any_effects: bool,
-    /// What a table or a view can do, so that no call in a statement shows it.
-    unseen: u16,
-    /// The columns whose value takes a key, for each table with keys. An empty name stands for any.
-    keys: HashMap<Vec<u8>, HashSet<(WriteKind, Vec<u8>)>>,
 }
 
 impl Routines {
     /// Reads the rows of [`QUESTION`], and follows each use to its end.
     pub fn new<'a>(rows: impl Iterator<Item = [&'a [u8]; 3]>) -> Self {
         let mut users: HashMap<Vec<u8>, Vec<Vec<u8>>> = HashMap::new();
-        let (mut this, mut found, mut owners) = (Self::default(), Vec::new(), Vec::new());
+        let (mut this, mut found) = (Self::default(), Vec::new());
         for [kind, name, text] in rows {
             let name = normalize_name(name);
             match kind {
@@ -77,26 +56,17 @@ impl Routines {
                     // A view or a default can call a built-in function that locks or notifies.
                     let own = row_access_flags(&[Token::Quoted(text.to_vec())]);
                     found.push((name.clone(), own));
-                    owners.push(name.clone());
                     users.entry(normalize_name(text)).or_default().push(name);
                 }
                 b"t" => found.push((name, row_access_flags(&tokenize(text, true).unwrap_or_default()))),
                 b"b" => {
                     let words = tokenize(text, true);
-                    let own = words.as_deref().map_or(EFFECT | DYNAMIC, body_flags);
+                    let own = words.as_deref().map_or(EFFECT, body_flags);
                     for used in words.iter().flatten().filter_map(Token::name) {
                         users.entry(normalize_name(&used)).or_default().push(name.clone());
                     }
                     this.has_any_effects |= own & EFFECT != 0;
                     found.push((name, own));
-                }
-                b"i" | b"c" => {
-                    let write = if kind == b"i" {
-                        WriteKind::Insert
-                    } else {
-                        WriteKind::Update
-                    };
-                    this.keys.entry(name).or_default().insert((write, normalize_name(text)));
                 }
                 _ => {
                     this.has_any_effects |= kind == b"o";
@@ -106,8 +76,6 @@ impl Routines {
                 }
             }
         }
-        let keyed_users = this.keys.keys().filter_map(|table| users.get(table));
-        found.extend(keyed_users.flatten().map(|user| (user.clone(), HIDES_KEYS)));
         while let Some((name, more)) = found.pop() {
             if more & !this.traits.get(&name).unwrap_or(&0) != 0 {
                 let all = users.get(&name).into_iter().flatten();
@@ -115,7 +83,6 @@ impl Routines {
                 *this.traits.entry(name).or_default() |= more;
             }
         }
-        this.unseen = owners.iter().fold(0, |all, name| all | this.flags_of(name));
         this
     }
 
@@ -130,7 +97,6 @@ impl Routines {
         let all = names.fold(self.flags_of(EVERYTHING), |all, name| all | self.flags_of(&name));
         RowAccess {
             holds: all & HOLDS != 0,
-            reads: all & READS != 0,
             stores: all & STORES != 0,
         }
     }
@@ -138,33 +104,6 @@ impl Routines {
     /// Whether any function or table of a user may have such an effect.
     pub fn has_any_effects(&self) -> bool {
         self.has_any_effects
-    }
-
-    /// Whether this SQL may lock a table against others, by itself, in a function or in a trigger.
-    pub fn locks_table(&self, text: &ClassifiedSql) -> bool {
-        let locks = |name: &Rc<[u8]>| self.flags_of(name) & (LOCKS_TABLE | DYNAMIC) != 0;
-        text.locks_table
-            || text.calls.iter().any(locks)
-            || (self.unseen & LOCKS_TABLE != 0 && text.effect() == Effect::MayWrite)
-    }
-
-    /// Whether a function or trigger behind this name may lock a table against others.
-    pub fn hides_table_lock(&self, name: &[u8]) -> bool {
-        self.flags_of(name) & LOCKS_TABLE != 0
-    }
-
-    pub fn has_keys(&self, table: &[u8]) -> bool {
-        self.keys.contains_key(&normalize_name(table))
-    }
-
-    /// Whether a function, trigger, view or partition behind this name reaches a table with keys.
-    pub fn hides_keys(&self, name: &[u8]) -> bool {
-        (self.flags_of(EVERYTHING) | self.flags_of(name)) & HIDES_KEYS != 0
-    }
-
-    /// Whether a write takes a key if it gives this column a value. Ask for the empty name too.
-    pub fn takes_key(&self, write: WriteKind, table: &[u8], column: &[u8]) -> bool {
-        (self.keys.get(&normalize_name(table))).is_some_and(|all| all.contains(&(write, normalize_name(column))))
     }
 
     /// The pins that a call of this function needs.
@@ -227,14 +166,10 @@ fn body_flags(words: &[Token]) -> u16 {
         || truncates_unnamed(words)
         || mentions_replay_setting(words);
     let pins = find_pins_in_body(words).into_iter().map(pin_flag);
-    let own = row_access_flags(words)
-        | (u16::from(is_unknown) * (EFFECT | DYNAMIC))
-        | (u16::from(body_locks_table(words)) * LOCKS_TABLE);
+    let own = row_access_flags(words) | (u16::from(is_unknown) * EFFECT) | (u16::from(changes_schema(words)) * HOLDS);
     pins.fold(own, |all, one| all | one)
 }
 
 fn row_access_flags(words: &[Token]) -> u16 {
-    (u16::from(takes_locks(words) || opens_cursor(words)) * HOLDS)
-        | (u16::from(reads_tables(words)) * READS)
-        | (u16::from(stores_values(words)) * STORES)
+    (u16::from(takes_locks(words) || opens_cursor(words)) * HOLDS) | (u16::from(stores_values(words)) * STORES)
 }

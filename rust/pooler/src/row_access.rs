@@ -22,40 +22,10 @@ pub fn stores_values(words: &[Token]) -> bool {
     (words.iter()).any(|word| NAMES.iter().any(|name| word.is_name(name)))
 }
 
-/// Whether it may read the rows of a table.
-pub fn reads_tables(words: &[Token]) -> bool {
-    let compares = |at: usize| match &words[..at] {
-        [.., before, last] => before.is_any_keyword(&["is", "not"]) && last.is_keyword("distinct"),
-        _ => false,
-    };
-    words.iter().enumerate().any(|(at, word)| {
-        word.is_any_keyword(&["table", "using"])
-            || (word.is_keyword("from") && !compares(at) && !is_literal_row_list(&words[at + 1..]))
-    })
-}
-
-/// Whether a FROM clause is only `unnest(…)` or `(VALUES …)`, as in the bulk inserts of ORMs.
-fn is_literal_row_list(clause: &[Token]) -> bool {
-    let begins = match clause {
-        [name, Token::Sign(b'('), ..] if name.is_keyword("unnest") => true,
-        [Token::Sign(b'('), word, ..] => word.is_keyword("values"),
-        _ => false,
-    };
-    if !begins {
-        return false;
-    }
-    let mut depth = 0_usize;
-    for token in clause {
-        match token {
-            Token::Sign(b'(') => depth += 1,
-            Token::Sign(b')') if depth > 0 => depth -= 1,
-            _ if depth > 0 => (),
-            Token::Sign(b',') | Token::Values => return false,
-            Token::Sign(b')' | b';') => break,
-            word if word.is_keyword("join") => return false,
-            word if word.is_any_keyword(&["where", "order", "on", "returning"]) => break,
-            _ => (),
-        }
-    }
-    true
+/// Whether it may have DDL.
+pub fn changes_schema(words: &[Token]) -> bool {
+    const WORDS: [&str; 9] = [
+        "alter", "analyze", "cluster", "create", "drop", "grant", "refresh", "reindex", "revoke",
+    ];
+    words.iter().any(|word| word.is_any_keyword(&WORDS))
 }

@@ -19,7 +19,6 @@ mod commit_outcome;
 mod errors;
 mod fast_path;
 mod function_calls;
-mod hidden_writes;
 mod listen;
 mod lost_read;
 mod message_kinds;
@@ -170,11 +169,6 @@ pub struct Session {
     /// Whether the last completed statement has ended its transaction, so that only `ReadyForQuery`
     /// is missing.
     has_ended: bool,
-    /// Whether that statement may have committed by itself.
-    may_have_committed_itself: bool,
-    parsed_code: hidden_writes::ParsedCode,
-    /// A Parse, a Describe or a Bind that may run a user's code was sent after the request's last COMMIT.
-    has_parsed_since_commit: bool,
     /// A statement has ended since the last `ReadyForQuery`, as it can behind a Flush.
     has_run_early: bool,
     /// Whether the messages that got no server contain a BEGIN (see `wait_timeout`).
@@ -212,9 +206,6 @@ impl Session {
             failed: false,
             opened: None,
             has_ended: false,
-            may_have_committed_itself: false,
-            parsed_code: hidden_writes::ParsedCode::None,
-            has_parsed_since_commit: false,
             has_run_early: false,
             begins_unserved: false,
             aborted: None,
@@ -469,7 +460,7 @@ impl Session {
 
     fn on_ready(&mut self, status: TxStatus, budget: &mut RerunBudget) {
         self.opened = None;
-        (self.has_ended, self.has_run_early, self.may_have_committed_itself) = (false, false, false);
+        (self.has_ended, self.has_run_early) = (false, false);
         if status != TxStatus::Idle {
             self.unit.on_transaction_open();
             // Pipelined statements may end the transaction, and continue after it.

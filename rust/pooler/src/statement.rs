@@ -9,7 +9,6 @@ mod function_calls;
 mod read_only;
 mod set;
 pub mod set_config;
-pub mod table_locks;
 mod transaction_modes;
 
 use std::rc::Rc;
@@ -23,18 +22,7 @@ use function_calls::{add_calls, DATA};
 use read_only::{classify_effect, effect_of_set_config};
 use set::{parse_reset, parse_set, sets_only_locally};
 use set_config::SetConfigCalls;
-use table_locks::{allows_query_before, locks_table};
 use transaction_modes::parse_modes;
-
-/// The first words of the other statements that may write rows.
-const WRITERS: [&str; 7] = ["alter", "call", "copy", "create", "do", "drop", "truncate"];
-/// The functions that fail, or answer differently, if the proxy has given their transaction an ID.
-const NEED_NO_ID: [&str; 4] = [
-    "pg_create_logical_replication_slot",
-    "pg_copy_logical_replication_slot",
-    "pg_current_xact_id_if_assigned",
-    "txid_current_if_assigned",
-];
 
 /// Why a client keeps its server after its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -126,31 +114,12 @@ pub struct Statement {
     pub chains: bool,
 }
 
-impl Statement {
-    /// Whether it may write, or sets a mode of its transaction.
-    pub fn is_write_or_mode(&self) -> bool {
-        self.effect == Effect::MayWrite || self.said == StatementKind::SetTransaction
-    }
-}
-
-/// Classified SQL.
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct ParsedSql {
     pub statements: Vec<Statement>,
     /// The functions that it calls, except for the harmless built-in ones.
     pub calls: Vec<Rc<[u8]>>,
     /// It is one statement that only reads or changes rows, so it can't commit by itself.
     pub is_data: bool,
-    /// Like `is_data`, but it may also change the session, as with an advisory lock.
-    pub fits_in_block: bool,
-    /// It would give another answer if it were a simple query, and the proxy sent it another way.
-    pub needs_own_start: bool,
-    /// It may write, and no LOCK or SET TRANSACTION before that must precede the snapshot.
-    pub writes_at_once: bool,
-    /// One of its statements may lock a table against others.
-    pub locks_table: bool,
-    /// It takes the snapshot at once anyway, or ends the transaction without one.
-    pub allows_query_before: bool,
 }
 
 /// Classifies each statement of the SQL, in order. Empty SQL has none.
@@ -162,7 +131,6 @@ pub fn classify_statements(sql: &[u8], standard_strings: bool) -> Result<Vec<Sta
 pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, LexError> {
     let all = tokenize(sql, standard_strings)?;
     let (mut statements, mut calls, mut is_data) = (Vec::new(), Vec::new(), false);
-    let (mut writes_at_once, mut locks, mut fits_in_block) = (None, false, false);
     if has_sql_body(&all) {
         // The lexer can't tell where the body ends, so the statements can't be separated.
         statements.push(Statement {
@@ -176,34 +144,18 @@ pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, Lex
             if one.effect == Effect::MayWrite {
                 add_calls(words, &mut calls);
             }
-            if one.is_write_or_mode() {
-                writes_at_once.get_or_insert(words[0].is_any_keyword(&DATA) || words[0].is_any_keyword(&WRITERS));
-            }
             let is_plain = matches!(
                 one.said,
                 StatementKind::Other | StatementKind::Notify | StatementKind::SetLocalUnseen
             );
-            fits_in_block = statements.is_empty() && words[0].is_any_keyword(&DATA);
-            is_data = fits_in_block && is_plain;
-            locks |= locks_table(words, &one.said);
+            is_data = statements.is_empty() && words[0].is_any_keyword(&DATA) && is_plain;
             statements.push(one);
         }
     }
-    // In a lone simple query, `now()` is equal to that time, and a parameter is an error.
-    let asks_start = |token: &Token| token.is_name("statement_timestamp") || matches!(token, Token::Parameter(_));
-    let needs_no_id = |name: &Rc<[u8]>| NEED_NO_ID.iter().any(|one| one.as_bytes() == &**name);
-    let takes_id = !calls.iter().any(needs_no_id);
-    let allows_query_before = allows_query_before(split_statements(&all));
     Ok(ParsedSql {
         statements,
         calls,
-        is_data: is_data && takes_id,
-        // It would list the cursor of the proxy.
-        fits_in_block: fits_in_block && takes_id && !all.iter().any(|token| token.is_name("pg_cursors")),
-        needs_own_start: fits_in_block && all.iter().any(asks_start),
-        writes_at_once: takes_id && writes_at_once == Some(true),
-        locks_table: locks,
-        allows_query_before,
+        is_data,
     })
 }
 

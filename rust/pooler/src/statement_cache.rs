@@ -31,7 +31,6 @@ const LONGEST: usize = 2 << 10;
 
 /// Classified SQL. For a Parse it has only the first statement, because the server accepts no more.
 #[derive(Debug, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct ClassifiedSql {
     pub statements: Vec<Statement>,
     /// How it ends a failed transaction, if it is a prepared COMMIT or ROLLBACK.
@@ -42,16 +41,8 @@ pub struct ClassifiedSql {
     pub asks_value: bool,
     /// The functions that it calls and that may be a user's (see `routines`).
     pub calls: Vec<Rc<[u8]>>,
-    /// It is one statement that can run in a group after a token (see `replay::commit`).
+    /// It is one statement that only reads or changes rows, so it can't commit by itself.
     pub is_data: bool,
-    /// It writes, and a check may go before it inside a transaction (see
-    /// `replay::replication_origin`).
-    pub writes_at_once: bool,
-    /// It needs a mark, and a mark may go before it (see `statement::table_locks`).
-    pub locks_table: bool,
-    pub allows_query_before: bool,
-    /// It is one statement that can run after a `replay::warning_cursor`.
-    pub fits_in_block: bool,
 }
 
 impl ClassifiedSql {
@@ -68,22 +59,7 @@ impl ClassifiedSql {
             asks_value: false,
             calls: Vec::new(),
             is_data: false,
-            writes_at_once: false,
-            locks_table: false,
-            allows_query_before: false,
-            fits_in_block: false,
         }
-    }
-
-    /// Whether parsing or planning it may run a user's code. A COMMIT has none.
-    pub fn may_run_code(&self) -> bool {
-        self.effect() != Effect::ReadOnly && self.exit.is_none()
-    }
-
-    /// Whether it may commit before its group ends, if it runs outside a block. CALL, DO and COMMIT PREPARED
-    /// can, for example. A query of several statements is a block of its own.
-    pub fn may_commit_itself(&self) -> bool {
-        !self.fits_in_block && matches!(&self.statements[..], [one] if one.effect == Effect::MayWrite)
     }
 
     /// The most that any of its statements can do.
@@ -137,10 +113,6 @@ fn classify_parse_uncached(sql: &[u8], standard_strings: bool) -> Result<Classif
         exit,
         calls: read.calls,
         is_data: read.is_data,
-        writes_at_once: read.writes_at_once,
-        locks_table: read.locks_table,
-        allows_query_before: read.allows_query_before,
-        fits_in_block: read.fits_in_block,
         mutes: rewrite_to_keep_warnings(sql, standard_strings).is_some(),
         asks_value: mentions_lastval_or_currval(sql),
     })
@@ -151,11 +123,7 @@ fn classify_query_uncached(sql: &[u8], standard_strings: bool) -> Result<Classif
     Ok(ClassifiedSql {
         statements: read.statements,
         calls: read.calls,
-        is_data: read.is_data && !read.needs_own_start,
-        writes_at_once: read.writes_at_once,
-        locks_table: read.locks_table,
-        allows_query_before: read.allows_query_before,
-        fits_in_block: read.fits_in_block && !read.needs_own_start,
+        is_data: read.is_data,
         exit: None,
         mutes: rewrite_to_keep_warnings(sql, standard_strings).is_some(),
         asks_value: mentions_lastval_or_currval(sql),

@@ -124,6 +124,11 @@ impl ActivityTimer {
         self.set_state(doing, now_s);
     }
 
+    /// Whether `query_s` has cancelled the running statement.
+    pub fn is_cancelled(&self) -> bool {
+        self.struck.get()
+    }
+
     /// Notes a cancel request. Returns `false` if one was already sent for this statement.
     pub fn on_cancel(&self) -> bool {
         !self.struck.replace(true)

@@ -75,10 +75,6 @@ pub async fn cancel_on_server(
     if !pool.machine.borrow_mut().on_cancel_begin(server, client) {
         return;
     }
-    if let Some(entry) = shard.clients.borrow().get(&client) {
-        // The client may just have left.
-        let _ = entry.events.send(ClientEvent::CancelSent);
-    }
     let target = pool.node_of(server).and_then(|node| shard.node_endpoint(node));
     if let Some(target) = target {
         if let Err(wrong) = server::send_cancel(&target, key, CANCEL_WITHIN).await {

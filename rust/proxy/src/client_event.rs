@@ -16,11 +16,9 @@ pub struct GrantedServer {
 /// Why a task returns no server (see `recovery`).
 #[derive(Clone, Copy, Debug)]
 pub enum TaskFailure {
-    /// No commit with a token was in flight.
+    /// No commit was in flight.
     Lost,
     NotCommitted,
-    /// The server has refused the token, so the commit did not run. No server was lost.
-    Refused,
     /// It has committed, and its answer is lost.
     Unanswered,
     Unknown,
@@ -45,8 +43,8 @@ pub enum ClientEvent {
     Refused,
     /// A cancel request has ended the wait.
     Cancelled,
-    /// A cancel request goes to the client's server, which may not have got the statement yet.
-    CancelSent,
+    /// `query_s` has cancelled the statement, and the server is still silent.
+    Overdue,
     /// Move to the new proxy process as soon as possible.
     Move,
     /// A notification, or a change of the shared listener, is waiting.

@@ -6,8 +6,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use flightmode_pooler::replay::obstacles::HeldLocks;
-use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::topology::Lsn;
 use serde::{Deserialize, Serialize};
 
@@ -43,34 +41,32 @@ pub struct Config {
     pub proxy_protocol: bool,
     #[serde(default)]
     pub replay: ReplayMode,
+    /// Whether servers load the proxy's library (see `server::library`).
+    #[serde(default = "default_server_library")]
+    pub server_library: bool,
+}
+
+fn default_server_library() -> bool {
+    true
 }
 
 /// What the proxy does for a transaction whose server is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReplayMode {
-    #[default]
     Off,
     /// Find out whether it has committed.
     Outcome,
-    /// Also run it again, unless it is a block that has written. One that has read a table goes on
-    /// only if nobody else has written.
+    /// Also run it again, unless it is a block that has written.
+    #[default]
     Strict,
-    /// Such a block goes on unless somebody else has left a trace on its rows, keys or tables.
+    /// The same as `Strict`.
     Full,
 }
 
 impl ReplayMode {
     pub fn allows_replay(self) -> bool {
         matches!(self, Self::Strict | Self::Full)
-    }
-
-    /// What a replay in this mode must ask about, or why it can't run.
-    pub fn check_held_locks(self, found: HeldLocks) -> Result<HeldLocks, NoReplayReason> {
-        match self {
-            Self::Full => Ok(found),
-            _ => found.without_lock_marks(),
-        }
     }
 }
 
@@ -428,23 +424,6 @@ impl Config {
     pub fn replay_mode_for(&self, database: &DatabaseConfig, user: &str) -> ReplayMode {
         let of_user = self.users.get(user).and_then(|user| user.replay);
         of_user.or(database.replay).unwrap_or(self.replay)
-    }
-
-    /// Whether any pool may replay.
-    pub fn is_replay_enabled(&self) -> bool {
-        self.replay_modes().any(ReplayMode::allows_replay)
-    }
-
-    /// Whether any pool's replay trusts the marks of table locks.
-    pub fn relies_on_marks(&self) -> bool {
-        self.replay_modes().any(|mode| mode == ReplayMode::Full)
-    }
-
-    /// Each replay mode that a pool may have.
-    fn replay_modes(&self) -> impl Iterator<Item = ReplayMode> + '_ {
-        let of_databases = self.databases.values().filter_map(|one| one.replay);
-        let of_users = self.users.values().filter_map(|one| one.replay);
-        of_databases.chain(of_users).chain([self.replay])
     }
 
     /// The pool mode of this user in a database.

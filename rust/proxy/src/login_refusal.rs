@@ -70,13 +70,16 @@ impl ConnectError {
         }
     }
 
-    /// Whether the server is gone, silent, stopping or starting.
-    pub fn is_outage(&self) -> bool {
-        match self {
-            Self::Unreachable(_) | Self::Timeout => true,
-            Self::Refused { sqlstate, .. } => matches!(sqlstate.as_str(), "57P01" | "57P02" | "57P03"),
-            Self::Protocol(_) => false,
-        }
+    /// Whether a library is missing, or does not fit the server (`dfmgr.c`).
+    pub fn is_load_failure(&self) -> bool {
+        const LOADERS: [&str; 5] = [
+            "internal_load_library",
+            "incompatible_module_error",
+            "file_exists",
+            "pg_file_exists",
+            "_PG_init",
+        ];
+        matches!(self, Self::Refused { routine, .. } if LOADERS.contains(&routine.as_str()))
     }
 
     /// Whose connection limit refused the login, if one did (`miscinit.c`, `postinit.c`).

@@ -6,25 +6,25 @@
 mod commit_outcome;
 mod rerun;
 mod task;
-mod xid_bounds;
 
 use std::io;
 use std::rc::Rc;
 
 use flightmode_pooler::guc::{SettingValues, Settings};
+use flightmode_pooler::pending_replies::RequestKind;
 use flightmode_pooler::prepared::ServerStatements;
-use flightmode_pooler::replay::commit::{build_end_answer, CommitKind};
-use flightmode_pooler::replay::obstacles::{find_held_locks, find_obstacle, HeldLocks};
+use flightmode_pooler::replay::commit::{build_end_answer, complete_answer, CommitKind};
+use flightmode_pooler::replay::obstacles::find_obstacle;
 use flightmode_pooler::replay::reason::NoReplayReason;
+use flightmode_pooler::replay::receipt::{CommitVerdict, LibrarySession};
 use flightmode_pooler::replay::script::{PreparedSqlMap, ReplayScript, UsedObjects};
-use flightmode_pooler::replay::xid_horizon::SeenCommit;
 use flightmode_pooler::replay::{forbids_replay, keeps_snapshot, ISOLATION, SETTING};
 
 use crate::client_event::{GrantedServer, TaskFailure};
 use crate::prepared::build_set_queries;
 use crate::recorder::Recorder;
 use crate::replay_state::ReplayOutcome;
-use crate::server::{self, replication_origin, ServerConn, CANCEL_WITHIN};
+use crate::server::{self, ServerConn, CANCEL_WITHIN};
 pub use task::ServerTask;
 use task::TICK;
 
@@ -41,8 +41,9 @@ pub struct InterruptedUnit {
     pub settings: Rc<SettingValues>,
     /// The functions that it has called.
     pub called: Vec<Rc<[u8]>>,
-    /// The last commits that the pool had seen on the lost server.
-    pub witnesses: Vec<SeenCommit>,
+    pub library: LibrarySession,
+    /// The messages whose replies the session waits for.
+    pub owed: Vec<RequestKind>,
     pub lost_s: f64,
     /// False if its last request has lost too many servers.
     pub may_run: bool,
@@ -67,11 +68,7 @@ type AttemptResult<T> = io::Result<Result<T, NoReplayReason>>;
 impl ServerTask {
     /// Recovers the unit, and sends the client the result.
     pub async fn recover_unit(self, mut unit: Box<InterruptedUnit>) {
-        let failed = match unit.recorder.commit.in_flight() {
-            Some(_) if unit.recorder.commit.is_refused() => TaskFailure::Refused,
-            Some(_) => TaskFailure::Unknown,
-            None => TaskFailure::Lost,
-        };
+        let failed = unit.recorder.commit.map_or(TaskFailure::Lost, |_| TaskFailure::Unknown);
         let mut known = RecoveryProgress { failed, runs: 0 };
         let reason = loop {
             let Some(mut granted) = self.acquire_server().await else {
@@ -111,7 +108,7 @@ impl ServerTask {
             }
         };
         let fate = match known.failed {
-            TaskFailure::Lost | TaskFailure::NotCommitted | TaskFailure::Refused => ReplayOutcome::Retry,
+            TaskFailure::Lost | TaskFailure::NotCommitted => ReplayOutcome::Retry,
             TaskFailure::Unknown | TaskFailure::Unanswered | TaskFailure::Pinned(_) => ReplayOutcome::Unknown,
         };
         self.pool.replay.record(fate, Some(reason), 1);
@@ -176,18 +173,19 @@ impl ServerTask {
         unit: &InterruptedUnit,
         known: &mut RecoveryProgress,
     ) -> AttemptResult<Option<ReplayOutcome>> {
-        let (backend, commit) = (unit.recorder.backend, &unit.recorder.commit);
+        let Some(library) = server.library else {
+            return Ok(Err(NoReplayReason::NoLibrary));
+        };
         // Another database has never had the unit. Its absence there proves nothing.
-        let is_alike = |new: &Recorder| new.backend.place == backend.place;
-        if !server.recorder.as_deref().is_some_and(is_alike) {
+        let life = server.recorder.as_ref().map(|new| new.life);
+        if (library.database, life) != (unit.library.database, Some(unit.recorder.life)) {
             return Ok(Err(NoReplayReason::Elsewhere));
         }
         if let Some(error) = server.query("DISCARD ALL").await?.error {
             return Err(io::Error::other(error));
         }
         server.prepared.clear();
-        let (pid, started) = backend.process.unwrap_or_default();
-        if !commit_outcome::wait_for_backend_exit(server, pid, started).await? {
+        if !commit_outcome::wait_for_backend_exit(server, &unit.library).await? {
             return Ok(Err(NoReplayReason::NoRecord));
         }
         let reading = (self.pool).read_routines(&self.shard, server, unit.lost_s, &unit.called);
@@ -199,18 +197,22 @@ impl ServerTask {
             return Ok(Err(NoReplayReason::SessionState));
         }
         let script = unit.parse_script();
-        if let Some(request) = script.as_ref().ok().and_then(ReplayScript::pending_rollback) {
-            let answer = build_end_answer(request, b"ROLLBACK");
+        let rolls_back = script.as_ref().is_ok_and(ReplayScript::has_pending_rollback);
+        if let Some(answer) = build_end_answer(&unit.owed, "ROLLBACK").filter(|_| rolls_back) {
             return inject_answer(server, &unit.recorder.settings, &answer, ReplayOutcome::RolledBack).await;
         }
-        let in_doubt = commit.in_flight().filter(|_| !commit.is_refused());
-        if let Some((_, token)) = in_doubt {
-            match commit_outcome::has_committed(server, token, backend.floor).await? {
+        let in_doubt = unit.recorder.commit;
+        if let Some(commit) = in_doubt {
+            match commit_outcome::ask_for_receipt(server, &unit.library, commit.since).await? {
                 None => return Ok(Err(NoReplayReason::NoRecord)),
-                Some(false) => (),
-                Some(true) => {
+                Some(CommitVerdict::Absent) => (),
+                Some(CommitVerdict::Committed(receipt)) => {
                     known.failed = TaskFailure::Unanswered;
-                    return match commit.build_success_answer() {
+                    let answer = match commit.kind {
+                        CommitKind::Commit => build_end_answer(&unit.owed, "COMMIT"),
+                        CommitKind::Alone => complete_answer(&unit.owed, &unit.recorder.held, &receipt),
+                    };
+                    return match answer {
                         Some(answer) => inject_answer(server, &unit.settings, &answer, ReplayOutcome::Committed).await,
                         None => Ok(Err(NoReplayReason::AnswerLost)),
                     };
@@ -241,10 +243,6 @@ impl ServerTask {
             Ok(script) => script,
             Err(reason) => return Ok(Err(reason)),
         };
-        let now_s = self.shard.now_s();
-        if self.pool.replay.allows_origins(now_s) {
-            replication_origin::acquire_origin(server, now_s).await?;
-        }
         if let Err(reason) = apply_settings(server, &unit.recorder.settings).await? {
             return Ok(Err(reason));
         }
@@ -260,18 +258,8 @@ impl ServerTask {
         if let Some(reason) = find_obstacle(&script, &routines, keeps_snapshot(level.as_bytes())) {
             return Ok(Err(reason));
         }
-        let mode = self.pool.replay.mode.get();
-        let holdings = match mode.check_held_locks(find_held_locks(&script, &routines)) {
-            Ok(holdings) => holdings,
-            Err(reason) => return Ok(Err(reason)),
-        };
-        let bounds = xid_bounds::find_bounds(server, unit).await?;
-        if bounds.is_none() && holdings != HeldLocks::Nothing {
-            return Ok(Err(NoReplayReason::Overtaken));
-        }
         known.runs += 1;
-        let gap = rerun::GapEvidence { holdings, bounds };
-        let parsed = rerun::replay_unit(server, &script, unit, gap).await?;
+        let parsed = rerun::replay_unit(server, &script, unit).await?;
         if self.at.is_cancelled.get() {
             return Ok(Err(NoReplayReason::Cancelled));
         }
@@ -281,6 +269,9 @@ impl ServerTask {
         };
         unit.prepared.retain(|name| parsed.contains_key(name));
         move_recording(server, unit);
+        self.pool
+            .replay
+            .track_commit(server, unit.recorder.commit.map(|commit| commit.kind));
         Ok(Ok(ReplayOutcome::Replayed))
     }
 
@@ -289,18 +280,19 @@ impl ServerTask {
         script: ReplayScript<'a>,
         unit: &InterruptedUnit,
     ) -> Result<ReplayScript<'a>, NoReplayReason> {
-        let commit = &unit.recorder.commit;
-        let is_alone = matches!(commit.in_flight(), Some((CommitKind::Alone, _)));
+        // After a part of its answer, a commit would be under way before the answers are compared.
+        let has_shape = match unit.recorder.commit.map(|commit| commit.kind) {
+            Some(CommitKind::Alone) => script.is_one_exchange() && script.is_last_unanswered(),
+            Some(CommitKind::Commit) => script.is_in_one_block() && script.is_last_unanswered(),
+            None => script.is_in_one_block(),
+        };
         if !self.pool.replay.mode.get().allows_replay() {
             Err(NoReplayReason::OutcomeOnly)
         } else if self.at.is_cancelled.get() {
             Err(NoReplayReason::Cancelled)
         } else if !unit.may_run {
             Err(NoReplayReason::TooOften)
-        } else if commit.is_partly_forwarded() {
-            // Its commit would be under way before the answers are compared.
-            Err(NoReplayReason::TooLarge)
-        } else if !is_alone && !script.is_in_one_block() {
+        } else if !has_shape {
             Err(NoReplayReason::Pipelined)
         } else {
             script.find_exclusion().map_or(Ok(script), Err)
@@ -308,7 +300,7 @@ impl ServerTask {
     }
 }
 
-/// Moves the unit's recording to its new server, and gives a queued commit a new token.
+/// Moves the unit's recording to its new server.
 fn move_recording(server: &mut ServerConn, unit: &mut InterruptedUnit) {
     std::mem::swap(&mut server.prepared, &mut unit.prepared);
     let Some(recorder) = &mut server.recorder else {
@@ -316,9 +308,6 @@ fn move_recording(server: &mut ServerConn, unit: &mut InterruptedUnit) {
     };
     std::mem::swap(&mut recorder.recording, &mut unit.recorder.recording);
     recorder.settings = Rc::clone(&unit.recorder.settings);
-    if let Some((kind, _)) = unit.recorder.commit.in_flight() {
-        recorder.track_commit(kind, true, &mut server.unsent, &mut server.prepared);
-    }
 }
 
 /// Applies a client's settings to a server that has none.
@@ -341,10 +330,6 @@ async fn inject_answer(
     fate: ReplayOutcome,
 ) -> AttemptResult<Option<ReplayOutcome>> {
     let settled = apply_settings(server, values).await?;
-    if let Some(recorder) = &mut server.recorder {
-        // A commit that was found is confirmed already.
-        recorder.is_heard = true;
-    }
     let after = server.unread.split();
     server.unread.extend_from_slice(answer);
     server.unread.extend_from_slice(&after);

@@ -4,11 +4,11 @@
 //! everything at once: both sockets, both directions, the shard's events and the clock. So a side
 //! that does not read blocks only itself, and the proxy buffers at most `buffer` bytes for it.
 
+mod abandon_server;
 mod apply_settings;
 mod check_baseline;
 mod count_errors;
 mod disconnect;
-mod epilogue;
 mod exchange;
 mod hangup;
 mod invalidate;
@@ -46,10 +46,7 @@ use crate::liveness::{has_hung_up, is_client_lost, is_server_lost};
 use crate::net::buffers::release_buffer;
 use crate::net::stream::{read, write, Stream};
 use crate::prepared::ClientStatements;
-use crate::recorder::MarkError;
-use crate::server;
 use crate::shard_state::{ClientStatus, ServerPool, ShardState};
-use epilogue::Epilogue;
 use exchange::PendingRound;
 pub use notifications::{GapPolicy, ServerListens, Subscriber};
 pub use phase::{AccessMode, GrantTerms, HeldServer, Phase, ServerWait, ServerWork, Timer, UnconfirmedCommit};
@@ -82,7 +79,6 @@ pub struct Relay {
     /// How often the current statement was rerun because its server was lost.
     pub reruns: u32,
     pub reread: Option<Box<replay::PendingReread>>,
-    pub epilogue: Epilogue,
     /// The server that the client used last.
     pub last_server: Option<ServerId>,
     pub at: Rc<ClientStatus>,
@@ -109,7 +105,6 @@ enum WakeReason {
     FromServer,
     ClientGone,
     ServerGone,
-    MarkFailed(MarkError),
     Event(ClientEvent),
     Wrote,
     Rested,
@@ -140,17 +135,15 @@ impl Relay {
 
     /// Does all work that is possible without waiting. Returns whether the relay continues.
     fn process_ready_work(&mut self) -> bool {
-        if replay::filter_server_output(self) {
+        if !replay::holds_answer(&mut self.phase) {
             self.process_server_output();
         }
         replay::end_exchange_if_idle(self);
-        self.begin_epilogue();
         self.process_client_input();
         if self.phase.has_round() {
             // Only the round's answer is still to come.
             return true;
         }
-        replay::prepend_check(self);
         self.release_server();
         if self.subscriber.is_some() {
             self.send_notifications();
@@ -183,7 +176,6 @@ impl Relay {
             WakeReason::TimedOut => return false,
             WakeReason::Rested => self.on_setup_timer(),
             WakeReason::ServerGone => replay::on_socket_error(self),
-            WakeReason::MarkFailed(error) => replay::on_mark_failed(self, &error),
             WakeReason::Event(ClientEvent::Doubt) if self.stream.as_tcp().is_some_and(is_client_lost) => return false,
             WakeReason::Event(event) => self.on_event(event),
         }
@@ -277,11 +269,7 @@ impl Relay {
         self.pool.counts.on_sent(length - self.to_client.len());
         let mut wrote = is_ending && self.is_flushed();
         wrote |= was_full && self.to_client.len() < limit;
-        let is_corked = match replay::poll_mark(&mut self.phase, cx) {
-            Poll::Pending => true,
-            Poll::Ready(Ok(())) => self.subscriber.as_ref().is_some_and(|one| one.holds_requests()),
-            Poll::Ready(Err(woken)) => return Poll::Ready(woken),
-        };
+        let is_corked = self.subscriber.as_ref().is_some_and(|one| one.holds_requests());
         if let Some(held) = self.phase.server_mut().filter(|_| !is_corked) {
             let server = &mut *held.server;
             let (had, had_sent) = (server.unsent.len(), server.is_flushed());
@@ -397,7 +385,7 @@ impl Relay {
             ClientEvent::Cancelled => {
                 self.fail_request("57014", "canceling statement due to user request");
             }
-            ClientEvent::CancelSent => replay::on_cancel_sent(self),
+            ClientEvent::Overdue => self.on_overdue(),
             ClientEvent::Leave {
                 sqlstate,
                 words,
@@ -544,8 +532,6 @@ fn start_timer(how_long: Duration) -> Timer {
     Box::pin(tokio::time::sleep(how_long))
 }
 
-/// Time limit for cancelling the statement of a client that has gone. Its server is then closed.
-const CANCEL_ABANDONED: Duration = Duration::from_secs(1);
 /// A read that has lost this many servers may be what crashes them.
 const MOST_RERUNS: u32 = 3;
 /// How long a client that is being disconnected may take to read the reason.

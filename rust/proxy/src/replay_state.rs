@@ -3,18 +3,19 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
+use flightmode_pooler::replay::commit::CommitKind;
 use flightmode_pooler::replay::reason::NoReplayReason;
-use flightmode_pooler::replay::xid_horizon::SeenCommits;
+use flightmode_pooler::replay::receipt::SharedPosition;
 use serde::{Serialize, Serializer};
 
 use crate::config::{Config, DatabaseConfig, ReplayMode};
+use crate::recorder::CommitInFlight;
+use crate::server::ServerConn;
 
 /// Each of a pool's first units is judged. After them, one in `EVERY` is. A prime number does not
 /// fall into step with an application's cycle.
 const FIRST: u64 = 1000;
 const EVERY: u64 = 61;
-/// No origin is taken for this long after a server has refused to use one.
-const BARRED_S: f64 = 60.0;
 
 /// What became of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,20 +79,30 @@ pub struct ReplayState {
     pub fates: RefCell<OutcomeCounts>,
     /// A sample needs a newer reading of the catalog.
     pub wants_routines: Cell<bool>,
-    pub witnesses: RefCell<SeenCommits>,
-    /// Its servers get a recorder. A pool without replay needs one to mark its locks for the
-    /// others.
-    pub records: Cell<bool>,
+    position: RefCell<SharedPosition>,
+    loads_library: Cell<bool>,
     units: Cell<u64>,
-    barred_until_s: Cell<Option<f64>>,
 }
 
 impl ReplayState {
     /// Takes the pool's settings. Returns whether its servers must be replaced.
     pub fn configure(&self, config: &Config, database: &DatabaseConfig, user: &str) -> bool {
         let mode = config.replay_mode_for(database, user);
-        let records = mode != ReplayMode::Off || config.is_replay_enabled();
-        (self.mode.replace(mode), self.records.replace(records)) != (mode, records)
+        (
+            self.mode.replace(mode),
+            self.loads_library.replace(config.server_library),
+        ) != (mode, config.server_library)
+    }
+
+    /// Notes how a server's request commits. Call it before the end of that request is sent.
+    pub fn track_commit(&self, server: &mut ServerConn, kind: Option<CommitKind>) {
+        if let (Some(library), Some(recorder)) = (&mut server.library, &mut server.recorder) {
+            self.position.borrow_mut().exchange(library);
+            let since = library.wal;
+            recorder.commit = kind
+                .filter(|_| since.flushed > 0)
+                .map(|kind| CommitInFlight { kind, since });
+        }
     }
 
     pub fn record(&self, fate: ReplayOutcome, reason: Option<NoReplayReason>, more: u64) {
@@ -105,14 +116,6 @@ impl ReplayState {
             None => Some(1),
             Some(later) => (later % EVERY == EVERY - 1).then_some(EVERY),
         }
-    }
-
-    pub fn suspend_origins(&self, now_s: f64) {
-        self.barred_until_s.set(Some(now_s + BARRED_S));
-    }
-
-    pub fn allows_origins(&self, now_s: f64) -> bool {
-        self.mode.get() != ReplayMode::Off && (self.barred_until_s.get()).is_none_or(|until_s| now_s >= until_s)
     }
 }
 

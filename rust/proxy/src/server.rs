@@ -3,22 +3,21 @@
 //! Rules: every wait has a deadline, and no message from a server makes the proxy buffer more than
 //! the table in `wire::frame` allows.
 
+pub mod library;
 mod own_query;
 mod random;
-pub mod replication_origin;
 
-use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Context;
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use flightmode_pooler::guc::SettingValues;
 use flightmode_pooler::pool::ClientId;
 use flightmode_pooler::prepared::ServerStatements;
+use flightmode_pooler::replay::receipt::LibrarySession;
 use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer};
 use flightmode_wire::scram::{ChannelBinding, Credential, ScramClient as Scram};
 use flightmode_wire::server::{Authentication, FromServer};
@@ -32,10 +31,9 @@ use tokio_rustls::TlsConnector;
 use crate::login_backoff::LoginTimeout;
 use crate::login_refusal::ConnectError;
 use crate::net::buffers::acquire_buffer;
-use crate::net::stream::{read, read_now, write_now, Stream};
+use crate::net::stream::{read_now, write_now, Stream};
 use crate::recorder::Recorder;
 use crate::session_baseline::{self, Baseline};
-pub use own_query::AS_LOGIN;
 pub use random::{fill_random, generate_nonce};
 
 /// A node's address and TLS settings.
@@ -81,6 +79,8 @@ pub struct ServerConn {
     pub baseline: Option<Box<Baseline>>,
     /// The defaults of its role turn warnings off. A pool's server sends them all the same.
     pub is_muted_by_default: bool,
+    /// Set if it has loaded the proxy's library.
+    pub library: Option<LibrarySession>,
     /// Set unless replay is off.
     pub recorder: Option<Box<Recorder>>,
     /// The notifications that came during own queries.
@@ -107,7 +107,7 @@ pub async fn connect(
 ///
 /// If the role's defaults turn warnings off, it logs in again with them (see
 /// `pooler::keep_warnings`). Only a setting of the login outlasts RESET and DISCARD.
-pub async fn connect_for_pool(
+async fn connect_for_pool(
     target: &Endpoint,
     identity: &LoginIdentity,
     usual: Duration,
@@ -317,7 +317,7 @@ async fn log_in(
     most_prepared: usize,
 ) -> Result<ServerConn, ConnectError> {
     let mut unread = BytesMut::with_capacity(4096);
-    let mut reported = SettingValues::new();
+    let mut reported = Vec::new();
     let mut key = None;
     let mut exchange = None;
     let rules = FrameRules::new(Peer::Server, ConnectionStage::Login);
@@ -342,7 +342,7 @@ async fn log_in(
             }
             FromServer::BackendKeyData(found) => key = Some(Rc::new(found)),
             FromServer::ParameterStatus { name, value } => {
-                reported.insert(name.to_vec(), value.to_vec());
+                reported.push((name.to_vec(), value.to_vec()));
             }
             FromServer::ReadyForQuery(_) => break,
             FromServer::Error(report) => return Err(ConnectError::from_error_response(&report)),
@@ -350,12 +350,12 @@ async fn log_in(
             other => return Err(ConnectError::Protocol(format!("unexpected {other:?} during the login"))),
         }
     }
-    Ok(ServerConn {
+    let mut server = ServerConn {
         stream,
         unread,
         unsent: BytesMut::new(),
-        is_standby: reported.get(STANDBY).is_some_and(|said| said == b"on"),
-        reported: Rc::new(reported),
+        is_standby: false,
+        reported: Rc::default(),
         key,
         settings: Rc::default(),
         prepared: ServerStatements::new(most_prepared),
@@ -365,7 +365,12 @@ async fn log_in(
         is_muted_by_default: false,
         recorder: None,
         notified: Vec::new(),
-    })
+        library: None,
+    };
+    for (name, value) in reported {
+        server.on_parameter_status(&name, &value);
+    }
+    Ok(server)
 }
 
 fn authenticate(
@@ -436,7 +441,8 @@ impl ServerConn {
     /// Asks a new server for its baseline. `None` if it can't say: then it is never checked.
     pub async fn query_baseline(&mut self) -> Option<Baseline> {
         let mut bytes = Vec::new();
-        client::FromClient::Query(session_baseline::build_query(&self.reported)?).write(&mut bytes);
+        client::FromClient::Query(session_baseline::build_query(&self.reported, self.library.is_some())?)
+            .write(&mut bytes);
         self.stream.write_all(&bytes).await.ok()?;
         self.stream.flush().await.ok()?;
         let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
@@ -465,6 +471,9 @@ impl ServerConn {
 
     /// Records a `ParameterStatus`.
     pub fn on_parameter_status(&mut self, name: &[u8], value: &[u8]) {
+        if self.take_report(name, value) {
+            return;
+        }
         Rc::make_mut(&mut self.reported).insert(name.to_vec(), value.to_vec());
         if name == STANDBY {
             self.is_standby = value == b"on";
@@ -482,43 +491,6 @@ impl ServerConn {
         if sent < bytes.len() {
             acquire_buffer(&mut self.unsent);
             self.unsent.extend_from_slice(&bytes[sent..]);
-        }
-    }
-
-    /// Discards the server's output until it has sent `ready` more `ReadyForQuery`. `inside` is
-    /// what remains of a partly processed message.
-    pub async fn discard_replies(&mut self, inside: usize, ready: usize) -> io::Result<()> {
-        // The last statement of a client that has left must not run without its mark either.
-        replication_origin::wait_for_mark(self).await?;
-        self.stream.write_all(&self.unsent).await?;
-        self.stream.flush().await?;
-        self.unsent.clear();
-        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
-        let (mut left, mut owed) = (inside, ready);
-        if let Some(recorder) = &mut self.recorder {
-            self.unread.extend_from_slice(&recorder.commit.take_unread());
-            self.unread.extend_from_slice(&recorder.proof.take_unread());
-            owed += usize::from(recorder.check.is_some());
-            owed += recorder.commit.own_ready_count();
-        }
-        loop {
-            let length = left.min(self.unread.len());
-            self.unread.advance(length);
-            left -= length;
-            if left == 0 && owed == 0 {
-                return Ok(());
-            }
-            if left == 0 {
-                if let Some(frame) = rules.peek_header(&self.unread).map_err(io::Error::other)? {
-                    owed -= usize::from(frame.tag == b'Z');
-                    left = frame.len;
-                    continue;
-                }
-            }
-            let more = |cx: &mut Context| read(&mut self.stream, &mut self.unread, cx);
-            if poll_fn(more).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
         }
     }
 
@@ -552,38 +524,5 @@ impl ServerConn {
             }
         }
         true
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use flightmode_pooler::replay::read_proof::{ProofPlace, RepliesAhead};
-    use flightmode_pooler::replay::recording::SharedByteCount;
-
-    use super::*;
-    use crate::config::ReplayMode;
-
-    #[tokio::test(flavor = "current_thread")]
-    async fn a_discarded_answer_includes_what_its_proof_has_begun_to_read() {
-        let (near, mut far) = UnixStream::pair().unwrap();
-        let identity = LoginIdentity {
-            user: Vec::new(),
-            database: Vec::new(),
-            credential: None,
-            startup: Vec::new(),
-        };
-        far.write_all(b"Z\0\0\0\x05I").await.unwrap();
-        let login = log_in(Stream::Unix(near), &identity, ChannelBinding::Impossible, 1);
-        let mut server = login.await.ok().unwrap();
-        let mut recorder = Recorder::new(SharedByteCount::default(), ReplayMode::Off);
-        let (place, ahead) = (ProofPlace::InGroup, RepliesAhead::default());
-        (recorder.proof).write_end(b"S\0\0\0\x04", place, ahead, true, &mut Vec::new());
-        server.unread.extend_from_slice(b"2\0\0\0\x04C\0\0\0\x0dSEL");
-        recorder.filter_read(&mut server.unread, &mut server.prepared);
-        server.recorder = Some(recorder);
-        far.write_all(b"ECT 0\0Z\0\0\0\x05I").await.unwrap();
-        drop(far);
-        server.discard_replies(0, 1).await.unwrap();
-        assert!(server.unread.is_empty());
     }
 }

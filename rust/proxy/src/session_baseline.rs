@@ -6,6 +6,7 @@
 //! client. Changes that pass through this proxy need no query (`pooler::invalidation`).
 
 use flightmode_pooler::guc::SettingValues;
+use flightmode_wire::row::parse_data_row;
 
 /// Clients that arrive within this time share one query.
 pub const ASKED_FOR_S: f64 = 0.002;
@@ -22,7 +23,10 @@ pub struct Baseline {
 ///
 /// Tables are left out up to Postgres 14. Their statistics are in a file there, which a session may
 /// have to wait for.
-pub fn build_query(reported: &SettingValues) -> Option<&'static [u8]> {
+pub fn build_query(reported: &SettingValues, has_library: bool) -> Option<&'static [u8]> {
+    if has_library {
+        return Some(b"SHOW flightmode.baseline");
+    }
     reported.get(&b"session_authorization"[..])?;
     let version = reported.get(&b"server_version"[..])?;
     let digits = version.iter().take_while(|byte| byte.is_ascii_digit());
@@ -30,41 +34,29 @@ pub fn build_query(reported: &SettingValues) -> Option<&'static [u8]> {
     Some(if major >= 15 { WITH_TABLES } else { SETTINGS })
 }
 
-const SETTINGS: &[u8] = b"SELECT pg_catalog.hashtext(pg_catalog.string_agg(\
-    pg_catalog.concat(setdatabase, ' ', setrole, ' ', setconfig), ' ' \
-    ORDER BY setdatabase, setrole)), '', \
-    pg_catalog.current_setting('client_min_messages') FROM pg_catalog.pg_db_role_setting";
+const SETTINGS: &[u8] = b"SELECT pg_catalog.concat('baseline ', pg_catalog.hashtext(pg_catalog.string_agg(\
+    pg_catalog.concat(setdatabase, ' ', setrole, ' ', setconfig), ' ' ORDER BY setdatabase, setrole)), ' 0 ', \
+    pg_catalog.current_setting('client_min_messages')) FROM pg_catalog.pg_db_role_setting";
 
 /// 1249 is `pg_attribute`.
-const WITH_TABLES: &[u8] = b"SELECT pg_catalog.hashtext(pg_catalog.string_agg(\
-    pg_catalog.concat(setdatabase, ' ', setrole, ' ', setconfig), ' ' \
-    ORDER BY setdatabase, setrole)), pg_catalog.concat(\
-    pg_catalog.pg_stat_get_tuples_inserted(1249), ' ', \
-    pg_catalog.pg_stat_get_tuples_updated(1249), ' ', \
-    pg_catalog.pg_stat_get_tuples_deleted(1249)), \
-    pg_catalog.current_setting('client_min_messages') FROM pg_catalog.pg_db_role_setting";
+const WITH_TABLES: &[u8] = b"SELECT pg_catalog.concat('baseline ', pg_catalog.hashtext(pg_catalog.string_agg(\
+    pg_catalog.concat(setdatabase, ' ', setrole, ' ', setconfig), ' ' ORDER BY setdatabase, setrole)), ' ', \
+    pg_catalog.pg_stat_get_tuples_inserted(1249), '+', pg_catalog.pg_stat_get_tuples_updated(1249), '+', \
+    pg_catalog.pg_stat_get_tuples_deleted(1249), ' ', \
+    pg_catalog.current_setting('client_min_messages')) FROM pg_catalog.pg_db_role_setting";
 
 /// Whether the row of the baseline query says that the session sends no warnings.
 pub fn lacks_warnings(row: &[u8]) -> bool {
-    row.ends_with(b"\0\0\0\x05error")
+    row.ends_with(b" error")
 }
 
 /// Parses the row of the baseline query. `None` if it has another form.
 pub fn parse_row(row: &[u8]) -> Option<Baseline> {
-    let (columns, mut rest) = row.split_first_chunk()?;
-    if u16::from_be_bytes(*columns) < 2 {
-        return None;
-    }
-    let mut value = || {
-        let (length, behind) = rest.split_first_chunk()?;
-        let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(0);
-        let (value, behind) = behind.split_at_checked(length)?;
-        rest = behind;
-        Some(value.to_vec())
-    };
+    let text = parse_data_row(row)?.pop()??.strip_prefix(b"baseline ")?;
+    let mut words = text.split(|byte| *byte == b' ').map(<[u8]>::to_vec);
     Some(Baseline {
-        settings: value()?,
-        tables: value()?,
+        settings: words.next()?,
+        tables: words.next()?,
     })
 }
 
@@ -73,10 +65,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_has_two_values_of_which_one_may_be_null() {
-        let row = b"\0\x02\xff\xff\xff\xff\0\0\0\x031 2";
-        let baseline = parse_row(row).expect("it is one");
-        assert_eq!((&*baseline.settings, &*baseline.tables), (&b""[..], &b"1 2"[..]));
+    fn an_answer_has_two_values_of_which_one_may_be_empty() {
+        let baseline = parse_row(b"\0\x01\0\0\0\x14baseline  1+2 notice").expect("it is one");
+        assert_eq!((&*baseline.settings, &*baseline.tables), (&b""[..], &b"1+2"[..]));
         assert_eq!(parse_row(b"\0\x01\0\0\0\x01x"), None);
         assert_eq!(parse_row(b"\0\x02\0\0\0\x09x"), None);
     }

@@ -45,7 +45,7 @@ use crate::login_refusal::HbaRefusalTimer;
 use crate::memory::MemoryBudget;
 use crate::notify_subscribers::Subscribers;
 use crate::replay_state::ReplayState;
-use crate::server::{self, Endpoint, LoginIdentity, ServerConn};
+use crate::server::{Endpoint, LoginIdentity, ServerConn};
 use crate::server_parameters::ParameterSets;
 use crate::stats::{HoldStats, LoginStats, PoolCounters};
 use crate::stats_periods::Periods;

@@ -13,6 +13,9 @@ use crate::shard_state::{ClientEntry, ShardState};
 
 use flightmode_pooler::pool::ClientId;
 
+/// A cancel request has ended its statement by then, unless that commits.
+const CANCELS_S: f64 = 3.0;
+
 /// The scan's interval, which suits the shortest timeout. `None` if no timeout is set.
 fn scan_interval(config: &Config) -> Option<Duration> {
     let of_users = config.users.keys().map(|user| config.timeouts_for(user));
@@ -86,6 +89,12 @@ fn scan_clients(shard: &Rc<ShardState>) {
                         cancel_on_server(&shard, id, &pool, server, &key).await;
                     });
                 }
+            }
+            ClientState::Running
+                if is_over(times.query_s, for_s - CANCELS_S) && entry.at.activity.unanswered_s(now_s) >= CANCELS_S =>
+            {
+                // The client may already be disconnecting.
+                let _ = entry.events.send(ClientEvent::Overdue);
             }
             _ => (),
         }

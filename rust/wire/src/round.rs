@@ -98,15 +98,22 @@ fn is_bind_execute_sync(bind: FromClient, behind: &[u8]) -> bool {
 }
 
 /// The command tag, if `bytes` are the complete answer to a round: any rows, one tag, and
-/// `ReadyForQuery` with the status `after`.
-pub fn find_command_tag(rules: FrameRules, bytes: &[u8], way: RequestForm, after: TxStatus) -> Option<&[u8]> {
+/// `ReadyForQuery` with the status `after`. A message of `between` bytes may precede that.
+pub fn find_command_tag(
+    rules: FrameRules,
+    bytes: &[u8],
+    between: usize,
+    way: RequestForm,
+    after: TxStatus,
+) -> Option<&[u8]> {
     let opening: &[&[u8]] = match way {
         RequestForm::Query => &[],
         RequestForm::Unnamed(_) => &[PARSED, BOUND],
         RequestForm::Named => &[BOUND],
     };
     let (last, bytes) = bytes.split_last()?;
-    let mut bytes = bytes.strip_suffix(READY)?;
+    let bytes = bytes.strip_suffix(READY)?;
+    let mut bytes = &bytes[..bytes.len().checked_sub(between)?];
     if *last != after.as_byte() {
         return None;
     }
@@ -262,9 +269,9 @@ mod tests {
             message.write(&mut bytes);
         }
         let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
-        let found = find_command_tag(rules, &bytes, way, after).is_some();
+        let found = find_command_tag(rules, &bytes, 0, way, after).is_some();
         for end in 0..bytes.len() {
-            let is_part = found && find_command_tag(rules, &bytes[..end], way, after).is_some();
+            let is_part = found && find_command_tag(rules, &bytes[..end], 0, way, after).is_some();
             assert!(!is_part, "{end} bytes of it are another one");
         }
         found
@@ -313,7 +320,7 @@ mod tests {
             message.write(&mut bytes);
         }
         let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
-        let tag = find_command_tag(rules, &bytes, RequestForm::Query, TxStatus::Idle);
+        let tag = find_command_tag(rules, &bytes, 0, RequestForm::Query, TxStatus::Idle);
         assert_eq!(tag, Some(&b"SELECT 1"[..]));
     }
 
@@ -344,7 +351,7 @@ mod tests {
         let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
         let unended = b"C\0\0\0\x05xZ\0\0\0\x05I";
         assert_eq!(
-            find_command_tag(rules, unended, RequestForm::Query, TxStatus::Idle),
+            find_command_tag(rules, unended, 0, RequestForm::Query, TxStatus::Idle),
             None
         );
     }

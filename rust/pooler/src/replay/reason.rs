@@ -10,8 +10,7 @@ pub enum NoReplayReason {
     Effects,
     SessionState,
     Pipelined,
-    NoOrigin,
-    Consumers,
+    NoLibrary,
     Differs,
     Cancelled,
     Timeout,
@@ -21,7 +20,6 @@ pub enum NoReplayReason {
     Elsewhere,
     Locks,
     Snapshot,
-    Overtaken,
     Strict,
 }
 
@@ -46,30 +44,16 @@ impl NoReplayReason {
             ),
             Self::Pipelined => (
                 "pipelined",
-                "its commit was sent together with other statements, or in parts",
+                "its commit was sent together with other statements, or the client had a part of the answer",
             ),
-            Self::NoOrigin => (
+            Self::NoLibrary => (
                 "no_origin",
-                "the server had no replication origin: run `flightmode preflight`",
-            ),
-            Self::Consumers => (
-                "logical_replication",
-                "wal_level is logical, and a consumer could skip a commit with a token",
+                "the server ran without the proxy's library: run `flightmode status`",
             ),
             Self::Differs => ("differs", "it gets another answer when it runs again"),
             Self::Locks => ("locks", "it holds a lock that somebody else may have had in between"),
-            Self::Snapshot => (
-                "snapshot",
-                "it relies on a snapshot, or has stored what it read without showing it",
-            ),
-            Self::Overtaken => (
-                "overtaken",
-                "somebody else may have had its rows, keys or tables in between",
-            ),
-            Self::Strict => (
-                "strict",
-                "proxy.replay is \"strict\": a block that has used a table may not run again",
-            ),
+            Self::Snapshot => ("snapshot", "it relies on a snapshot"),
+            Self::Strict => ("strict", "it is a block that has written"),
             Self::Cancelled => ("cancelled", "its statement was cancelled"),
             Self::Timeout => ("timeout", "it did not get done within hold_for"),
             Self::TooOften => ("too_often", "its server was lost again and again"),

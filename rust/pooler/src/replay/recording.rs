@@ -1,8 +1,7 @@
 //! Records the bytes that one unit has sent to its server, and those that it has seen.
 //!
 //! An *exchange* runs from one moment without outstanding replies to the next. The answers are kept
-//! whole: a copy is cheaper than a hash, has no collisions, and has the values of
-//! `generated_uuids`.
+//! whole: a copy is cheaper than a hash, and has no collisions.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -28,10 +27,7 @@ pub struct Recording {
     seen: Vec<u8>,
     /// The lengths of `sent` and `seen` at the end of each exchange.
     ends: Vec<(usize, usize)>,
-    /// The bytes of the exchange in flight. They are counted also when nothing is kept.
-    in_flight: (usize, usize),
     is_too_large: bool,
-    rests_in_block: bool,
     used: SharedByteCount,
 }
 
@@ -67,9 +63,7 @@ impl Recording {
             sent: Vec::new(),
             seen: Vec::new(),
             ends: Vec::new(),
-            in_flight: (0, 0),
             is_too_large: false,
-            rests_in_block: false,
             used,
         }
     }
@@ -80,7 +74,6 @@ impl Recording {
     }
 
     pub fn on_sent(&mut self, bytes: &[u8]) {
-        self.in_flight.0 += bytes.len();
         if self.reserve_bytes(bytes.len()) {
             self.sent.extend_from_slice(bytes);
         }
@@ -90,8 +83,6 @@ impl Recording {
         if self.is_empty() {
             return;
         }
-        self.in_flight.1 += bytes.len();
-        self.rests_in_block = bytes.ends_with(b"Z\0\0\0\x05T");
         if self.reserve_bytes(bytes.len()) {
             self.seen.extend_from_slice(bytes);
         }
@@ -99,38 +90,13 @@ impl Recording {
 
     /// Ends the exchange in flight, because no reply is outstanding.
     pub fn end_exchange(&mut self) {
-        let (sent, _) = std::mem::take(&mut self.in_flight);
-        if sent > 0 && (!self.is_too_large || self.ends.is_empty()) {
+        if self.has_open_exchange() {
             self.ends.push((self.sent.len(), self.seen.len()));
         }
     }
 
-    /// Whether the exchange in flight has this many bytes, and no reply yet.
-    pub fn has_only_sent(&self, length: usize) -> bool {
-        self.in_flight == (length, 0)
-    }
-
-    /// Whether the last reply has ended its group inside a transaction block. A unit that is too
-    /// large still needs its marks.
-    pub fn is_idle_in_block(&self) -> bool {
-        self.rests_in_block
-    }
-
-    /// Whether an earlier exchange may have bound or run a statement.
-    pub fn has_executed(&self) -> bool {
-        let runs = |message: &[u8]| matches!(message[0], b'B' | b'E' | b'Q' | b'F');
-        let Some((until, _)) = self.ends.last() else {
-            return false;
-        };
-        self.is_too_large || split_messages(Peer::Client, &self.sent[..*until]).any(runs)
-    }
-
-    /// Whether an earlier exchange has sent more than a Flush.
-    pub fn has_begun(&self) -> bool {
-        let Some((until, _)) = self.ends.last() else {
-            return false;
-        };
-        self.is_too_large || split_messages(Peer::Client, &self.sent[..*until]).any(|message| message[0] != b'H')
+    fn has_open_exchange(&self) -> bool {
+        self.sent.len() > self.ends.last().map_or(0, |(sent, _)| *sent)
     }
 
     /// All exchanges, in order. `None` if the unit was too large to keep.
@@ -138,7 +104,7 @@ impl Recording {
         if self.is_too_large {
             return None;
         }
-        let last = (self.in_flight.0 > 0).then_some((self.sent.len(), self.seen.len()));
+        let last = self.has_open_exchange().then_some((self.sent.len(), self.seen.len()));
         let mut from = (0, 0);
         let all = self.ends.iter().copied().chain(last).enumerate();
         let cut = |(at, to): (usize, (usize, usize))| {
@@ -157,8 +123,7 @@ impl Recording {
         self.release_bytes();
         self.ends.clear();
         self.ends.shrink_to(REUSED / 16);
-        self.in_flight = (0, 0);
-        (self.is_too_large, self.rests_in_block) = (false, false);
+        self.is_too_large = false;
     }
 
     /// Counts more bytes, or gives the recording up if they don't fit.

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use flightmode_wire::client::{FromClient, StatementOrPortal};
 
-use super::commit::is_one_statement;
 use super::reason::NoReplayReason;
 use super::recording::{Exchange, Recording};
 use super::{split_requests, SETTING};
@@ -72,8 +71,6 @@ pub struct ReplayScript<'a> {
     pub exchanges: Vec<Exchange<'a>>,
     /// Each statement that was sent to run, with the number of its exchange.
     pub(super) statements: Vec<(usize, Statement, Vec<Token<'a>>)>,
-    /// The exchanges that have a query with several statements.
-    pub(super) with_several: BTreeSet<usize>,
     /// The first word of each statement that was parsed, with the number of its exchange.
     pub(super) parsed_words: Vec<(usize, Token<'a>)>,
 }
@@ -88,7 +85,6 @@ impl<'a> ReplayScript<'a> {
         let exchanges = recording.exchanges().ok_or(NoReplayReason::TooLarge)?;
         let mut parsed: BTreeMap<&[u8], &[u8]> = BTreeMap::new();
         let (mut statements, mut parsed_words) = (Vec::new(), Vec::new());
-        let mut with_several = BTreeSet::new();
         for (at, exchange) in exchanges.iter().enumerate() {
             for message in split_requests(exchange.sent) {
                 let sql = match message {
@@ -108,31 +104,35 @@ impl<'a> ReplayScript<'a> {
                     _ => continue,
                 };
                 let words = tokenize(sql, standard).map_err(|_| NoReplayReason::Statement)?;
-                if split_statements(&words).count() > 1 {
-                    with_several.insert(at);
-                }
                 statements.extend(split_statements(&words).map(|one| (at, classify_statement(one), one.to_vec())));
             }
         }
         Ok(Self {
             exchanges,
             statements,
-            with_several,
             parsed_words,
         })
     }
 
-    /// The last request, if it only rolls back and has no reply yet. No server is needed to answer
+    /// Whether the last request only rolls back, and has no reply yet. No server is needed to answer
     /// it. The COMMIT of a failed transaction rolls back too.
-    pub fn pending_rollback(&self) -> Option<&'a [u8]> {
-        let last = self.exchanges.last()?;
-        let is_plain = !last.is_over && last.answers().count() == 0 && is_one_statement(last.sent);
+    pub fn has_pending_rollback(&self) -> bool {
         let answers = self.exchanges.iter().flat_map(Exchange::answers);
         let ready = answers.filter(|message| message[0] == b'Z').last();
         let has_failed = ready.is_some_and(|ready| ready.last() == Some(&b'E'));
         let rolls_back =
             self.ends_with(&StatementKind::Rollback) || (has_failed && self.ends_with(&StatementKind::Commit));
-        (is_plain && rolls_back && self.is_in_one_block()).then_some(last.sent)
+        rolls_back && self.is_last_unanswered() && self.is_in_one_block()
+    }
+
+    /// Whether the client has seen nothing of the last exchange.
+    pub fn is_last_unanswered(&self) -> bool {
+        (self.exchanges.last()).is_some_and(|last| !last.is_over && last.answers().next().is_none())
+    }
+
+    /// Whether the last exchange has all statements. The others have only prepared them.
+    pub fn is_one_exchange(&self) -> bool {
+        self.statements.iter().all(|(at, ..)| at + 1 == self.exchanges.len())
     }
 
     /// Whether the last exchange has one statement, which ends the transaction in this way.
@@ -220,15 +220,7 @@ impl<'a> ReplayScript<'a> {
     /// a sample relies on that, because a replay compares the answers.
     pub fn returns_volatile(&self) -> bool {
         let returns = |(.., words): &(usize, Statement, Vec<Token>)| {
-            let from = match words.iter().position(|word| word.is_keyword("returning")) {
-                // It returns a key from a sequence, as a rule.
-                Some(_) if words[0].is_keyword("insert") => return true,
-                Some(_) if words[0].is_keyword("update") => 0,
-                Some(at) => at,
-                None if words[0].is_keyword("select") => 0,
-                None => return false,
-            };
-            let mut columns = words[from..].iter().take_while(|word| !word.is_keyword("from"));
+            let mut columns = words.iter().take_while(|word| !word.is_keyword("from"));
             columns.any(|word| word.is_any_keyword(&FLEETING))
         };
         self.is_in_one_block() && self.statements.iter().any(returns)

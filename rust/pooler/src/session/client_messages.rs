@@ -99,21 +99,13 @@ impl Session {
             }
             FromClient::Parse(parse) => {
                 let text = self.classify_parse(parse.sql, parse.types);
-                self.on_parse_or_bind(text.may_run_code());
                 self.naming
                     .push_back(PendingParseOrClose::Parse(parse.name.into(), text));
                 Effect::ReadOnly
             }
             FromClient::Bind(bind) => {
                 let text = classify_with_values(self.find_statement(bind.statement), bind.values);
-                self.on_parse_or_bind(text.may_run_code() || has_parameters(bind.values));
                 self.portals.insert(bind.portal, text);
-                Effect::ReadOnly
-            }
-            // After a change of its tables, the server parses the statement again.
-            FromClient::Describe(StatementOrPortal::Statement(name)) => {
-                let runs_code = self.find_statement(name).may_run_code();
-                self.on_parse_or_bind(runs_code);
                 Effect::ReadOnly
             }
             FromClient::Execute { portal, .. } => {
@@ -184,7 +176,6 @@ impl Session {
         self.record_calls(&text);
         let before = self.pins;
         for statement in &text.statements {
-            self.parsed_code.on_statement(&statement.said);
             match &statement.said {
                 StatementKind::Pins(pin) => {
                     self.pins.insert(*pin);
@@ -208,7 +199,6 @@ impl Session {
                 }
                 StatementKind::Rollback => self.unit.on_rollback_sent(),
                 said if is_commit(said) => {
-                    self.has_parsed_since_commit = false;
                     self.unit.on_commit_sent();
                     self.update_listen_state(ListenState::on_commit_sent);
                 }
@@ -233,14 +223,6 @@ fn begins_before_write(all: &[Statement]) -> bool {
         .iter()
         .find(|one| one.said == StatementKind::Begin || one.effect == Effect::MayWrite);
     first.is_some_and(|one| one.said == StatementKind::Begin)
-}
-
-/// Whether a Bind has parameters. Their count follows the list of their formats.
-fn has_parameters(values: &[u8]) -> bool {
-    let formats = values
-        .first_chunk()
-        .map_or(0, |count| usize::from(u16::from_be_bytes(*count)));
-    values.get(2 + 2 * formats..4 + 2 * formats) != Some(&[0, 0])
 }
 
 /// Wraps a single statement that may write.

@@ -11,9 +11,7 @@ use crate::statement::{Pin, Statement, StatementKind};
 impl Session {
     /// Completes the current statement, with this command tag.
     pub(super) fn on_command_tag(&mut self, tag: &[u8]) -> Option<Deallocated> {
-        let is_outside = !self.opened.unwrap_or(self.replies.tx_status() != TxStatus::Idle);
         let running = self.running.front_mut();
-        self.may_have_committed_itself = is_outside && running.as_ref().is_some_and(|one| one.text.may_commit_itself());
         let done = running.and_then(|running| {
             let is_query = running.step == RequestKind::Query;
             // Most statements do not affect the session, and are not copied.

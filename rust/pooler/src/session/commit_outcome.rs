@@ -2,11 +2,8 @@
 
 use flightmode_wire::server::TxStatus;
 
-use super::hidden_writes::ParsedCode;
-use super::{
-    is_commit, ClassifiedSql, Effect, FastRequest, LossAction, RerunBudget, Session, Statement, StatementKind,
-};
-use crate::hold::{on_committed_unanswered, on_not_committed, on_token_refused, ClientActivity};
+use super::{ClassifiedSql, Effect, FastRequest, LossAction, RerunBudget, Session, StatementKind};
+use crate::hold::{on_committed_unanswered, on_not_committed, on_overdue, ClientActivity};
 use crate::replay::commit::CommitKind;
 use crate::replay::{forbids_replay, keeps_snapshot, ISOLATION, SETTING};
 
@@ -29,28 +26,6 @@ impl Session {
         level.map(|level| keeps_snapshot(level))
     }
 
-    /// Whether the messages in flight may write, and a query of the proxy may go before them.
-    pub fn is_about_to_write(&self) -> bool {
-        let mut texts = self.running.iter().map(|running| &*running.text);
-        match self.replies.tx_status() {
-            TxStatus::Idle => texts.any(|text| text.effect() == Effect::MayWrite),
-            TxStatus::Open => texts
-                .find(|text| text.statements.iter().any(Statement::is_write_or_mode))
-                .is_some_and(|text| text.writes_at_once),
-            TxStatus::Failed => false,
-        }
-    }
-
-    /// Whether the next statement in flight is a COMMIT or a PREPARE TRANSACTION.
-    pub fn is_about_to_commit(&self) -> bool {
-        (self.statements_in_flight().next()).is_some_and(|one| is_commit(&one.said))
-    }
-
-    /// The SQL that is in flight.
-    pub fn sql_in_flight(&self) -> impl DoubleEndedIterator<Item = &ClassifiedSql> {
-        self.running.iter().map(|running| &*running.text)
-    }
-
     /// What the client is doing, for the table in `hold`.
     pub fn activity(&self) -> ClientActivity {
         if self.replies.can_release_server() || self.has_only_prepared() {
@@ -60,7 +35,7 @@ impl Session {
         }
     }
 
-    /// How the messages in flight commit, if they are one whole request that `TrackedCommit` takes.
+    /// How the messages in flight commit, if they are one whole request that commits at most once.
     pub fn commit_kind(&self) -> Option<CommitKind> {
         let is_one = self.replies.pending_ready_count() == 1 && !self.replies.is_in_group();
         // Outside a block, a CALL or DO that has already ended may have committed by itself.
@@ -68,23 +43,6 @@ impl Session {
         let is_plain = is_one && self.opened.is_none() && !may_have_committed;
         let texts = self.running.iter().map(|running| &*running.text);
         is_plain.then(|| self.find_commit_kind(texts)).flatten()
-    }
-
-    /// Whether the request is only a COMMIT, in a failed block or outside a block. The status is
-    /// that from before the request, so it says nothing once a Flush has let other statements run.
-    pub fn is_empty_commit(&self) -> bool {
-        let mut all = self.sql_in_flight().flat_map(|text| &text.statements);
-        self.replies.tx_status() != TxStatus::Open
-            && self.replies.pending_ready_count() == 1
-            && all.all(|one| one.said == StatementKind::Commit)
-            && self.running.len() == 1
-            && !self.has_run_early
-            && self.parsed_code == ParsedCode::None
-    }
-
-    /// Whether the last completed statement may have committed, although its tag does not say so.
-    pub fn may_have_committed_itself(&self) -> bool {
-        self.may_have_committed_itself
     }
 
     /// Like `commit_kind`, for a request on the fast path.
@@ -103,7 +61,7 @@ impl Session {
             }
             TxStatus::Idle => {
                 let writes = texts.clone().any(|text| text.effect() == Effect::MayWrite);
-                (writes && texts.all(|text| text.fits_in_block)).then_some(CommitKind::Alone)
+                (writes && texts.all(|text| text.is_data)).then_some(CommitKind::Alone)
             }
             TxStatus::Failed => None,
         }
@@ -114,9 +72,9 @@ impl Session {
         self.decide_after_loss(on_not_committed, false, budget)
     }
 
-    /// Like `on_server_lost`, when the proxy gives up a server that has refused a token.
-    pub fn on_token_refused(&mut self, budget: &mut RerunBudget) -> LossAction {
-        self.decide_after_loss(on_token_refused, false, budget)
+    /// Like `on_server_lost`, when the proxy gives up a request that outlasts `query_s`.
+    pub fn on_overdue(&mut self, budget: &mut RerunBudget) -> LossAction {
+        self.decide_after_loss(on_overdue, false, budget)
     }
 
     /// Like `on_server_lost`, when the statement in flight has committed and its answer is lost.

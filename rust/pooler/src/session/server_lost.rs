@@ -36,7 +36,6 @@ impl Session {
         self.portals.clear();
         self.failed = false;
         (self.has_ended, self.has_run_early) = (false, false);
-        self.on_request_tracked();
         self.opened = None;
     }
 
@@ -80,27 +79,6 @@ impl Session {
     /// Handles a read-only rerun (`LossAction::ReadAgain`) that has tried to write.
     pub fn on_rerun_wrote(&mut self, budget: &mut RerunBudget) -> LossAction {
         self.decide_after_loss(on_rerun_wrote, false, budget)
-    }
-
-    /// Gives up a server that has got none of the statements in flight. They fail with `error`.
-    pub fn on_unsent_refused(&mut self, error: &ProxyError, budget: &mut RerunBudget) -> LossAction {
-        for never_ran in &self.running {
-            self.pins = self.pins.difference(never_ran.pins);
-        }
-        match self.decide_after_loss(|_| LossVerdict::Tell(error.clone()), false, budget) {
-            // A pinned client can't go on, but its outcome is not in doubt.
-            LossAction::End(_) => {
-                let mut out = Vec::new();
-                let detail = "The server of this session was closed, with its state. Connect again.";
-                error
-                    .to_report()
-                    .with_field(b'D', detail)
-                    .into_fatal()
-                    .write_error(&mut out);
-                LossAction::End(out)
-            }
-            action => action,
-        }
     }
 
     pub(super) fn decide_after_loss(

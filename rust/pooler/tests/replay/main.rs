@@ -1,9 +1,8 @@
 //! Tests of the pure parts of replay.
 
-mod changed_rows;
 mod commit;
-mod generated_uuids;
 mod obstacles;
+mod receipt;
 mod recording;
 mod routines;
 mod script;

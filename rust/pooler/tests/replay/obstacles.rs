@@ -1,11 +1,10 @@
 //! A unit that relies on a lock or a snapshot of its lost server does not go on.
 
 use flightmode_pooler::replay::keeps_snapshot;
-use flightmode_pooler::replay::obstacles::{find_held_locks, find_obstacle, HeldLocks};
+use flightmode_pooler::replay::obstacles::find_obstacle;
 use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::replay::script::{PreparedSqlMap, ReplayScript};
 use flightmode_pooler::routines::Routines;
-use flightmode_pooler::statement::classify_sql;
 
 use crate::wire::{bare, bind, done, execute, group, parse, query, ready, recording, row};
 
@@ -14,7 +13,7 @@ type Exchange = (Vec<u8>, Vec<u8>);
 const LOCKS: Option<NoReplayReason> = Some(NoReplayReason::Locks);
 const SNAPSHOT: Option<NoReplayReason> = Some(NoReplayReason::Snapshot);
 const CATALOG: [[&str; 3]; 11] = [
-    ["c", "keyed", "id"],
+    ["b", "migrate", "BEGIN ALTER TABLE t ADD a int; END"],
     ["b", "enter", "SELECT pg_advisory_xact_lock(1)"],
     ["b", "count_up", "BEGIN UPDATE totals SET n = n + 1; END"],
     ["u", "counted", "count_up"],
@@ -39,13 +38,11 @@ fn judge(over: &[Exchange], open: Option<Exchange>, keeps_snapshot: bool) -> Opt
     find_obstacle(&script, &routines, keeps_snapshot)
 }
 
-/// Judges a block with this statement. It is no obstacle as long as it has no answer, unless it
-/// locks a table.
+/// Judges a block with this statement. It is no obstacle as long as it has no answer.
 fn judge_answered(sql: &str) -> Option<NoReplayReason> {
     let open = Some((query(sql), Vec::new()));
-    let locks_table = classify_sql(sql.as_bytes(), true).unwrap().locks_table;
     let before = judge(&[answer("BEGIN")], open, true);
-    assert_eq!(before, LOCKS.filter(|_| locks_table), "{sql}");
+    assert_eq!(before, None, "{sql}");
     judge(&[answer("BEGIN"), answer(sql)], None, false)
 }
 
@@ -58,122 +55,14 @@ fn a_lock_that_was_granted_is_an_obstacle_wherever_it_hides() {
         "TRUNCATE t",
         "SELECT 1 FROM t FOR NO KEY UPDATE",
         "SELECT 1 FROM t FOR KEY SHARE",
-        "INSERT INTO t VALUES (1) ON CONFLICT (a) DO UPDATE SET b = 1",
         "WITH x AS (DELETE FROM t) SELECT 1",
-        "MERGE INTO t USING u ON true WHEN MATCHED THEN DO NOTHING",
-        "SELECT 1; UPDATE t SET a = 1",
         "SELECT enter()",
         "SELECT list()",
-        "INSERT INTO counted VALUES (1)",
-        "INSERT INTO by_default DEFAULT VALUES",
+        "SELECT migrate()",
+        "TABLE by_default",
         "TABLE locking_view",
-        "DELETE FROM keyed",
-        "UPDATE keyed SET id = 1",
     ] {
         assert_eq!(judge_answered(sql), LOCKS, "{sql}");
-    }
-}
-
-#[test]
-fn a_write_holds_a_key_unless_the_server_draws_it_or_it_stays() {
-    let catalog = [
-        ["i", "t", "id"],
-        ["c", "t", "id"],
-        ["i", "named", ""],
-        ["c", "named", "name"],
-        ["b", "note", "INSERT INTO t DEFAULT VALUES"],
-        ["u", "noted", "note"],
-    ];
-    let routines = Routines::new(catalog.iter().map(|row| row.map(str::as_bytes)));
-    let find = |over: &[Exchange], open| {
-        let (recording, before) = (recording(over, open), PreparedSqlMap::new());
-        find_held_locks(
-            &ReplayScript::from_recording(&recording, &before, true).unwrap(),
-            &routines,
-        )
-    };
-    for (sql, holdings) in [
-        ("SET LOCAL a.b = 1", HeldLocks::Nothing),
-        ("SELECT name FROM named", HeldLocks::Reads),
-        ("INSERT INTO keyless VALUES (1)", HeldLocks::Tables),
-        ("INSERT INTO t DEFAULT VALUES", HeldLocks::Tables),
-        ("INSERT INTO s.t (a) VALUES (1) RETURNING id", HeldLocks::Tables),
-        ("UPDATE t SET a = 1 WHERE id = 1", HeldLocks::Tables),
-        ("INSERT INTO t (a, ID) VALUES (1, 2)", HeldLocks::Keys),
-        ("INSERT INTO t VALUES (1)", HeldLocks::Keys),
-        ("INSERT INTO t (SELECT 1)", HeldLocks::Keys),
-        ("INSERT INTO named (a) VALUES (1)", HeldLocks::Keys),
-        ("WITH x AS (INSERT INTO t DEFAULT VALUES) SELECT", HeldLocks::Keys),
-        ("UPDATE ONLY t SET a = f(t.where), id = 2", HeldLocks::Keys),
-        ("DELETE FROM t", HeldLocks::Keys),
-        ("INSERT INTO noted (a) VALUES (1)", HeldLocks::Keys),
-        ("SELECT note()", HeldLocks::Keys),
-        ("SET CONSTRAINTS ALL IMMEDIATE", HeldLocks::Keys),
-    ] {
-        assert_eq!(find(&[answer("BEGIN"), answer(sql)], None), holdings, "{sql}");
-        let open = Some((query(sql), Vec::new()));
-        assert_eq!(find(&[answer("BEGIN")], open), HeldLocks::Nothing, "{sql}");
-    }
-}
-
-#[test]
-fn only_a_lock_that_keeps_others_out_gets_a_mark() {
-    let locks = |sql: &str| classify_sql(sql.as_bytes(), true).unwrap().locks_table;
-    for sql in [
-        "LOCK t",
-        "BEGIN; LOCK t IN SHARE ROW EXCLUSIVE MODE",
-        "VACUUM FULL",
-        "DROP TABLE t",
-    ] {
-        assert!(locks(sql), "{sql}");
-    }
-    for sql in [
-        "LOCK t IN ACCESS SHARE MODE",
-        "VACUUM",
-        "CREATE TEMP TABLE t ()",
-        "TABLE t",
-    ] {
-        assert!(!locks(sql), "{sql}");
-    }
-}
-
-#[test]
-fn a_cursor_or_a_write_of_what_was_read_is_an_obstacle() {
-    for sql in [
-        "DECLARE c CURSOR FOR SELECT 1",
-        "INSERT INTO t SELECT sum(n) FROM u",
-        "INSERT INTO t TABLE u",
-        "INSERT INTO t VALUES (total())",
-        "INSERT INTO t SELECT * FROM unnest($1) AS x (a), u",
-        "INSERT INTO t SELECT * FROM (VALUES (1)) AS x JOIN u ON true",
-        "UPDATE t SET a = u.a FROM u",
-        "DELETE FROM t USING u",
-        "SELECT pg_notify('a', n) FROM u",
-        "SELECT copy_all()",
-        "SELECT a INTO new FROM u",
-    ] {
-        assert_eq!(judge_answered(sql), SNAPSHOT, "{sql}");
-    }
-}
-
-#[test]
-fn a_filter_that_stores_something_is_not_evaluated_twice() {
-    let found = judge_answered("DELETE FROM t WHERE audit(a)");
-    assert_eq!(found, Some(NoReplayReason::Statement));
-    assert_eq!(judge_answered("DELETE FROM audited WHERE audited.a IN (1)"), None);
-}
-
-#[test]
-fn reads_and_writes_of_given_values_are_no_obstacle() {
-    for sql in [
-        "SELECT total(), 'FOR UPDATE' FROM t",
-        "INSERT INTO audited VALUES (1) ON CONFLICT DO NOTHING",
-        "INSERT INTO t (a, b) SELECT * FROM UNNEST($1, $2) RETURNING a, b",
-        "INSERT INTO t SELECT a, b FROM (VALUES (1, 2), (3, 4)) AS x (a, b) ORDER BY a, b",
-        "UPDATE t SET a = a + 1 WHERE b IS DISTINCT FROM 1",
-        "DELETE FROM t WHERE a = 1",
-    ] {
-        assert_eq!(judge_answered(sql), None, "{sql}");
     }
 }
 
@@ -216,22 +105,25 @@ fn a_result_that_has_begun_is_an_obstacle_while_more_of_it_can_come() {
 }
 
 #[test]
-fn a_check_goes_only_before_a_write_that_takes_a_snapshot_anyway() {
-    let read = |sql: &str| classify_sql(sql.as_bytes(), true).unwrap();
+fn an_answered_write_is_an_obstacle_wherever_it_hides() {
     for sql in [
         "INSERT INTO t VALUES (1)",
-        "ALTER TABLE t ADD a int",
-        "SAVEPOINT a; SELECT f()",
+        "SELECT 1; UPDATE t SET a = 1",
+        "DELETE FROM t",
+        "MERGE INTO t USING u ON true WHEN MATCHED THEN DO NOTHING",
+        "WITH x AS (INSERT INTO t DEFAULT VALUES) SELECT",
+        "SELECT a INTO new FROM u",
+        "SELECT pg_notify('a', n) FROM u",
+        "NOTIFY a",
+        "SELECT copy_all()",
+        "SELECT count_up()",
     ] {
-        assert!(read(sql).writes_at_once, "{sql}");
+        assert_eq!(judge_answered(sql), Some(NoReplayReason::Strict), "{sql}");
     }
-    for sql in [
-        "SELECT 1",
-        "LOCK t",
-        "COMMIT",
-        "SET TRANSACTION READ WRITE; DELETE FROM t",
-    ] {
-        assert!(!read(sql).writes_at_once, "{sql}");
-    }
-    assert!(read("INSERT INTO t VALUES (statement_timestamp())").needs_own_start);
+}
+
+#[test]
+fn a_plain_read_is_no_obstacle_but_a_cursor_is() {
+    assert_eq!(judge_answered("SELECT total(), 'FOR UPDATE' FROM t"), None);
+    assert_eq!(judge_answered("DECLARE c CURSOR FOR SELECT 1"), SNAPSHOT);
 }

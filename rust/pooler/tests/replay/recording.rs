@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use flightmode_pooler::replay::recording::{Recording, SharedByteCount, MOST, MOST_IN_ALL};
 
-use crate::wire::{bare, done, error, message, parse, query, ready, recording, report};
+use crate::wire::{done, error, message, query, recording, report};
 
 #[test]
 fn exchanges_end_where_no_reply_is_outstanding() {
@@ -17,9 +17,7 @@ fn exchanges_end_where_no_reply_is_outstanding() {
     recording.end_exchange();
     recording.end_exchange();
     recording.on_sent(b"c");
-    assert!(recording.has_only_sent(1) && !recording.has_only_sent(3));
     recording.on_received(b"3");
-    assert!(!recording.has_only_sent(1));
     let all = recording.exchanges().unwrap();
     let all: Vec<_> = all.iter().map(|one| (one.sent, one.seen, one.is_over)).collect();
     assert_eq!(all, [(&b"ab"[..], &b"12"[..], true), (b"c", b"3", false)]);
@@ -40,20 +38,6 @@ fn an_error_is_an_answer_but_a_notice_or_the_end_of_the_session_is_not() {
 }
 
 #[test]
-fn only_an_earlier_exchange_that_runs_something_has_executed() {
-    let parsed = ([parse("", "x"), bare("H")].concat(), bare("1"));
-    assert!(!recording(&[parsed], Some((query("x"), vec![]))).has_executed());
-    assert!(recording(&[(query("x"), ready(b'T'))], None).has_executed());
-}
-
-#[test]
-fn only_the_end_of_a_group_inside_a_block_leaves_room_for_a_check() {
-    let rests = |seen| recording(&[(query("x"), seen)], None).is_idle_in_block();
-    assert!(rests(ready(b'T')));
-    assert!(!rests(ready(b'I')) && !rests(ready(b'E')) && !rests(done("X")));
-}
-
-#[test]
 fn one_byte_too_many_gives_the_recording_up_until_the_next_unit() {
     let used = SharedByteCount::default();
     let mut recording = Recording::new(Rc::clone(&used));
@@ -64,7 +48,7 @@ fn one_byte_too_many_gives_the_recording_up_until_the_next_unit() {
     recording.on_sent(b"2");
     recording.on_sent(b"3");
     assert!(recording.exchanges().is_none() && used.get() == 0);
-    assert!(!recording.is_empty() && recording.has_executed() && recording.has_only_sent(2));
+    assert!(!recording.is_empty());
     recording.clear();
     assert!(recording.is_empty() && recording.exchanges().unwrap().is_empty());
 }

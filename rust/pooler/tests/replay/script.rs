@@ -85,7 +85,7 @@ fn a_write_after_a_begin_that_may_have_failed_is_in_no_block() {
 
 #[test]
 fn only_a_plain_rollback_is_answered_without_a_server() {
-    let is_plain = |sql| read(&unit(&["BEGIN"], Some(query(sql)))).pending_rollback().is_some();
+    let is_plain = |sql| read(&unit(&["BEGIN"], Some(query(sql)))).has_pending_rollback();
     assert!(is_plain("ROLLBACK") && is_plain("abort"));
     for sql in ["COMMIT", "ROLLBACK TO a", "ROLLBACK AND CHAIN", "ROLLBACK; SELECT 1"] {
         assert!(!is_plain(sql), "{sql}");
@@ -116,4 +116,13 @@ fn a_statement_is_unparsed_if_its_use_comes_first() {
         bind("", "a"),
     ];
     assert_eq!(find_unparsed_names(&sent.concat()), [b"a"]);
+}
+
+#[test]
+fn only_an_exchange_that_prepares_may_precede_a_lone_request() {
+    let last = || Some((query("DELETE FROM t"), Vec::new()));
+    let prepared = recording(&[([parse("", "TABLE t"), bare("H")].concat(), bare("1"))], last());
+    assert!(read(&prepared).is_one_exchange() && read(&prepared).is_last_unanswered());
+    assert!(!read(&recording(&[(query("DELETE FROM u"), ready(b'I'))], last())).is_one_exchange());
+    assert!(!read(&recording(&[], Some((query("TABLE t"), bare("T"))))).is_last_unanswered());
 }

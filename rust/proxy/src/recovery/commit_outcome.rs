@@ -3,10 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use flightmode_pooler::replay::commit::CommitToken;
-use flightmode_pooler::replay::format_timestamp;
+use flightmode_pooler::replay::receipt::{CommitVerdict, LibrarySession, WalReport};
 
-use crate::server::{replication_origin, ServerConn, AS_LOGIN};
+use crate::server::ServerConn;
 
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -14,12 +13,13 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// can't change after that. `false` if the server can't tell.
 ///
 /// A backend that waits for its standby is left alone: ending it would show its rows too early.
-pub async fn wait_for_backend_exit(server: &mut ServerConn, pid: u32, started: i64) -> io::Result<bool> {
-    let started = format_timestamp("timestamptz", started);
+pub async fn wait_for_backend_exit(server: &mut ServerConn, lost: &LibrarySession) -> io::Result<bool> {
+    let LibrarySession { pid, started, .. } = lost;
     let sql = format!(
         "SELECT NOT pg_is_in_recovery() AND 0 = count(CASE WHEN wait_event = 'SyncRep' \
          THEN true ELSE pg_terminate_backend(pid) END) \
-         FROM pg_stat_activity WHERE pid = {pid} AND backend_start = {started}"
+         FROM pg_stat_activity WHERE pid = {pid} \
+         AND extract(epoch FROM backend_start - '2000-01-01 00:00+00') * 1000000 = {started}"
     );
     loop {
         match server.query_as_login_user(&sql).await?.last_row() {
@@ -30,42 +30,17 @@ pub async fn wait_for_backend_exit(server: &mut ServerConn, pid: u32, started: i
     }
 }
 
-/// Searches the commit records from transaction ID `floor` on for the token. Call
-/// `wait_for_backend_exit` first.
-///
-/// `None` if the server can't tell: a commit has no time, has the token under another origin or
-/// under one that another role owns now, or has its blurred form. The status is read before the
-/// time, because a commit sets them in the other order.
-pub async fn has_committed(server: &mut ServerConn, of: CommitToken, floor: u64) -> io::Result<Option<bool>> {
-    let [token, blurred] = [of.micros, of.inexact_time()].map(|micros| format_timestamp("timestamptz", micros));
-    let (origin, is_trusted) = (of.origin, replication_origin::find_trust_condition(server).await?);
-    let sql = format!(
-        "SELECT bool_or(c.timestamp = {token} AND roident = {origin} AND {is_trusted}), \
-         bool_or(c.timestamp IS NULL OR (c.timestamp = {token} AND roident <> 0) \
-         OR (c.timestamp = {blurred} AND roident <> 0)) \
-         FROM (SELECT x FROM (SELECT generate_series({floor}::int8, \
-         pg_snapshot_xmax(pg_current_snapshot())::text::int8 - 1) AS x) AS each \
-         WHERE CASE WHEN x % 4294967296 >= 3 \
-         THEN coalesce(pg_xact_status(x::text::xid8), 'committed') = 'committed' END OFFSET 0) \
-         AS committed, pg_xact_commit_timestamp_origin((x % 4294967296)::text::xid) AS c"
-    );
-    let answer = server.query_as_login_user(&sql).await?;
-    Ok(match answer.last_row() {
-        Some([is_found, _]) if is_found == "t" => confirm_on_standby(server).await?.then_some(true),
-        Some([_, is_unclear]) if is_unclear != "t" => Some(false),
-        _ => {
-            tracing::warn!(error = answer.error, "can't tell whether a commit happened");
-            None
-        }
-    })
-}
-
-/// Commits a record of its own, so that the found commit is on a standby too.
-async fn confirm_on_standby(server: &mut ServerConn) -> io::Result<bool> {
-    let sql = format!(
-        "BEGIN READ WRITE; {AS_LOGIN} SELECT set_config('synchronous_commit', 'on', true) \
-         WHERE current_setting('synchronous_commit') IN ('off', 'local'); \
-         SELECT pg_logical_emit_message(true, 'flightmode', ''::text); COMMIT"
-    );
-    Ok(server.query(sql).await?.error.is_none())
+/// Asks whether the `lost` session has committed after the report `since`. Call `wait_for_backend_exit`
+/// first. The answer waits for the standby, so no failover takes it back. `None` if the server can't tell.
+pub async fn ask_for_receipt(
+    server: &mut ServerConn,
+    lost: &LibrarySession,
+    since: WalReport,
+) -> io::Result<Option<CommitVerdict>> {
+    let answer = server.query_as_login_user(&lost.build_question(since)).await?;
+    let verdict = answer.last_row().and_then(|[text]| CommitVerdict::parse(&text));
+    if verdict.is_none() {
+        tracing::warn!(error = answer.error, "can't tell whether a commit happened");
+    }
+    Ok(verdict)
 }

@@ -18,7 +18,7 @@ impl Relay {
             return None;
         }
         self.pool.baseline_at_s.set(now_s);
-        build_query(&server.reported)
+        build_query(&server.reported, server.library.is_some())
     }
 
     /// Handles a row that answers one of the proxy's own queries.

@@ -1,12 +1,10 @@
 //! Ends a client's wait, statement or connection.
 
 use flightmode_pooler::session::AwaitsError;
-use tokio::time::timeout;
 
-use super::takeover::KeepAliveGuard;
 use super::{
-    hold_timeout_error, server, Duration, ErrorFields, FromClient, FromServer, HeldServer, Phase, Rc, Relay,
-    ServerListens, TxStatus, CANCEL_ABANDONED,
+    hold_timeout_error, Duration, ErrorFields, FromClient, FromServer, HeldServer, Phase, Relay, ServerListens,
+    TxStatus,
 };
 
 /// How long a statement may keep running after its client has left.
@@ -139,34 +137,6 @@ impl Relay {
         let _ = self.session.on_server_lost(&mut self.shard.budget.borrow_mut());
         self.shard.memory.record_usage(self.kept, 0);
         self.shard.on_client_left(self.id);
-    }
-
-    /// Closes a server whose client has left. A running statement gets `within` to finish, as it
-    /// could without a proxy: some clients send a statement and leave. After that it is cancelled.
-    pub(super) fn abandon_server(&self, mut held: HeldServer, within: Duration) {
-        self.at.detach_server();
-        let (shard, pool) = (Rc::clone(&self.shard), Rc::clone(&self.pool));
-        let target = pool.node_of(held.id).and_then(|node| shard.node_endpoint(node));
-        let (Some(target), Some(key), true) = (target, &held.server.key, self.session.replies().is_running()) else {
-            return pool.remove_lost(&shard, held.id);
-        };
-        let (key, owed) = (key.clone(), self.session.replies().pending_ready_count());
-        let inside = held.passing.map_or(0, |(left, _)| left);
-        // Keep the process alive until this task has ended.
-        let bound = KeepAliveGuard::new(&shard);
-        tokio::task::spawn_local(async move {
-            let end = held.server.discard_replies(inside, owed);
-            let may_end = owed > 0 && within > Duration::ZERO;
-            let has_ended = may_end && timeout(within, end).await.is_ok();
-            if !has_ended {
-                // The server is closed even if the cancel request fails.
-                if let Err(wrong) = server::send_cancel(&target, &key, CANCEL_ABANDONED).await {
-                    tracing::debug!("could not cancel the statement of a lost client: {wrong}");
-                }
-            }
-            pool.remove_lost(&shard, held.id);
-            drop(bound);
-        });
     }
 
     /// Handles Terminate. Between transactions, the server of an unpinned client returns to the

@@ -41,22 +41,19 @@ impl Relay {
     /// Processes as much of the client's input as possible.
     pub fn process_client_input(&mut self) {
         let has_nothing = self.source.is_empty() && !self.session.settings().needs_reapply();
-        if has_nothing || replay::awaits_proof(&self.phase) || self.begin_round() {
+        if has_nothing || self.begin_round() {
             return;
         }
         let limit = self.buffer_limit();
         let owed_much = self.has_reply_backlog(limit);
         // The current message.
         let mut raw = BytesMut::new();
-        while self.phase.accepts_messages() && self.has_buffer_room(limit) && !replay::awaits_proof(&self.phase) {
+        while self.phase.accepts_messages() && self.has_buffer_room(limit) {
             if self.source.is_mid_message() {
                 if !self.forward_row_part() {
                     break;
                 }
                 continue;
-            }
-            if self.waits_for_epilogue() {
-                break;
             }
             if self.waits_for_reread() || self.try_reapply_settings() || replay::check_reread(self) {
                 break;
@@ -78,7 +75,7 @@ impl Relay {
             raw.clear();
             release_buffer(&mut raw);
         }
-        if !owed_much && self.has_reply_backlog(limit) && !replay::awaits_proof(&self.phase) {
+        if !owed_much && self.has_reply_backlog(limit) {
             // The server may buffer the replies that we wait for until it gets a Flush.
             self.send_own_message(&FromClient::Flush);
         }
@@ -128,17 +125,9 @@ impl Relay {
             return false;
         }
         self.take_message(length, raw);
-        let queued = self.phase.server().map_or(0, |held| held.server.unsent.len());
         self.on_client_message(raw);
-        if matches!(tag, b'E' | b'Q') && !is_dropped {
-            replay::hold_for_mark(self, tag == b'Q');
-        }
-        if matches!(tag, b'S' | b'Q' | b'F') {
-            replay::track_commit(self);
-            if !is_dropped {
-                replay::prove_read(self, queued);
-            }
-            self.track_request(is_dropped);
+        if matches!(tag, b'S' | b'Q') && !is_dropped {
+            replay::track_commit(self, self.session.commit_kind());
         }
         true
     }
@@ -309,7 +298,7 @@ impl Relay {
                     self.to_client.extend_from_slice(&rest[..length]);
                 }
                 if let Some(recorder) = &mut held.server.recorder {
-                    recorder.on_received(&rest[..length]);
+                    recorder.recording.on_received(&rest[..length]);
                 }
                 at += length;
                 held.passing = (left > length).then_some((left - length, forward));
@@ -346,7 +335,7 @@ impl Relay {
                 };
                 at += length;
                 if let Some(recorder) = replay::active_recorder(&mut self.phase) {
-                    recorder.on_received(&rest[..length]);
+                    recorder.recording.on_received(&rest[..length]);
                 }
                 match self.session.on_passthrough(frame.tag) {
                     Some(true) if self.unconfirmed_state() != UnconfirmedCommit::Told => {
@@ -400,6 +389,9 @@ impl Relay {
             FromServer::ParameterStatus { name, .. } if self.is_rerun_setting(name) => return,
             FromServer::ParameterStatus { name, value } => {
                 if let Some(held) = self.phase.server_mut() {
+                    if held.server.take_report(name, value) {
+                        return;
+                    }
                     held.server.on_parameter_status(name, value);
                     held.server.reported = self.pool.variants.intern(&held.server.reported);
                     if *name == b"in_hot_standby" && *value == b"on" {

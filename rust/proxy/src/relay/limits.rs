@@ -49,13 +49,8 @@ impl Relay {
     pub fn must_pause_reading(&self) -> bool {
         let unsent = self.phase.server().map_or(0, |held| held.server.unsent.len());
         let waits = self.to_client.len() + unsent;
-        // Only the server's answer lets those bytes go.
-        let awaits_check = || {
-            let recorder = self.phase.server().and_then(|held| held.server.recorder.as_ref());
-            recorder.is_some_and(|one| one.awaits_check())
-        };
         self.subscriber.as_ref().is_some_and(|one| one.holds_replies())
-            || (waits > FREE && self.shard.is_short_of_memory() && !awaits_check())
+            || (waits > FREE && self.shard.is_short_of_memory())
     }
 
     /// Handles the `ReadyForQuery` that ends a client's query or group.

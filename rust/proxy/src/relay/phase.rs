@@ -145,8 +145,7 @@ impl HeldServer {
     /// Whether no data is pending in either direction.
     pub fn is_drained(&self) -> bool {
         let server = &self.server;
-        let owes_answer = (server.recorder.as_ref()).is_some_and(|one| one.check.is_some() || one.awaits_proof());
-        server.is_flushed() && server.unread.is_empty() && self.passing.is_none() && !owes_answer
+        server.is_flushed() && server.unread.is_empty() && self.passing.is_none()
     }
 
     pub fn is_in_setup(&self) -> bool {

@@ -4,7 +4,6 @@ use flightmode_pooler::session::{LossAction, Session};
 use flightmode_pooler::transaction::RerunBudget;
 use flightmode_wire::error_fields::ErrorFields;
 
-use super::epilogue::write_unconfirmed_error;
 use super::{Relay, MOST_RERUNS};
 
 impl Relay {
@@ -16,11 +15,7 @@ impl Relay {
     /// Like `on_server_gone`. `meaning` decides what the loss means for the session.
     pub fn lose_server(&mut self, found: bool, meaning: impl FnOnce(&mut Session, &mut RerunBudget) -> LossAction) {
         let only_reads = self.is_read_only_rerun();
-        let is_unconfirmed = self.awaits_only_confirmation();
         if let Some(in_message) = self.discard_server(found) {
-            if is_unconfirmed && !in_message {
-                self.send_own_answer(&write_unconfirmed_error());
-            }
             self.apply_loss_action(in_message, only_reads, meaning);
         }
     }
@@ -87,7 +82,6 @@ impl Relay {
         self.at.detach_server();
         self.statements.on_server_lost(&self.shard);
         self.source.discard_row();
-        self.forget_told_commit();
         if let Some(subscriber) = &mut self.subscriber {
             subscriber.on_server_lost();
         }

@@ -67,7 +67,6 @@ pub fn create_relay(
         stale_plans: 0,
         reruns: 0,
         reread: None,
-        epilogue: super::Epilogue::default(),
         last_server: None,
         at,
         events_in,
@@ -222,7 +221,7 @@ impl Relay {
                     | ClientEvent::Void(_)
                     | ClientEvent::Judged(_)
                     | ClientEvent::Returned(_)
-                    | ClientEvent::CancelSent
+                    | ClientEvent::Overdue
                     | ClientEvent::Move
                     | ClientEvent::Listener
                     | ClientEvent::Doubt,

@@ -14,7 +14,7 @@ use super::ServerConn;
 use crate::net::stream::{read, write};
 
 /// Shields the rest of a transaction from a client's role and settings.
-pub const AS_LOGIN: &str = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL ROLE NONE; \
+const AS_LOGIN: &str = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL ROLE NONE; \
     SET LOCAL statement_timeout = 0; SET LOCAL jit = off;";
 
 /// The rows of an own query, or its error.

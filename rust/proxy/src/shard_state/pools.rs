@@ -1,14 +1,14 @@
 //! Carries out the actions of a pool's state machine, and runs its timers.
 
 use super::{
-    inbox, server, CancelKey, ClientEvent, ClientId, DatabaseConfig, Duration, NodeId, PoolAction, ProxyEvent, Rc,
-    ServerConn, ServerId, ServerInfo, ServerPool, ServerSlot, ShardState, SWEEP_S,
+    inbox, CancelKey, ClientEvent, ClientId, DatabaseConfig, Duration, NodeId, PoolAction, ProxyEvent, Rc, ServerConn,
+    ServerId, ServerInfo, ServerPool, ServerSlot, ShardState, SWEEP_S,
 };
 use crate::client_event::GrantedServer;
 use crate::config::ReplayMode;
 use crate::login_refusal::ConnectError;
 use crate::recorder::Recorder;
-use crate::server::replication_origin;
+use crate::server::library::connect_with_library;
 
 impl ServerPool {
     /// Updates the credential, database and settings for new servers. Returns whether the database
@@ -263,23 +263,10 @@ async fn open_server(shard: Rc<ShardState>, pool: Rc<ServerPool>, id: ServerId, 
     };
     let identity = pool.identity.borrow().clone();
     let config = shard.config();
-    let within = config.times.connect_timeout();
     let login = async {
-        let most = config.max_prepared;
-        let mut server = server::connect_for_pool(&target, &identity, within, most).await?;
-        if pool.replay.records.get() {
-            server.recorder = Some(Recorder::new(Rc::clone(&shard.taped), pool.replay.mode.get()));
-            let (now_s, server) = (shard.now_s(), &mut server);
-            let life = shard.topology.borrow().life;
-            let takes = pool.replay.allows_origins(now_s);
-            let check = async {
-                replication_origin::identify_server(server, life, takes, now_s).await?;
-                Ok(pool.read_at_login(&shard, server).await?)
-            };
-            target.patience.run_login(within, check).await?;
-        } else {
-            server.recorder = Some(Recorder::new(Rc::clone(&shard.taped), ReplayMode::Off));
-        }
+        let (mode, life) = (pool.replay.mode.get(), shard.topology.borrow().life);
+        let mut server = connect_with_library(&target, &identity, &config, mode).await?;
+        server.recorder = (mode != ReplayMode::Off).then(|| Recorder::new(Rc::clone(&shard.taped), life));
         Ok::<_, ConnectError>(server)
     };
     match login.await {

@@ -38,9 +38,6 @@ pub struct RoutineCache {
     called: RefCell<HashSet<Rc<[u8]>>>,
     /// Many clients lose their servers at once. One reading serves them all.
     queue: Mutex<()>,
-    first_login_s: Cell<Option<f64>>,
-    /// When a request last asked for a reading, or else when the first one ended.
-    asked_s: Cell<Option<f64>>,
 }
 
 impl RoutineCache {
@@ -53,11 +50,6 @@ impl RoutineCache {
         (self.reading.get()).filter(|one| server.is_standby || !one.is_of_standby)
     }
 
-    /// Whether there is no reading, or a client has changed a function since.
-    pub fn is_outdated(&self) -> bool {
-        (self.reading.get()).is_none_or(|one| one.changes != self.changes.get())
-    }
-
     /// Whether a reading has had the chance to see this function.
     pub fn covers_function(&self, name: &[u8]) -> bool {
         self.called.borrow().contains(name)
@@ -65,34 +57,10 @@ impl RoutineCache {
 }
 
 impl ServerPool {
-    /// Asks for a new reading if the last one is too old. A trigger that was made elsewhere may
-    /// lock a table, and no statement shows that.
-    pub fn refresh_old_routines(&self, now_s: f64) {
-        let known = &self.routines;
-        let asked_s = known.asked_s.get().unwrap_or(now_s);
-        let is_old = now_s >= known.reading.get().map_or(asked_s, |one| one.began_s.max(asked_s)) + FRESH_S;
-        known.asked_s.set(Some(if is_old { now_s } else { asked_s }));
-        if is_old {
-            self.replay.wants_routines.set(true);
-        }
-    }
-
     /// Whether the pool's knowledge is recent enough to pin by it.
     pub fn has_fresh_routines(&self, server: &ServerConn, now_s: f64) -> bool {
         let is_fresh = |one: CatalogRead| now_s < one.began_s + FRESH_S && one.changes == self.routines.changes.get();
         self.routines.last_read_for(server).is_some_and(is_fresh)
-    }
-
-    /// Reads the catalog during the pool's first logins. Later ones don't try, so that a slow
-    /// catalog can't make every login fail.
-    pub(super) async fn read_at_login(&self, shard: &ShardState, server: &mut ServerConn) -> io::Result<()> {
-        let now_s = shard.now_s();
-        let first_s = self.routines.first_login_s.get().unwrap_or(now_s);
-        self.routines.first_login_s.set(Some(first_s));
-        if now_s < first_s + QUEUE_WITHIN.as_secs_f64() {
-            self.read_routines(shard, server, f64::MIN, &[]).await?;
-        }
-        Ok(())
     }
 
     /// Returns what the catalog has said after `since_s`, by when `called` had been called. `None`

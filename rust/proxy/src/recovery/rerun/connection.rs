@@ -5,25 +5,23 @@
 use std::io;
 
 use bytes::Bytes;
-use flightmode_pooler::replay::generated_uuids::steps::RecordedStep;
 use flightmode_pooler::replay::script::PreparedSql;
+use flightmode_pooler::replay::steps::RecordedStep;
 use flightmode_wire::client::{Bind, FromClient, Parse, StatementOrPortal};
 use flightmode_wire::frame::HEADER;
-use flightmode_wire::row::{parse_column_origins, parse_data_row, RowValues};
+use flightmode_wire::row::{parse_data_row, RowValues};
 
 use crate::server::ServerConn;
 
 /// The name of the proxy's own statement and portal.
-pub const OWN: &[u8] = b"fm_own";
+const OWN: &[u8] = b"fm_own";
 /// The values of a Bind without parameters, whose results are text.
-pub const NO_VALUES: &[u8] = &[0; 6];
+const NO_VALUES: &[u8] = &[0; 6];
 
 /// Why a replay ends early.
 pub enum ReplayAbort {
     /// An answer differs, or the replay can't be made equal.
     Differs,
-    /// Others have had the rows, keys or tables of a statement.
-    Overtaken,
     Lost(io::Error),
 }
 
@@ -56,12 +54,6 @@ impl QueryReply {
         let body = self.message_bodies(b't').next().and_then(|body| body.get(2..));
         body.unwrap_or_default().to_vec()
     }
-
-    /// The table and the column of each field that a statement returns.
-    pub fn column_origins(&self) -> Vec<(u32, usize)> {
-        let body = self.message_bodies(b'T').next();
-        body.and_then(parse_column_origins).unwrap_or_default()
-    }
 }
 
 /// The new server, and the answers that it still owes.
@@ -81,8 +73,9 @@ impl<'a> ReplayConnection<'a> {
         }
     }
 
-    /// Queues a request that must get the answers of `step`.
-    pub fn queue_request(&mut self, request: &FromClient, step: &RecordedStep<'a>) {
+    /// Queues the request of `step`, which must get the same answers.
+    pub fn queue_request(&mut self, step: &RecordedStep<'a>) {
+        let request = &step.request;
         self.server.queue_message(request);
         self.owed.extend(&step.answers);
         if *request != FromClient::Flush {
@@ -107,11 +100,6 @@ impl<'a> ReplayConnection<'a> {
     pub async fn parse(&mut self, name: &[u8], source: &PreparedSql) -> Result<QueryReply, ReplayAbort> {
         self.verify_answers().await?;
         self.queue_parse(name, &source.sql, &source.types);
-        self.describe(name).await
-    }
-
-    pub async fn describe(&mut self, name: &[u8]) -> Result<QueryReply, ReplayAbort> {
-        self.verify_answers().await?;
         let statement = StatementOrPortal::Statement(name);
         self.server.queue_message(&FromClient::Describe(statement));
         self.read_until(b"Tn").await
@@ -120,24 +108,7 @@ impl<'a> ReplayConnection<'a> {
     pub async fn query(&mut self, sql: impl AsRef<[u8]>) -> Result<QueryReply, ReplayAbort> {
         self.verify_answers().await?;
         self.queue_parse(OWN, sql.as_ref(), &[]);
-        self.execute(OWN, NO_VALUES).await
-    }
-
-    /// Asks inside a savepoint, with a search path of its own. So the client's operators and
-    /// functions have no say, and the rollback restores the client's path.
-    pub async fn query_catalog(&mut self, sql: &str) -> Result<QueryReply, ReplayAbort> {
-        self.query("SAVEPOINT fm_own").await?;
-        let path = "SET LOCAL search_path = pg_catalog, pg_temp";
-        self.query(path).await?;
-        let reply = self.query(sql).await?;
-        self.query("ROLLBACK TO fm_own").await?;
-        self.query("RELEASE fm_own").await?;
-        Ok(reply)
-    }
-
-    pub async fn execute(&mut self, statement: &[u8], values: &[u8]) -> Result<QueryReply, ReplayAbort> {
-        self.verify_answers().await?;
-        let (portal, max_rows) = (OWN, 0);
+        let (portal, statement, values, max_rows) = (OWN, OWN, NO_VALUES, 0);
         self.server
             .queue_message(&FromClient::Close(StatementOrPortal::Portal(OWN)));
         self.server.queue_message(&FromClient::Bind(Bind {

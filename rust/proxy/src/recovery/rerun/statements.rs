@@ -12,12 +12,10 @@ use std::collections::BTreeMap;
 
 use flightmode_pooler::guc::OF_CONSTANTS;
 use flightmode_pooler::lexer::{tokenize, tokenize_with_spans, Span, Token};
-use flightmode_pooler::replay::changed_rows::RowFilter;
-use flightmode_pooler::replay::generated_uuids::steps::{AnswerState, RecordedStep};
-use flightmode_pooler::replay::generated_uuids::Insert;
 use flightmode_pooler::replay::script::{find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript};
+use flightmode_pooler::replay::steps::{AnswerState, RecordedStep};
 use flightmode_pooler::statement_description::infers_types;
-use flightmode_wire::client::{Bind, FromClient, StatementOrPortal};
+use flightmode_wire::client::{FromClient, StatementOrPortal};
 
 use super::connection::{ReplayAbort, ReplayConnection};
 use crate::recovery::InterruptedUnit;
@@ -29,7 +27,7 @@ type ShownSettings = Vec<Vec<u8>>;
 
 /// The statements on the new server.
 pub struct ReplayStatements<'a> {
-    pub standard_strings: bool,
+    standard_strings: bool,
     before: &'a PreparedSqlMap,
     parsed: PreparedSqlMap,
     /// The session's values of `OF_CONSTANTS` and `OF_NAMES`.
@@ -37,8 +35,6 @@ pub struct ReplayStatements<'a> {
     /// The earlier statements that were not used yet, with their parameter types under the
     /// session's settings. `None` if they can't be parsed under those.
     unchecked: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// The values of `OF_CONSTANTS` at the Parse of a statement.
-    under: BTreeMap<Vec<u8>, ShownSettings>,
     /// Whether a statement has run, and so may have changed a setting.
     has_run: bool,
 }
@@ -56,7 +52,6 @@ impl<'a> ReplayStatements<'a> {
             parsed: PreparedSqlMap::new(),
             at_first: Default::default(),
             unchecked: BTreeMap::new(),
-            under: BTreeMap::new(),
             has_run: false,
         };
         let sent: Vec<_> = script.exchanges.iter().map(|one| one.sent).collect();
@@ -82,15 +77,6 @@ impl<'a> ReplayStatements<'a> {
         Ok(this)
     }
 
-    /// The SQL of a Query or a Bind, and the Bind.
-    pub fn find_sql<'s>(&'s self, step: &RecordedStep<'s>) -> Option<(&'s [u8], Option<Bind<'s>>)> {
-        match step.request {
-            FromClient::Query(sql) => Some((sql, None)),
-            FromClient::Bind(bind) => Some((self.sql_of(bind.statement), Some(bind))),
-            _ => None,
-        }
-    }
-
     fn sql_of(&self, name: &[u8]) -> &[u8] {
         self.parsed.get(name).map_or(&[], |source| &source.sql)
     }
@@ -105,20 +91,9 @@ impl<'a> ReplayStatements<'a> {
         line: &mut ReplayConnection<'_>,
         step: &RecordedStep<'_>,
     ) -> Result<(), ReplayAbort> {
-        match step.request {
-            FromClient::Parse(parse) if step.has_answer_tag(b'1') => {
-                let is_parsed_again = Insert::parse(parse.sql, self.standard_strings).is_some()
-                    || RowFilter::parse(parse.sql, self.standard_strings).is_some();
-                if is_parsed_again && self.has_constants(parse.sql) {
-                    let now = read_settings(line, &OF_CONSTANTS).await?;
-                    self.under.insert(parse.name.to_vec(), now);
-                }
-                Ok(())
-            }
-            request => match needed_statement(&request) {
-                Some(name) => self.check_first_use(line, name, true).await,
-                None => Ok(()),
-            },
+        match needed_statement(&step.request) {
+            Some(name) => self.check_first_use(line, name, true).await,
+            None => Ok(()),
         }
     }
 
@@ -164,23 +139,6 @@ impl<'a> ReplayStatements<'a> {
         }
     }
 
-    /// Ends the replay unless this SQL, if parsed now, has the constants that the client's has.
-    /// `name` is the client's statement, unless it is a simple query.
-    pub async fn check_constants(
-        &self,
-        line: &mut ReplayConnection<'_>,
-        sql: &[u8],
-        name: Option<&[u8]>,
-    ) -> Result<(), ReplayAbort> {
-        if !self.has_constants(sql) {
-            return Ok(());
-        }
-        let now = read_settings(line, &OF_CONSTANTS).await?;
-        let is_same = name.is_none_or(|name| self.under.get(name) == Some(&now));
-        let is_read_right = (now[0] == b"on") == self.standard_strings;
-        (is_same && is_read_right).then_some(()).ok_or(ReplayAbort::Differs)
-    }
-
     /// Checks an earlier statement at its first use. `is_next` says that nothing runs before it.
     async fn check_first_use(
         &mut self,
@@ -196,7 +154,6 @@ impl<'a> ReplayStatements<'a> {
             if self.has_run && read_settings(line, &OF_CONSTANTS).await? != *first {
                 return Err(ReplayAbort::Differs);
             }
-            self.under.insert(name.to_vec(), first.clone());
         }
         if !self.has_run || read_settings(line, &OF_NAMES).await? == self.at_first.1 {
             return types.map(drop).ok_or(ReplayAbort::Differs);

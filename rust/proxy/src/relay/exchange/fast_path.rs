@@ -13,8 +13,8 @@
 use std::io::ErrorKind;
 
 use bytes::{Buf, BytesMut};
+use flightmode_pooler::replay::receipt::WalReport;
 use flightmode_pooler::session::FastRequest;
-use flightmode_pooler::transaction::Effect;
 use flightmode_wire::client::FromClient;
 use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
 use flightmode_wire::round::{find_command_tag, rename_statement, RequestForm, RoundRequest};
@@ -133,10 +133,7 @@ impl Relay {
             RequestForm::Named => self.session.classify_fast_prepared(words),
         };
         // With statement pooling, BEGIN must take the slow path, which refuses it.
-        plain.filter(|plain| {
-            (plain.after == TxStatus::Idle || self.pool.mode.get() != PoolMode::Statement)
-                && !self.may_need_epilogue(plain, asked.way == RequestForm::Query)
-        })
+        plain.filter(|plain| plain.after == TxStatus::Idle || self.pool.mode.get() != PoolMode::Statement)
     }
 
     /// Sends the request. Returns false if there is no server, or it lacks the prepared statement.
@@ -173,15 +170,6 @@ impl Relay {
     /// Forwards the server's output if it is the complete, expected answer. Otherwise returns
     /// false, and the messages must be handled one by one.
     pub(super) fn end_round(&mut self) -> bool {
-        let may_commit = |held: &HeldServer| match &held.work {
-            ServerWork::Round(PendingRound { plain, .. }) => {
-                plain.after == TxStatus::Idle && plain.text.effect() != Effect::ReadOnly && !held.server.is_standby
-            }
-            _ => false,
-        };
-        if self.phase.server().is_some_and(may_commit) && !replay::is_commit_heard(&self.phase) {
-            self.leave_fast_path();
-        }
         let Some(held) = self.phase.server_mut() else {
             return false;
         };
@@ -191,7 +179,9 @@ impl Relay {
         let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
         let unread = &mut held.server.unread;
         let has_sent = held.server.unsent.is_empty();
-        let tag = has_sent.then(|| find_command_tag(rules, unread, round.way, round.plain.after));
+        let report = WalReport::find_before_ready(unread);
+        let between = report.map_or(0, |_| WalReport::LENGTH);
+        let tag = has_sent.then(|| find_command_tag(rules, unread, between, round.way, round.plain.after));
         let Some(tag) = tag.flatten() else {
             self.leave_fast_path();
             return false;
@@ -200,8 +190,14 @@ impl Relay {
         self.session
             .on_round_done(&round.plain, round.way, &round.said, tag, &mut budget);
         drop(budget);
+        if let (Some(report), Some(library)) = (report, &mut held.server.library) {
+            library.wal = report;
+            let ready = unread.len() - HEADER - 1;
+            unread.copy_within(ready.., ready - between);
+            unread.truncate(unread.len() - between);
+        }
         if let Some(recorder) = &mut held.server.recorder {
-            recorder.on_received(unread);
+            recorder.recording.on_received(unread);
         }
         if self.to_client.is_empty() {
             let sent = write_now(&self.stream, unread);
@@ -262,6 +258,5 @@ impl Relay {
             held.server.recorder = recorder;
         }
         release_buffer(&mut said);
-        self.track_request(false);
     }
 }

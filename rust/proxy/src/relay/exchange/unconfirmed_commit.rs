@@ -1,8 +1,10 @@
 //! Forwards a server's replies, but never reports an unconfirmed commit as a success.
+//!
+//! Only a server without the proxy's library lets a cancel request end a commit's wait.
 
+use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::FromServer;
 
-use crate::relay::epilogue::write_unconfirmed_error;
 use crate::relay::{Relay, UnconfirmedCommit};
 
 impl Relay {
@@ -24,25 +26,15 @@ impl Relay {
         if unconfirmed == UnconfirmedCommit::Noted && (is_tag || is_ready) {
             self.set_unconfirmed(UnconfirmedCommit::Told);
             self.send_own_answer(&write_unconfirmed_error());
-            self.track_error();
-            self.forget_told_commit();
         } else if !is_ready {
-            match message {
-                FromServer::CommandComplete(tag) => self.track_tag(tag),
-                FromServer::PortalSuspended => self.track_tag(b""),
-                FromServer::Error(report) => {
-                    self.count_error(report);
-                    self.track_error();
-                }
-                _ => (),
+            if let FromServer::Error(report) = message {
+                self.count_error(report);
             }
             self.to_client.extend_from_slice(bytes);
         }
         if is_ready {
             self.set_unconfirmed(UnconfirmedCommit::No);
-            if !self.try_hold_ready() {
-                self.to_client.extend_from_slice(bytes);
-            }
+            self.to_client.extend_from_slice(bytes);
             self.reset_retries();
         }
     }
@@ -57,4 +49,14 @@ impl Relay {
             held.unconfirmed = unconfirmed;
         }
     }
+}
+
+/// The error for a commit that a failover could lose.
+fn write_unconfirmed_error() -> Vec<u8> {
+    let words = "committed locally, but no standby has confirmed it: the commit may be lost";
+    let mut told = Vec::new();
+    ErrorFields::new("ERROR", "08007", words)
+        .with_field(b'H', "Check if the change was applied before you retry.")
+        .write_error(&mut told);
+    told
 }

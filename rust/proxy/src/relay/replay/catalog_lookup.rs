@@ -29,7 +29,6 @@ pub struct PendingReread {
 pub fn try_start_lookup(relay: &mut Relay) -> bool {
     let (session, pool) = (&relay.session, &relay.pool);
     let now_s = relay.shard.now_s();
-    pool.refresh_old_routines(now_s);
     if !session.has_unchecked_calls() && !pool.replay.wants_routines.get() {
         return false;
     }

@@ -1,11 +1,11 @@
 //! Judges whether a unit that has just ended would have outlived its server.
 
-use flightmode_pooler::replay::obstacles::{find_held_locks, find_obstacle, HeldLocks};
+use flightmode_pooler::replay::obstacles::find_obstacle;
 use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::replay::script::ReplayScript;
 
 use super::start_recovery::{collect_prepared_sql, has_server_bound_state};
-use crate::recorder::{CommitSent, Recorder};
+use crate::recorder::Recorder;
 use crate::relay::{HeldServer, Relay};
 use crate::replay_state::ReplayOutcome;
 use crate::shard_state::routines::CatalogRead;
@@ -14,8 +14,9 @@ use crate::shard_state::routines::CatalogRead;
 const SERVES_S: f64 = 600.0;
 const SERVES_AFTER_CHANGE_S: f64 = 5.0;
 
-/// Counts the unit `weight` times, unless the catalog must be read first.
-pub fn record_coverage(relay: &Relay, weight: u64) {
+/// Counts the unit `weight` times, unless the catalog must be read first. `was_tracked`: its
+/// last request was a commit whose receipt could be found.
+pub fn record_coverage(relay: &Relay, was_tracked: bool, weight: u64) {
     let Some((held, Some(recorder))) = (relay.phase.server()).map(|one| (one, &one.server.recorder)) else {
         return;
     };
@@ -29,7 +30,7 @@ pub fn record_coverage(relay: &Relay, weight: u64) {
     };
     let is_known = pool.routines.last_read_for(&held.server).is_some_and(serves);
     pool.replay.wants_routines.set(!is_known);
-    match check_replayable(relay, held, recorder) {
+    match check_replayable(relay, held, recorder, was_tracked) {
         Ok(false) => (),
         Ok(true) | Err(NoReplayReason::Effects) if !is_known => (),
         Ok(true) => pool.replay.record(ReplayOutcome::Covered, None, weight),
@@ -38,7 +39,12 @@ pub fn record_coverage(relay: &Relay, weight: u64) {
 }
 
 /// `Ok(false)` for a unit that has touched no table, such as a SET.
-fn check_replayable(relay: &Relay, held: &HeldServer, recorder: &Recorder) -> Result<bool, NoReplayReason> {
+fn check_replayable(
+    relay: &Relay,
+    held: &HeldServer,
+    recorder: &Recorder,
+    was_tracked: bool,
+) -> Result<bool, NoReplayReason> {
     let sources = collect_prepared_sql(relay, held, recorder);
     let standard_strings = relay.session.lexer_settings().standard_strings;
     let script = ReplayScript::from_recording(&recorder.recording, &sources, standard_strings)?;
@@ -52,28 +58,23 @@ fn check_replayable(relay: &Relay, held: &HeldServer, recorder: &Recorder) -> Re
         return Err(NoReplayReason::SessionState);
     } else if !relay.pool.replay.mode.get().allows_replay() {
         return Err(NoReplayReason::OutcomeOnly);
-    } else if recorder.backend.opts_out || relay.session.forbids_replay() {
+    }
+    let library = held.server.library.ok_or(NoReplayReason::NoLibrary)?;
+    if library.opts_out || relay.session.forbids_replay() {
         return Err(NoReplayReason::OptedOut);
     }
     script.find_exclusion().map_or(Ok(()), Err)?;
     if script.is_in_one_block() {
-        let level = (relay.session.keeps_snapshots()).unwrap_or(recorder.backend.keeps_snapshots);
+        let level = (relay.session.keeps_snapshots()).unwrap_or(library.keeps_snapshots);
         find_obstacle(&script, &relay.pool.routines.get(), level).map_or(Ok(()), Err)?;
-        let found = find_held_locks(&script, &relay.pool.routines.get());
-        // With `Keys`, a unit goes on only if nobody else has written at all.
-        if found == HeldLocks::Keys {
-            return Err(NoReplayReason::Locks);
-        } else if relay.pool.replay.mode.get().check_held_locks(found)? == HeldLocks::Keys {
-            return Err(NoReplayReason::Strict);
-        }
     }
     if script.returns_volatile() {
         return Err(NoReplayReason::Differs);
     }
     let is_rolled_back = script.is_in_one_block() && !script.has_commit();
-    if recorder.committed == CommitSent::WithToken || is_rolled_back {
+    if was_tracked || is_rolled_back {
         Ok(true)
     } else {
-        Err(recorder.backend.origin.err().unwrap_or(NoReplayReason::Pipelined))
+        Err(NoReplayReason::Pipelined)
     }
 }

@@ -6,7 +6,6 @@ use flightmode_pooler::hold::ClientActivity;
 use flightmode_pooler::prepared::ServerStatements;
 use flightmode_pooler::replay::commit::CommitKind;
 use flightmode_pooler::replay::reason::NoReplayReason;
-use flightmode_pooler::replay::replication_origin::{take_answer, CheckAnswer};
 use flightmode_pooler::replay::script::{find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript, UsedObjects};
 use flightmode_pooler::route::TargetRole;
 use flightmode_pooler::session::Session;
@@ -45,9 +44,9 @@ pub fn take_interrupted_unit(relay: &mut Relay, found: bool) -> Option<Box<Inter
     let called: Vec<_> = relay.session.called_functions().cloned().collect();
     relay.session.pin_for_calls(&relay.pool.routines.get());
     let held = relay.phase.server().filter(|held| !held.is_in_setup())?;
-    let recorder = (held.server.recorder.as_ref()).filter(|one| !one.only_marks)?;
+    let recorder = held.server.recorder.as_ref()?;
     let (moment, lost_s) = (relay.session.activity(), relay.shard.now_s());
-    if moment == ClientActivity::Between {
+    if moment == ClientActivity::Between || (recorder.commit.is_some() && relay.session.awaits_only_ready()) {
         return None;
     }
     let sources = collect_prepared_sql(relay, held, recorder);
@@ -70,19 +69,21 @@ pub fn take_interrupted_unit(relay: &mut Relay, found: bool) -> Option<Box<Inter
         relay.pool.replay.record(fate, Some(reason), 1);
         return None;
     }
-    let may_run = may_run_again(relay, recorder);
+    let (may_run, library) = (may_run_again(relay, recorder), held.server.library?);
     let HeldServer { id, mut server, .. } = relay.phase.take_server()?;
     let mut recorder = server.recorder.take()?;
-    if recorder.commit.in_flight().is_some() {
-        take_last_output(&mut server, &mut recorder);
+    if recorder.commit.is_some() {
+        // What the server had still sent may complete the answer.
+        while read_now(&mut server.stream, &mut server.unread).is_ok_and(|length| length > 0) {}
+        recorder.held.extend_from_slice(&server.unread);
     }
     relay.at.detach_server();
     if found {
         relay.pool.remove_lost(&relay.shard, id);
     }
-    let witnesses = (relay.pool.replay.witnesses.borrow()).list(recorder.backend.incarnation);
     Some(Box::new(InterruptedUnit {
-        witnesses,
+        library,
+        owed: relay.session.replies().list_owed(),
         recorder,
         prepared: std::mem::replace(&mut server.prepared, ServerStatements::new(1)),
         sources,
@@ -92,17 +93,6 @@ pub fn take_interrupted_unit(relay: &mut Relay, found: bool) -> Option<Box<Inter
         lost_s,
         may_run,
     }))
-}
-
-/// Reads what a lost server had still sent. It may complete the answer to its commit.
-fn take_last_output(server: &mut ServerConn, recorder: &mut Recorder) {
-    if recorder.check.is_none() {
-        server.unread.clear();
-    }
-    while read_now(&mut server.stream, &mut server.unread).is_ok_and(|length| length > 0) {}
-    if recorder.check.is_none() || matches!(take_answer(&mut server.unread), CheckAnswer::Over(_)) {
-        recorder.commit.on_last_output(&server.unread);
-    }
 }
 
 /// The statements that the unit has used without parsing them. One whose constants would change is
@@ -142,20 +132,22 @@ fn check_recoverable(
     of: &Recorder,
     script: Result<ReplayScript, NoReplayReason>,
 ) -> Result<(), NoReplayReason> {
-    if has_server_bound_state(relay, held) || of.backend.process.is_none() {
+    if has_server_bound_state(relay, held) {
         return Err(NoReplayReason::SessionState);
+    } else if held.server.library.is_none() {
+        return Err(NoReplayReason::NoLibrary);
     } else if held.passing.is_some() || relay.source.is_mid_message() {
         return Err(NoReplayReason::TooLarge);
-    } else if of.commit.in_flight().is_some() {
+    } else if of.commit.is_some() {
         return Ok(());
     }
     let script = script?;
-    if script.pending_rollback().is_some() {
+    if script.has_pending_rollback() {
         Ok(())
     } else if let Some(reason) = script.find_exclusion() {
         Err(reason)
     } else if script.has_commit() || !script.is_in_one_block() {
-        Err(of.backend.origin.err().unwrap_or(NoReplayReason::Pipelined))
+        Err(NoReplayReason::Pipelined)
     } else if !relay.pool.replay.mode.get().allows_replay() {
         Err(NoReplayReason::OutcomeOnly)
     } else {
@@ -165,8 +157,8 @@ fn check_recoverable(
 
 /// A statement that has lost two servers may be what crashes them. A COMMIT rarely is.
 fn may_run_again(relay: &Relay, of: &Recorder) -> bool {
-    match of.commit.in_flight() {
-        Some((CommitKind::Commit, _)) => relay.reruns < MOST_RERUNS,
+    match of.commit.map(|commit| commit.kind) {
+        Some(CommitKind::Commit) => relay.reruns < MOST_RERUNS,
         _ => relay.reruns == 0 || !relay.session.replies().is_running(),
     }
 }
@@ -183,10 +175,7 @@ pub fn on_task_done(relay: &mut Relay, result: Result<GrantedServer, TaskFailure
     let Phase::WithTask(terms) = std::mem::replace(&mut relay.phase, Phase::Idle) else {
         return;
     };
-    // An epilogue has not read the catalog for certain. `try_start_lookup` still does that.
-    if !relay.end_epilogue() || result.is_err() {
-        pin_after_lookup(relay);
-    }
+    pin_after_lookup(relay);
     let meaning = match result {
         Ok(GrantedServer { id, server, .. }) => {
             let (replies, now_s) = (relay.session.replies(), relay.shard.now_s());
@@ -206,7 +195,6 @@ pub fn on_task_done(relay: &mut Relay, result: Result<GrantedServer, TaskFailure
         }
         Err(TaskFailure::Lost | TaskFailure::Unknown) => Session::on_server_lost,
         Err(TaskFailure::NotCommitted) => Session::on_not_committed,
-        Err(TaskFailure::Refused) => Session::on_token_refused,
         Err(TaskFailure::Unanswered) => Session::on_committed_unanswered,
     };
     if let Some(reread) = &mut relay.reread {

@@ -1,11 +1,8 @@
 //! Pairs each request of a unit with the answers that the client has seen to it.
 //!
-//! A replay needs that to find the rows of an INSERT, and the places where it may ask the server
-//! something of its own.
+//! A replay needs that to find the places where it may ask the server something of its own.
 
-use flightmode_wire::client::{FromClient, StatementOrPortal};
-use flightmode_wire::frame::HEADER;
-use flightmode_wire::row::{parse_data_row, RowValues};
+use flightmode_wire::client::FromClient;
 
 use crate::replay::recording::Exchange;
 use crate::replay::split_requests;
@@ -84,55 +81,4 @@ fn last_tags(request: &FromClient) -> &'static [u8] {
         FromClient::Execute { .. } => b"CsIE",
         _ => b"",
     }
-}
-
-/// The rows that the client has seen of one statement.
-#[derive(Debug, PartialEq, Eq)]
-pub struct ReturnedRows<'a> {
-    pub rows: Vec<RowValues<'a>>,
-    /// Whether the statement has no more rows than these.
-    pub is_whole: bool,
-}
-
-/// Collects the rows of the Query or Bind that `steps` begins with. `None` if it has returned none,
-/// or has failed.
-pub fn collect_returned_rows<'a>(steps: &[RecordedStep<'a>]) -> Option<ReturnedRows<'a>> {
-    let runs = find_runs(steps);
-    let answers = runs.iter().flat_map(|step| &step.answers);
-    let rows = answers.filter(|answer| answer[0] == b'D');
-    let rows: Vec<_> = rows.map(|row| parse_data_row(&row[HEADER..])).collect::<Option<_>>()?;
-    let first = *runs.first()?;
-    (!rows.is_empty() && !first.has_answer_tag(b'E')).then(|| ReturnedRows {
-        rows,
-        is_whole: runs.iter().any(|step| step.has_answer_tag(b'C')),
-    })
-}
-
-/// The steps that run the Query or Bind that `steps` begins with.
-pub fn find_runs<'s, 'a>(steps: &'s [RecordedStep<'a>]) -> Vec<&'s RecordedStep<'a>> {
-    match steps.first().map(|first| (first, first.request)) {
-        Some((first, FromClient::Query(_))) => vec![first],
-        Some((first, FromClient::Bind(bind))) if first.has_answer_tag(b'2') => find_executions(steps, bind.portal),
-        _ => Vec::new(),
-    }
-}
-
-/// The steps that execute the portal which the first step binds.
-fn find_executions<'s, 'a>(steps: &'s [RecordedStep<'a>], name: &[u8]) -> Vec<&'s RecordedStep<'a>> {
-    let mut found = Vec::new();
-    let all = steps.iter().skip(1);
-    for step in all.filter(|step| step.state != AnswerState::Skipped) {
-        match step.request {
-            FromClient::Execute { portal, .. } if portal == name => {
-                found.push(step);
-                if !step.has_answer_tag(b's') {
-                    break;
-                }
-            }
-            FromClient::Bind(bind) if bind.portal == name => break,
-            FromClient::Close(StatementOrPortal::Portal(portal)) if portal == name => break,
-            _ => (),
-        }
-    }
-    found
 }
