@@ -1,23 +1,38 @@
-"""Django middleware that shows your own page while the database is away."""
+"""Django middleware that shows your own page while the database is away, or runs a request again."""
 
+import asyncio
+import itertools
 import sys
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import got_request_exception
+from django.db import Error
 from django.http import HttpRequest, HttpResponse
 from django.template import TemplateDoesNotExist
 from django.template.loader import get_template
+from django.utils.module_loading import import_string
 
 from flightmode_client import pages
-from flightmode_client.connections import close_django
-from flightmode_client.errors import trouble_of, worst
-from flightmode_client.log import Warnings
+from flightmode_client.connections import close_django, in_transaction
+from flightmode_client.errors import ROLLED_BACK, trouble_of, worst
+from flightmode_client.log import Warnings, logger
+from flightmode_client.retries import choose_pause_s
+from flightmode_client.saved_request import SavedRequest
+
+if TYPE_CHECKING:
+    from flightmode_client.commits import CommitLog
 
 _NOTED = "_flightmode_errors"
 """The attribute of a request with its errors that were about the database."""
+_RUN = "_flightmode_run"
+_FIRST_PAUSE_S = 0.05
 
 
 class DatabaseAwayMiddleware:
@@ -115,3 +130,127 @@ def _needs_page(request: HttpRequest, response: HttpResponse | None) -> bool:
 def _on_exception(request: HttpRequest | None = None, **_: object) -> None:
     if request is not None and (error := sys.exception()):
         _note(request, error)
+
+
+class RetryMiddleware:
+    """Runs a request again after 40001 or a deadlock, if it has committed no change.
+
+    Put it first in MIDDLEWARE, but after DatabaseAwayMiddleware.  All later middleware runs again
+    with the view, so its checks apply and its state is new.  Effects outside the database can repeat.
+    """
+
+    attempts = 3
+
+    sync_capable = True
+    async_capable = True
+
+    def __init__(self, get_response: Callable[[HttpRequest], Any]) -> None:
+        # Only this middleware needs psycopg.
+        from flightmode_client import commits
+
+        _check_order(type(self))
+        commits.watch_commits()
+        self.get_response = get_response
+        self._new_log = commits.CommitLog
+        self._warnings = Warnings(type(self).__name__)
+        self._is_async = iscoroutinefunction(get_response)
+        if self._is_async:
+            markcoroutinefunction(self)
+        got_request_exception.connect(_add_error_to_run)
+
+    def __call__(self, request: HttpRequest) -> Any:
+        if self._is_async:
+            return self._call_async(request)
+        for run in self._begin_runs(request):
+            with run.log.recording():
+                response = self.get_response(request)
+            if not run.is_candidate():
+                break
+            time.sleep(choose_pause_s(_FIRST_PAUSE_S, run.number))
+            if not self._may_repeat(run):
+                break
+        return run.finish(request, response)
+
+    async def _call_async(self, request: HttpRequest) -> Any:
+        for run in self._begin_runs(request):
+            with run.log.recording():
+                response = await self.get_response(request)
+            if not run.is_candidate():
+                break
+            await asyncio.sleep(choose_pause_s(_FIRST_PAUSE_S, run.number))
+            if not await sync_to_async(self._may_repeat)(run):
+                break
+        return run.finish(request, response)
+
+    def process_exception(self, request: HttpRequest, error: Exception) -> HttpResponse | None:
+        """Keep Django from reporting an error that the next run may cure."""
+        run = getattr(request, _RUN, None)
+        if run is None or run.is_last or not _is_rollback(error) or not self._may_repeat(run):
+            return None
+        run.errors.append(error)
+        run.unreported = error
+        # With this status, Django saves no session and caches no page.
+        return HttpResponse(status=500)
+
+    def _begin_runs(self, request: HttpRequest) -> Iterator["_RequestRun"]:
+        saved = SavedRequest(request, settings.FILE_UPLOAD_MAX_MEMORY_SIZE)
+        for number in itertools.count(1):
+            run = _RequestRun(saved, self._new_log(), number, is_last=number >= self.attempts)
+            setattr(request, _RUN, run)
+            yield run
+            logger.info("running %r again: %s", request.path, pages.first_line(run.errors[0]))
+            saved.restore()
+
+    def _may_repeat(self, run: "_RequestRun") -> bool:
+        obstacle = "it is unknown whether the request has committed"
+        with self._warnings.instead_of_raising("can't judge the request's statements"):
+            is_open = in_transaction(())
+            obstacle = (
+                "a transaction is still open" if is_open else run.saved.find_obstacle() or run.log.find_obstacle()
+            )
+        if obstacle:
+            self._warnings.warn("not repeated", obstacle)
+            run.is_last = True
+        return not obstacle
+
+
+@dataclass
+class _RequestRun:
+    saved: SavedRequest
+    log: "CommitLog"
+    number: int
+    is_last: bool
+    errors: list[BaseException] = field(default_factory=list)
+    unreported: Exception | None = None
+
+    def is_candidate(self) -> bool:
+        return bool(self.errors) and not self.is_last and all(map(_is_rollback, self.errors))
+
+    def finish(self, request: HttpRequest, response: Any) -> Any:
+        """Return the response.  Raise the view's error if it was held back, and a middleware then committed."""
+        delattr(request, _RUN)
+        if self.unreported is not None:
+            raise self.unreported
+        return response
+
+
+def _is_rollback(error: BaseException) -> bool:
+    return isinstance(error, Error) and trouble_of(error) in ROLLED_BACK
+
+
+def _add_error_to_run(request: HttpRequest | None = None, **_: object) -> None:
+    if (run := getattr(request, _RUN, None)) and (error := sys.exception()):
+        run.errors.append(error)
+
+
+def _check_order(own: type) -> None:
+    """Refuse an order in which a second run would see the first one's state, or never begin."""
+    listed = [import_string(each) for each in settings.MIDDLEWARE]
+    if own not in listed:
+        return
+    for at, each in enumerate(listed):
+        names = {base.__name__ for base in getattr(each, "__mro__", ())}
+        is_earlier = at < listed.index(own)
+        if names & ({"SessionMiddleware", "MessageMiddleware"} if is_earlier else {DatabaseAwayMiddleware.__name__}):
+            place = "before" if is_earlier else "after"
+            raise ImproperlyConfigured(f"Put {own.__name__} {place} {each.__name__} in MIDDLEWARE.")

@@ -25,6 +25,7 @@ class DatabaseAway(Exception):
     """Raised by a `last_known` function without a value, while another caller tries again."""
 
 
+ROLLED_BACK = (Trouble.CONFLICT, Trouble.FAILOVER)
 IN_DOUBT = (Trouble.LOST, Trouble.UNKNOWN)
 
 _DRIVERS = frozenset({"psycopg", "asyncpg"})

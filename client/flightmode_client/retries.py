@@ -12,7 +12,7 @@ from typing import Any, ParamSpec, Protocol, TypeVar, overload
 
 from flightmode_client.connections import close_django, connections_of, in_transaction
 from flightmode_client.durations import Duration, seconds
-from flightmode_client.errors import IN_DOUBT, Trouble, is_duplicate, trouble_of
+from flightmode_client.errors import IN_DOUBT, ROLLED_BACK, is_duplicate, trouble_of
 from flightmode_client.log import Warnings
 
 P = ParamSpec("P")
@@ -88,6 +88,12 @@ def retrying(*, committed: Check | None = None, attempts: int = 5, pause: Durati
     return decorate
 
 
+def choose_pause_s(first_s: float, attempt: int) -> float:
+    """Return a random pause after this attempt, so that rivals don't meet again."""
+    longest_s = min(first_s * 2 ** min(attempt - 1, 30), LONGEST_PAUSE_S)
+    return random.uniform(longest_s / 2, longest_s)
+
+
 @dataclass(frozen=True)
 class _Rule:
     function: Callable[..., Any]
@@ -131,15 +137,14 @@ class _Run:
     def pause_s(self, error: Exception, *, is_undone: bool) -> float | None:
         """Return the pause before the next attempt, or None if the error must be raised."""
         trouble = trouble_of(error)
-        is_safe = trouble in (Trouble.CONFLICT, Trouble.FAILOVER) or (is_undone and trouble in IN_DOUBT)
+        is_safe = trouble in ROLLED_BACK or (is_undone and trouble in IN_DOUBT)
         if not is_safe or self._is_nested or self._attempt >= self._rule.attempts:
             return None
         if self._is_inner or self._in_transaction():
             why = "a transaction is open around it; put `retrying` around the whole transaction"
             self._rule.warnings.warn("not repeated", why)
             return None
-        longest_s = min(self._rule.pause_s * 2 ** min(self._attempt - 1, 30), LONGEST_PAUSE_S)
-        return random.uniform(longest_s / 2, longest_s)
+        return choose_pause_s(self._rule.pause_s, self._attempt)
 
     def _in_transaction(self) -> bool:
         found = True

@@ -9,6 +9,7 @@ from flightmode.operations.init import NewClusterDir
 from flightmode.operations.local.config_file import list_nearby_configs
 from flightmode.parts.app.operations.init_options import SECRETS_FILE
 from flightmode.parts.app.project.detect.description import ProjectDescription
+from flightmode.parts.app.project.detect.django import RETRY_MIDDLEWARE
 
 
 def print_init_result(made: NewClusterDir, found: ProjectDescription | None, *, is_renewal: bool, json: bool) -> None:
@@ -60,6 +61,11 @@ def _list_app_next_steps(made: NewClusterDir, found: ProjectDescription) -> Iter
     yield f"Start your application: flightmode deploy{option}"
     if site is not None or made.notes:
         yield f"Wait for DNS and the certificate: flightmode entry --wait{option}"
+    if found.lacks_retry_middleware:
+        yield (
+            f'Optional: "{RETRY_MIDDLEWARE}" in MIDDLEWARE runs a request again that a failover has rolled back. '
+            "Effects outside the database can repeat: read docs/how-to/retry-requests.md first."
+        )
 
 
 def _list_dns_next_steps(made: NewClusterDir) -> Iterator[str]:

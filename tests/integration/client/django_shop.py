@@ -15,7 +15,11 @@ from flightmode_client import last_known, retrying
 settings.configure(
     ROOT_URLCONF=__name__,
     ALLOWED_HOSTS=["*"],
-    MIDDLEWARE=["flightmode_client.django.DatabaseAwayMiddleware", f"{__name__}.Login"],
+    MIDDLEWARE=[
+        "flightmode_client.django.DatabaseAwayMiddleware",
+        *os.environ.get("MORE_MIDDLEWARE", "").split(),
+        f"{__name__}.Login",
+    ],
     DATABASES={
         "default": {
             "ENGINE": "django.db.backends.postgresql",
@@ -79,7 +83,14 @@ def place_in_request(request, key):
     return JsonResponse(retrying()(insert)(key), safe=False)
 
 
+def place_in_savepoint(request, key):
+    insert(f"before-{key}")
+    with transaction.atomic():
+        return JsonResponse(insert(key), safe=False)
+
+
 urlpatterns = [
+    path("savepoint/<key>", place_in_savepoint),
     path("read", read),
     path("place/<key>", place),
     path("atomic/<key>", place_in_request),

@@ -280,3 +280,18 @@ async def test_django_places_orders_once_and_shows_its_pages(stage, server, tmp_
             assert await ask("/read?soon") == ["9.50", True]
         bring_it_back(stage)
         await until(lambda: ask("/read?soon"), "the value is fresh", equals=["9.50", False])
+
+
+@pytest.mark.parametrize("server", SERVERS)
+async def test_the_middleware_repeats_a_request_that_a_failover_has_rolled_back(stage, server, tmp_path, monkeypatch):
+    monkeypatch.setenv("MORE_MIDDLEWARE", "flightmode_client.django.RetryMiddleware")
+    with django_shop(stage, server, tmp_path) as url:
+        async with aiohttp.ClientSession(url) as web:
+
+            async def ask(path):
+                async with web.post(path) as got:
+                    return got.status
+
+            paths = ["/atomic/open-1?login", "/savepoint/open-2", "/atomic/committed"]
+            assert (await through_a_failover(stage, [ask(each) for each in paths]))[:2] == [200, 200]
+    assert sorted(stage.sql("SELECT array_agg(key) FROM orders")) == ["before-open-2", "committed", "open-1", "open-2"]

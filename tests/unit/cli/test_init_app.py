@@ -126,3 +126,14 @@ def test_check_refuses_django_without_settings(capsys: pytest.CaptureFixture[str
         ran = flightmode(capsys, "check", "--json")
         assert ran.status != 0
         assert any(line in each["what"] for each in ran.json["findings"])
+
+
+@pytest.mark.parametrize("has_it", [False, True])
+def test_the_retry_middleware_is_named_to_a_django_project_without_it(
+    capsys: pytest.CaptureFixture[str], has_it: bool
+) -> None:
+    line = '"flightmode_client.django.RetryMiddleware"'
+    settings = DJANGO["site_/settings.py"] + f"MIDDLEWARE = [{line * has_it}]"
+    commit(Path("site"), {**DJANGO, "site_/settings.py": settings})
+    steps = flightmode(capsys, "init", "cluster", *NODES, "--app=site", "--json").json["next"]
+    assert (line in steps[-1]) != has_it

@@ -33,6 +33,8 @@ class ProjectDescription:
     """Whether Django starts only if a variable or an option names its settings."""
     lacks_frontend: str = ""
     """What the user must write into [app.frontend], if the site needs a build that is unclear."""
+    lacks_retry_middleware: bool = False
+    """Whether it is a Django project that does not run a request again after a failover."""
     guesses: list[str] = field(default_factory=list)
     dangers: list[str] = field(default_factory=list)
     """What no setting can repair, each with its remedy."""

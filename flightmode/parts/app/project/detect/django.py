@@ -22,6 +22,7 @@ from flightmode.parts.app.project.detect.python_modules import (
 )
 
 SETTINGS_VARIABLE: Final = "DJANGO_SETTINGS_MODULE"
+RETRY_MIDDLEWARE: Final = "flightmode_client.django.RetryMiddleware"
 _DEFAULT: Final = re.compile(rf"""{SETTINGS_VARIABLE}["']\]?\s*[,=]\s*["']([\w.]+)["']""")
 _CHOSEN: Final = re.compile(rf"(?:--settings[ =]|{SETTINGS_VARIABLE}=)([\w.]+)")
 _FOR_PRODUCTION: Final = ("production", "prod", "heroku", "live", "deploy")
@@ -133,6 +134,7 @@ def describe_django(
         found.lacks_settings = True
     elif django.name != django.default:
         found.safeguards[SETTINGS_VARIABLE] = f"manage.py uses the settings {django.default}"
+    found.lacks_retry_middleware = not django.has_matching_string(re.escape(RETRY_MIDDLEWARE))
     if django.root:
         found.environment["PYTHONPATH"] = django.root
     found.command = found.command or _choose_server(django, modules)
