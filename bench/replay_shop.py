@@ -1,10 +1,16 @@
-"""Measures how many requests of examples/shop notice nothing of an unplanned failover.
+"""Counts the requests of examples/shop that fail in unplanned failovers.
 
-    ./dev bench replay_shop [--failovers 50] [--postgres 15|18] [--seed N]
+    ./dev bench replay_shop [--failovers 10] [--replay strict] [--postgres 15|18] [--seed N]
 
-It runs the shop's views with and without ATOMIC_REQUESTS, and with replay off and on.  The shop's
-own protection (`retrying` and `last_known`) is off.  Only requests that were under way count.
+It runs the shop's views with and without ATOMIC_REQUESTS, and with and without RetryMiddleware.
+The shop's own protection (`retrying` and `last_known`) is off.  Only requests that were under way count.
 Each request gets a new connection, as is Django's default.  Half of them are orders.
+
+To measure another release, take the servers and the proxy from its checkout OLD:
+
+    PYTHONPATH=client:OLD:OLD/bench .venv/bin/python -P bench/replay_shop.py
+
+That builds OLD's proxy, unless FLIGHTMODE_SERVE names it.
 """
 
 import itertools
@@ -33,17 +39,22 @@ from replay_run import Attempt, print_counts, run, share
 
 ROLE = "shop"
 WORKERS = 8
+RETRY_MIDDLEWARE = "flightmode_client.django.RetryMiddleware"
 
 
 def main(
-    failovers: Annotated[int, typer.Option(min=1, help="For each of the six cases.")] = 50,
+    failovers: Annotated[int, typer.Option(min=1, help="For each of the four cases.")] = 10,
+    replay: Annotated[str, typer.Option(help="The proxy's setting.")] = "strict",
     postgres: Annotated[int, typer.Option(min=15, max=18)] = 15,
     seed: Annotated[int, typer.Option()] = 1,
 ) -> None:
-    """The share of the shop's requests that notice nothing."""
-    site = _site()
+    """The shop's failed requests."""
+    _load_shop()
     faults = []
-    for replay, is_atomic in itertools.product(("off", "strict", "full"), (False, True)):
+    for middleware, is_atomic in itertools.product(([], [RETRY_MIDDLEWARE]), (False, True)):
+        settings.MIDDLEWARE = middleware
+        site = BaseHandler()
+        site.load_middleware()
         connections.settings["default"]["ATOMIC_REQUESTS"] = is_atomic
         faults += _measure(site, replay, failovers, postgres, seed)
     print(f"faults: {len(faults)}")
@@ -53,7 +64,7 @@ def main(
         raise SystemExit(1)
 
 
-def _site() -> BaseHandler:
+def _load_shop() -> None:
     """Load the shop's models, views and templates, without its middleware and its cache server."""
     sys.path.insert(0, str(ROOT / "examples/shop"))
     database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": ROLE}
@@ -74,9 +85,6 @@ def _site() -> BaseHandler:
     products = views.products.__wrapped__
     views.products = lambda: SimpleNamespace(value=products())
     views.place = views.place.__wrapped__
-    site = BaseHandler()
-    site.load_middleware()
-    return site
 
 
 def _measure(site: BaseHandler, replay: str, count: int, pg_major: int, seed: int) -> list[Fault]:
@@ -90,7 +98,9 @@ def _measure(site: BaseHandler, replay: str, count: int, pg_major: int, seed: in
         stored = pair.ask("SELECT key::text FROM catalogue_order")
         reasons = pair.show_replay() if pair.proxy.pids else Counter()
     hit = done.under_way()
-    print(f"replay {replay}, ATOMIC_REQUESTS = {database['ATOMIC_REQUESTS']}: {share(hit)}")
+    case = "with" if settings.MIDDLEWARE else "without"
+    case += f" the middleware, ATOMIC_REQUESTS = {database['ATOMIC_REQUESTS']}"
+    print(f"{case}: {sum(bool(each.error) for each in hit)} failed of {share(hit)}")
     keys = {key for (key,) in stored}
     failures = Counter(
         f"{each.what}: {each.error[:5]}{', but stored' * (each.view.tag in keys)}" for each in hit if each.error

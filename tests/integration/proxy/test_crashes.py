@@ -38,9 +38,9 @@ def test_a_dozen_crashes_leave_what_the_clients_were_told(postgres: str) -> None
     assert "faults: 0" in printed
 
 
-def test_the_shop_is_measured_in_each_mode_with_and_without_atomic_requests() -> None:
+def test_the_shop_is_measured_with_and_without_the_middleware_and_atomic_requests() -> None:
     printed = bench("replay_shop", "--failovers", "2")
-    assert printed.count("noticed nothing") == 6
+    assert printed.count("noticed nothing") == 4
 
 
 @pytest.mark.parametrize("postgres", ["15", "18"])
