@@ -1,6 +1,6 @@
 """The proxy answers as PostgreSQL does, whatever a client sends and in whatever order.
 
-`python -m tests.integration.proxy.alike` runs any number of such sessions.
+`./dev bench sequences` runs any number of such sessions.
 """
 
 from collections.abc import Iterator
@@ -9,13 +9,11 @@ import pytest
 
 from tests.integration.proxy.alike.chance import session
 from tests.integration.proxy.alike.playing import Scene, scene
-from tests.integration.proxy.alike.shrinking import smaller
+from tests.integration.proxy.alike.shrinking import describe_fault
 from tests.integration.proxy.alike.spoken import Client, Said, Session
 from tests.integration.proxy.frames import query
 
 pytestmark = pytest.mark.integration
-
-SEEDS = 120
 
 
 @pytest.fixture(scope="module")
@@ -24,24 +22,39 @@ def made() -> Iterator[Scene]:
         yield made
 
 
-@pytest.mark.slow
-def test_random_sessions_are_answered_as_by_postgres(made: Scene):
-    for seed in range(SEEDS):
+@pytest.mark.parametrize(
+    "seeds", [range(1, 9), pytest.param(range(9, 60), marks=pytest.mark.slow)], ids=["few", "many"]
+)
+def test_random_sessions_are_answered_as_by_postgres(made: Scene, seeds: range):
+    made.counts.clear()
+    for seed in seeds:
         parted = made.play(session(seed))
-        again = f"python -m tests.integration.proxy.alike --from {seed} --seeds 1"
-        assert parted is None, f"{session(seed)}\n{parted}\nto have it smaller: {again}"
-    assert made.voids < SEEDS / 5
+        assert parted is None, f"{parted}\nto have it smaller: ./dev bench sequences --seed {seed} --sequences 1"
+    assert made.counts["sequences"] > 25 * len(seeds), "too many sessions were cut short"
+    assert made.counts["cancels"] > 0
+
+
+def queries(*texts: str) -> Session:
+    return Session((Client(),), 1, tuple(Said(0, text, query(text), waits=True) for text in texts))
 
 
 def test_what_differs_is_found_and_made_small(made: Scene):
     """The planted difference is the backend's pid, which is never the same."""
+    planted = queries("SELECT 1", "BEGIN", "SELECT pg_backend_pid()", "COMMIT", "SELECT 2")
+    parted = made.play(planted)
+    assert parted is not None
+    small = queries("SELECT pg_backend_pid()")
+    assert describe_fault(made, planted, parted).startswith(f"{small}\nclient 0 was told something else")
 
-    def differs(session: Session) -> bool:
-        return made.play(session) is not None
 
-    texts = ("SELECT 1", "BEGIN", "SELECT pg_backend_pid()", "COMMIT", "SELECT 2")
-    said = tuple(Said(0, text, query(text), waits=True) for text in texts)
-    assert [one.words for one in smaller(Session((Client(),), 1, said), differs).said] == [texts[2]]
+def test_a_wrong_row_is_found_behind_a_right_answer(made: Scene):
+    parted = made.play(queries("INSERT INTO events VALUES (0, pg_backend_pid())"))
+    assert "client 0 has stored other rows" in str(parted)
+
+
+def test_a_missing_answer_is_found(made: Scene):
+    parted = made.play(queries("SELECT pg_sleep(600) WHERE current_database() = 'proxied'"), patience_s=0.1)
+    assert "client 0 waits for ever" in str(parted)
 
 
 def test_a_seed_is_always_the_same_session():

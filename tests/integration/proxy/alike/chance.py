@@ -25,9 +25,9 @@ def session(seed: int) -> Session:
         keeper = 0
     speakers = [Speaker(dice, number, client, keeps=number == keeper) for number, client in enumerate(clients)]
     said: list[Said] = []
-    for _ in range(dice.randint(2, 14)):
+    for _ in range(dice.randint(2, 80)):
         said += dice.choice(speakers).turn()
-    return Session(tuple(clients), servers, tuple(said))
+    return Session(tuple(clients), servers, tuple(said), link_seed=dice.choice((0, seed)))
 
 
 def _client(dice: Random) -> Client:
@@ -45,19 +45,26 @@ class Speaker:
         self.number = number
         self.keeps = keeps
         self.came_with_settings = bool(client.came_with)
+        self.is_ordinary = not keeps and dice.random() < 0.4
+        """Whether it only sends what applications do all day.  The proxy has its shortcuts for such clients."""
+        self.batched: set[str] = set()
+        self.flush_rate = dice.choice((0, 0.15, 0.6))
 
     def turn(self) -> list[Said]:
         """Return the messages that the client sends before it waits for the answers."""
         said: list[Said] = []
-        for _ in range(self.dice.choice((1, 1, 1, 2, 3, 6))):
-            block = self.dice.choices(
-                (self.simple, self.group, self.copy_in, self.call, self.reset), (16, 24, 4, 2, 3)
-            )[0]
-            said += block()
-        if self.dice.random() < 0.2:
+        for _ in range(self.dice.choice((1, 1, 1, 1, 2) if self.is_ordinary else (1, 1, 1, 2, 3, 6))):
+            kinds = (self.lone, self.batch, self.block, self.copy_in, self.simple, self.group, self.call, self.reset)
+            weights = (10, 6, 3, 1, 0, 0, 0, 0) if self.is_ordinary else (2, 3, 2, 4, 16, 24, 2, 3)
+            said += self.dice.choices(kinds, weights)[0]()
+            if self.dice.random() < self.flush_rate:
+                said.append(self._says("Flush", FLUSH))
+        for _ in range(self.dice.choice((0, 0, 0, 0, 1, 1, 2, 5))):
             at = self.dice.randrange(len(said))
-            said[at] = replace(said[at], cut=self.dice.randrange(len(said[at].raw)))
-        said[-1] = replace(said[-1], waits=True)
+            cut = self.dice.choice((0, self.dice.randrange(len(said[at].raw))))
+            said[at] = replace(said[at], cuts=tuple(sorted({cut, *said[at].cuts})))
+        is_crowded, cancels_late = self.dice.random() < 0.25, self.dice.random() < 0.02
+        said[-1] = replace(said[-1], waits=True, is_crowded=is_crowded, cancels_late=cancels_late)
         return said
 
     def _says(self, words: str, raw: bytes) -> Said:
@@ -76,8 +83,8 @@ class Speaker:
         return text
 
     def _text(self) -> str:
-        kinds = [texts.READS, texts.WRITES, texts.ERRORS, texts.TRANSACTIONS, texts.SETTINGS]
-        weights = [6, 3, 2, 4, 3]
+        kinds = [texts.READS, texts.WRITES, texts.ERRORS, texts.TRANSACTIONS, texts.SETTINGS, texts.STALLS]
+        weights = [6, 5, 2, 4, 3, 0.3]
         if not self.came_with_settings:
             kinds.append(texts.RESETS)
             weights.append(1)
@@ -101,6 +108,21 @@ class Speaker:
         sql = self.dice.choice(texts.RESETS)
         end = [self._says("Sync", SYNC), self._says("Query 'ROLLBACK'", query("ROLLBACK"))]
         return [*end, self._says(f"Query {sql!r}", query(sql))]
+
+    def lone(self, text: str = "") -> list[Said]:
+        """Return one whole request, in either protocol."""
+        sql = (text or self.dice.choice(texts.READS + texts.WRITES + texts.STALLS[1:])).format(who=self.number)
+        if self.dice.random() < 0.5:
+            return [self._says(f"Query {sql!r}", query(sql))]
+        return [self._parse("", sql), self._bind("", "", ()), self._execute(""), self._says("Sync", SYNC)]
+
+    def block(self) -> list[Said]:
+        """Return a transaction from BEGIN to COMMIT.  The client awaits most of its answers."""
+        said: list[Said] = []
+        for text in ("BEGIN", *[""] * self.dice.randint(0, 3), "COMMIT"):
+            said += self.lone(text)
+            said[-1] = replace(said[-1], waits=self.dice.random() < 0.7)
+        return said
 
     def call(self) -> list[Said]:
         divisor = self.dice.choice(("0", "4"))
@@ -127,6 +149,21 @@ class Speaker:
         elif end < 0.95:
             said.append(self._says("Flush", FLUSH))
         return said
+
+    def batch(self) -> list[Said]:
+        """Return one statement that runs with several values, some of them long."""
+        name = self.dice.choice(STATEMENTS)
+        said = []
+        if name not in self.batched or self.dice.random() < 0.3:
+            said = [self._close("S", name)] if name else []
+            said.append(self._parse(name, self.dice.choice(texts.BATCHES).format(who=self.number)))
+        if name and self.is_ordinary:
+            self.batched.add(name)
+        for value in self.dice.choices(("a", "b", "long" * 5000), (10, 10, 1), k=self.dice.randint(1, 3)):
+            if self.dice.random() < 0.15:
+                said.append(self._says("Sync", SYNC))
+            said += [self._bind(name, "", (value,)), self._describe("P", ""), self._execute("")]
+        return [*said, self._says("Sync", SYNC)]
 
     def whole(self) -> list[Said]:
         """Return the messages that run one statement, from Parse (usually) to Execute."""
@@ -172,7 +209,8 @@ class Speaker:
     def _bind(self, name: str, portal: str, values: tuple[str, ...]) -> Said:
         told = b"".join(struct.pack("!I", len(value)) + value.encode() for value in values)
         raw = bind(name, portal, struct.pack("!HH", 0, len(values)) + told + bytes(2))
-        return self._says(f"Bind {name!r} to portal {portal!r} with {values}", raw)
+        shown = [value if len(value) < 20 else f"{len(value)} bytes" for value in values]
+        return self._says(f"Bind {name!r} to portal {portal!r} with {shown}", raw)
 
     def _describe(self, kind: str, name: str) -> Said:
         return self._says(f"Describe {kind} {name!r}", frame(b"D", f"{kind}{name}\0".encode()))

@@ -5,17 +5,32 @@
 
 Each client has a connection to each of two identical databases.  Its messages go to PostgreSQL
 first.  When PostgreSQL has answered, they go through the proxy, which must give the same answers.
-No two clients run at the same time, so a session is deterministic.
+Both databases must then have the same rows.  The clients take turns, and only a bystander competes
+with them for a server.  So the right answers of a session are always the same.
 """
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+import os
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
+from itertools import cycle
+from pathlib import Path
+from socket import socket
 
+import origins
+from postgres_servers import BIN, eventually
+
+from flightmode.postgres.system.bin_dir import read_programs_major
+from tests.integration.proxy import frames
+from tests.integration.proxy.alike import texts
+from tests.integration.proxy.alike.slow_link import SlowLink, send_parts
 from tests.integration.proxy.alike.spoken import Said, Session, pieces, turns
 from tests.integration.proxy.alike.talking import Direct, Proxied
-from tests.integration.proxy.frames import SYNC, frame, query
-from tests.integration.proxy.stage import Console, Stage, staged
+from tests.integration.proxy.frames import HOST, SYNC, Wire, extended, frame, query, words
+from tests.integration.proxy.stage import Console, Stage, reloaded, staged
 from tests.wait import WAIT_S
 
 MOST_SERVERS = 2
@@ -24,15 +39,11 @@ MOST_PREPARED = 4
 
 It is low, to cause evictions.
 """
-TABLES = (
-    "CREATE TABLE notes (who int, n int, said text, PRIMARY KEY (who, n))",
-    "CREATE SCHEMA other",
-    "CREATE TABLE other.notes (who int, n int, said text, PRIMARY KEY (who, n))",
-    "CREATE ROLE limited",
-    "GRANT ALL ON notes, other.notes TO limited",
-    "GRANT USAGE ON SCHEMA other TO limited",
-)
-CLEAN = "DELETE FROM public.notes; DELETE FROM other.notes"
+CLEAN = "; ".join(f"DELETE FROM {table}" for table in texts.TABLES)
+STORED = " UNION ALL ".join(f"SELECT '{table}', * FROM {table} WHERE who = $1" for table in texts.TABLES)
+END_STALLS = "SELECT pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL) WHERE wait_event = 'PgSleep'"
+COMPLAINT = re.compile(r".*(?:dropping a server connection|panicked).*")
+"""Matches what the proxy logs when it has lost track of a server's answers.  A replay may hide that from clients."""
 OVER = "SELECT 'over'"
 # These messages end any COPY, extended-protocol group or transaction that is in progress.
 ENDING = frame(b"f", b"it ends\0") + SYNC + query("ROLLBACK") + query(OVER)
@@ -42,20 +53,18 @@ ENDING = frame(b"f", b"it ends\0") + SYNC + query("ROLLBACK") + query(OVER)
 class Parted:
     """A point where the proxy answered a client differently than PostgreSQL."""
 
-    client: int
+    who: str
     expected: list[str]
     told: list[str]
     wrong: str
 
     def __str__(self) -> str:
         same = _same(self.expected, self.told)
-        lines = [
-            f"client {self.client}: {self.wrong}",
-            *(f"      {one}" for one in self.told[:same]),
-        ]
-        lines += [f"    - {one}" for one in self.expected[same:]]
-        lines += [f"    + {one}" for one in self.told[same:]]
-        return "\n".join(lines)
+        lines = [f"{self.who} {self.wrong} (- direct, + through the proxy)"]
+        lines += [f"      {one}" for one in self.told[:same][-10:]]
+        lines += [f"    - {one}" for one in self.expected[same:][:10]]
+        lines += [f"    + {one}" for one in self.told[same:][:10]]
+        return "\n".join(line[:200] for line in lines)
 
 
 def _same(expected: list[str], told: list[str]) -> int:
@@ -66,7 +75,41 @@ def _same(expected: list[str], told: list[str]) -> int:
 
 
 class Void(Exception):
-    """PostgreSQL itself has ended a connection: there is nothing to compare."""
+    """The rest of a session can't be compared.  The text names the cause."""
+
+
+class Bystander:
+    """A client that asks while others are at work.  It may have to queue, and gets a server the moment it is free."""
+
+    REQUESTS = (query(texts.BYSTANDER), extended(texts.BYSTANDER))
+
+    def __init__(self, proxied: Proxied, answers: list[list[str]]) -> None:
+        self._proxied = proxied
+        self._requests = cycle(zip(self.REQUESTS, answers, strict=True))
+        self._expected: list[str] = []
+
+    def ask(self) -> None:
+        request, answer = next(self._requests)
+        self._proxied.wire.send(request)
+        self._expected += answer
+
+    def hear(self) -> Parted | None:
+        """Read the outstanding answers.  A server must be free."""
+        wrong = _failure(lambda: self._proxied.hear_up_to(self._expected))
+        if self._proxied.heard == self._expected:
+            return None
+        return Parted("the bystander", self._expected, self._proxied.heard, wrong or "was told something else")
+
+
+def _failure(talk: Callable[[], None]) -> str:
+    """Call `talk`.  Say how its connection failed, or return ""."""
+    try:
+        talk()
+    except TimeoutError:
+        return "waits for ever"
+    except ConnectionError:
+        return "was sent away"
+    return ""
 
 
 @dataclass
@@ -79,25 +122,28 @@ class Pair:
     is_between: bool = True
     """Whether the client has no extended-protocol group open."""
 
-    def say(self, turn: tuple[Said, ...]) -> None:
+    def say(self, turn: tuple[Said, ...], bystander: Bystander) -> None:
         """Send a turn to PostgreSQL and then to the proxy, and read the answers.
 
         Raises `Void` if PostgreSQL disconnects.  Raises TimeoutError or ConnectionError if the
         proxy is silent or disconnects.
         """
         try:
-            for piece in pieces(turn):
-                self.direct.wire.send(piece)
+            self.direct.wire.send(*pieces(turn))
             self.direct.hear_all()
         except ConnectionError as error:
-            raise Void from error
-        for piece in pieces(turn):
-            self.proxied.wire.send(piece)
+            raise Void("PostgreSQL") from error
+        send_parts(self.proxied.wire.socket, pieces(turn))
+        if any(said.is_crowded for said in turn):
+            bystander.ask()
         self.proxied.hear_up_to(self.direct.heard)
         self.keeps |= any(said.pins for said in turn)
         ends = [said for said in turn if said.raw[:1] not in b"Hdcf"]
         if ends:
             self.is_between = ends[-1].raw[:1] in b"QSF"
+        if self.is_answered and any(said.cancels_late for said in turn):
+            # PostgreSQL ignores it, so the direct connection needs none.
+            self.proxied.cancel()
 
     def end(self) -> None:
         """End the work in progress on both connections, and read the remaining answers.
@@ -108,6 +154,11 @@ class Pair:
         self.direct.hear_out("over")
         self.proxied.wire.send(ENDING)
         self.proxied.hear_out("over")
+        self.is_between = True
+
+    @property
+    def is_answered(self) -> bool:
+        return self.is_between and any(last[0] == "Z" for last in self.direct.heard[-1:])
 
     @property
     def needs_server(self) -> bool:
@@ -141,60 +192,92 @@ class Pair:
 class Scene:
     """A server with the proxy in front of it."""
 
-    def __init__(self, stage: Stage, console: Console) -> None:
+    def __init__(self, stage: Stage, console: Console, link: SlowLink, inspectors: list[Wire]) -> None:
+        """`inspectors` are direct connections to the two databases."""
         self.stage = stage
         self.console = console
-        self.voids = 0
-        self._file = stage.base / f".s.PGSQL.{stage.server.port}"
+        self.link = link
+        self.counts: Counter[str] = Counter()
+        self.played: list[tuple[Said, ...]] = []
+        """The turns of the last session, as far as it got."""
+        self._inspectors = inspectors
+        file = stage.base / f".s.PGSQL.{stage.server.port}"
+        self._connect_directly = partial(Direct, file, inspectors[0], database="direct")
+        self._for_bystander = [self._answer(request) for request in Bystander.REQUESTS]
+        self._run_in_both(f"PREPARE stored AS {STORED} ORDER BY 1, 3, 4")
+
+    def _answer(self, request: bytes) -> list[str]:
+        with closing(self._connect_directly()) as direct:
+            direct.wire.send(request)
+            direct.hear_all()
+            return direct.heard
+
+    def _run_in_both(self, sql: str) -> list[list[str]]:
+        for wire in self._inspectors:
+            wire.send(query(sql))
+        answers = [wire.until_ready() for wire in self._inspectors]
+        assert all("E" not in dict(answer) for answer in answers), answers
+        return [words(answer) for answer in answers]
+
+    def _reset(self) -> None:
+        """End the servers of the last session, and delete its rows.  So each seed can be played alone."""
+        eventually("only the console is left", lambda: len(self.console("SHOW CLIENTS")) == 1)
+        old = self.link.open.copy()
+        self.console("RECONNECT")
+        eventually("the proxy closes its servers", lambda: self._are_closed(old))
+        self._run_in_both(CLEAN)
+        if self.counts["sessions"] % 100 == 99:
+            self._run_in_both("VACUUM")
+
+    def _are_closed(self, connections: set[socket]) -> bool:
+        # After a fault, a backend may still wait for its cancel.
+        self._inspectors[0].ask(query(END_STALLS))
+        return connections.isdisjoint(self.link.open)
 
     def play(self, session: Session, patience_s: float = WAIT_S) -> Parted | None:
         """Play the session.  Return the first difference, or None if there is none."""
-        database = f"servers_{session.servers}"
-        self.console(f"RECONNECT {database}")
-        for each in ("direct", "proxied"):
-            with self.stage.server.connect(dbname=each) as connection:
-                connection.execute(CLEAN.encode())
-        with ExitStack() as stack:
+        self.link.seed = session.link_seed
+        self._reset()
+        self.counts["sessions"] += 1
+        self.played = []
+        connect = partial(Proxied, self.stage.proxy.port, patience_s, database=f"servers_{session.servers}")
+        with ExitStack() as stack, (self.stage.proxy.base / "log").open(errors="replace") as log:
+            log.seek(0, os.SEEK_END)
+            bystander = Bystander(stack.enter_context(closing(connect())), self._for_bystander)
             pairs = []
-            for client in session.clients:
-                settings = dict(client.came_with)
-                direct = Direct(self._file, database="direct", **settings)
-                stack.callback(direct.close)
-                port = self.stage.proxy.port
-                proxied = Proxied(port, patience_s, database=database, **settings)
-                stack.callback(proxied.close)
-                pairs.append(Pair(direct, proxied))
+            for each in session.clients:
+                settings = dict(each.came_with)
+                direct = stack.enter_context(closing(self._connect_directly(**settings)))
+                pairs.append(Pair(direct, stack.enter_context(closing(connect(**settings)))))
             try:
-                return _play(session, pairs)
-            except Void:
-                self.voids += 1
-                return None
+                parted = self._play_turns(session, pairs, bystander)
+            except Void as void:
+                self.counts[f"sessions cut short by {void}"] += 1
+                parted = None
+            self.counts["cancels"] += sum(pair.proxied.cancels for pair in pairs)
+            complaints = COMPLAINT.findall(log.read())
+            return parted or (Parted("the proxy", [], complaints, "has logged a fault") if complaints else None)
 
-
-def _play(session: Session, pairs: list[Pair]) -> Parted | None:
-    for client in _in_turn(session, pairs):
-        number, turn = client
-        pair = pairs[number]
-        wrong = ""
-        try:
-            if turn:
-                pair.say(turn)
-            elif not session.clients[number].leaves:
-                pair.end()
-        except TimeoutError:
-            wrong = "waits for ever"
-        except ConnectionError:
-            wrong = "was sent away"
-        wrong = pair.difference() or wrong
-        if wrong and pair.is_known:
-            return None
-        is_over = not turn and not session.clients[number].leaves
-        if not wrong and is_over and pair.direct.settings != pair.proxied.settings:
-            told, expected = pair.proxied.settings, pair.direct.settings
-            wrong = f"takes these for its settings: {set(told.items()) ^ set(expected.items())}"
-        if wrong:
-            return Parted(number, pair.direct.heard, pair.proxied.heard, wrong)
-    return None
+    def _play_turns(self, session: Session, pairs: list[Pair], bystander: Bystander) -> Parted | None:
+        for number, turn in _in_turn(session, pairs):
+            pair = pairs[number]
+            if not turn and session.clients[number].leaves:
+                continue
+            self.played += [turn] if turn else []
+            wrong = _failure(partial(pair.say, turn, bystander) if turn else pair.end) or pair.difference()
+            if wrong and pair.is_known:
+                raise Void("a documented difference")
+            if not wrong and not turn and pair.direct.settings != pair.proxied.settings:
+                told, expected = pair.proxied.settings, pair.direct.settings
+                wrong = f"takes these for its settings: {set(told.items()) ^ set(expected.items())}"
+            if wrong:
+                return Parted(f"client {number}", pair.direct.heard, pair.proxied.heard, wrong)
+            if pair.is_answered:
+                right, stored = self._run_in_both(f"EXECUTE stored({number})")
+                if stored != right:
+                    return Parted(f"client {number}", right, stored, "has stored other rows")
+            self.counts.update(sequences=int(bool(turn)), messages=len(turn))
+        return bystander.hear()
 
 
 def _in_turn(session: Session, pairs: list[Pair]) -> Iterator[tuple[int, tuple[Said, ...]]]:
@@ -218,17 +301,27 @@ def _in_turn(session: Session, pairs: list[Pair]) -> Iterator[tuple[int, tuple[S
 
 
 @contextmanager
-def scene() -> Iterator[Scene]:
+def scene(bin_dir: Path = BIN) -> Iterator[Scene]:
+    """Start them as a cluster has them: with replay, and with the origins that an older proxy uses."""
+    settings = origins.settings(read_programs_major(bin_dir))
     pools = {
         f"servers_{size}": {"pool_mode": "transaction", "pool_size": size, "dbname": "proxied"}
         for size in range(1, MOST_SERVERS + 1)
     }
-    with staged(databases=pools, max_prepared=MOST_PREPARED) as stage:
-        stage.server.sql("CREATE DATABASE direct")
+    with (
+        staged(
+            replay="strict", databases=pools, max_prepared=MOST_PREPARED, bin_dir=bin_dir, settings=settings
+        ) as stage,
+        ExitStack() as stack,
+    ):
+        origins.create(stage.server)
+        stage.server.sql("CREATE DATABASE direct TEMPLATE postgres")
         with stage.server.connect(dbname="direct") as connection:
-            for statement in TABLES:
-                connection.execute(statement.encode())
+            connection.execute(texts.SCHEMA)
         # A copy keeps the OIDs of the tables, which RowDescription messages contain.
         stage.server.sql("CREATE DATABASE proxied TEMPLATE direct")
-        with stage.console() as console:
-            yield Scene(stage, console)
+        port = stage.server.port
+        link = stack.enter_context(closing(SlowLink(port)))
+        stack.enter_context(reloaded(stage.proxy, nodes={"ams": {"host": HOST, "port": link.port}}))
+        inspectors = [stack.enter_context(frames.client(port, database=name)) for name in ("direct", "proxied")]
+        yield Scene(stage, stack.enter_context(stage.console()), link, inspectors)

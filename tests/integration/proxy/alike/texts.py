@@ -10,13 +10,42 @@ as known differences:
 - SHOW client_min_messages (46).
 
 So are values that depend on the server or the database: process IDs, times, `current_database()`.
+
+A client reads and writes only its own rows.  So no answer depends on which client comes first.
 """
+
+SCHEMA = """
+CREATE TABLE notes (who int, n int, said text, PRIMARY KEY (who, n));
+CREATE SCHEMA other;
+CREATE TABLE other.notes (who int, n int, said text, PRIMARY KEY (who, n));
+CREATE TABLE events (who int, n int, said text, UNIQUE (who, n) DEFERRABLE INITIALLY DEFERRED);
+CREATE FUNCTION stall() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+  RAISE INFO 'cancel me' USING COLUMN = pg_backend_pid();
+  PERFORM pg_sleep(600);
+END $$;
+CREATE FUNCTION record_event(int) RETURNS int LANGUAGE sql AS 'INSERT INTO public.events VALUES ($1) RETURNING who';
+CREATE PROCEDURE commit_twice(int) LANGUAGE plpgsql AS $$ BEGIN
+  INSERT INTO public.events VALUES ($1, NULL, 'first');
+  COMMIT;
+  INSERT INTO public.events VALUES ($1, 1, 'second');
+END $$;
+CREATE ROLE limited;
+GRANT ALL ON notes, other.notes, events TO limited;
+GRANT USAGE ON SCHEMA other TO limited
+"""
+"""A client cancels `stall()` when it gets its notice.  A duplicate in `events` fails only at the commit."""
+TABLES = ("public.notes", "other.notes", "public.events")
+BYSTANDER = (
+    "SELECT current_user, nullif(current_setting('app.x', true), ''), to_regclass('own'), to_regclass('notes')::oid, "
+    "current_setting('statement_timeout'), current_setting('transaction_isolation'), timestamptz '2026-01-02 0:0Z'"
+)
+"""Its answer changes if it meets the state of another client."""
 
 READS = (
     "SELECT 1",
     "SELECT 'two' AS word",
     "SELECT n, said FROM notes WHERE who = {who} ORDER BY n",
-    "SELECT count(*) FROM notes",
+    "SELECT count(*) FROM notes WHERE who = {who}",
     "SELECT generate_series(1, 5)",
     "VALUES (1, 'a'), (2, NULL), (3, 'c')",
     "SELECT '2026-01-02'::date::text",
@@ -38,7 +67,21 @@ WITH_VALUE = (
     "SELECT set_config('app.x', $1, true)",
     "SELECT set_config('app.x', $1, false), set_config('search_path', 'other', false)",
 )
+BATCHES = (
+    "INSERT INTO public.events VALUES ({who}, NULL, left($1, 9))",
+    "INSERT INTO public.events VALUES ({who}, NULL, left($1, 9)) RETURNING said",
+    "UPDATE notes SET said = left($1, 9) WHERE who = {who}",
+    "SELECT length($1)",
+)
+"""These take any text, and can run any number of times."""
+STALLS = ("SELECT public.stall()", "INSERT INTO public.events VALUES ({who}, NULL), ({who}, public.stall())")
 WRITES = (
+    "INSERT INTO public.events VALUES ({who})",
+    "INSERT INTO public.events VALUES ({who}, 1) RETURNING n",
+    "WITH gone AS (DELETE FROM public.events WHERE who = {who} RETURNING 1) SELECT count(*) FROM gone",
+    "SELECT public.record_event({who})",
+    "SELECT n FROM notes WHERE who = {who} ORDER BY n FOR UPDATE",
+    "CALL public.commit_twice({who})",
     "INSERT INTO notes SELECT {who}, count(*) FROM notes WHERE who = {who}",
     "INSERT INTO notes VALUES ({who}, 7, 'once') RETURNING n",
     "UPDATE notes SET said = 'new' WHERE who = {who}",
