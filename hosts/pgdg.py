@@ -28,8 +28,15 @@ from hosts.lab import Hosts
 MAJOR = 18
 VECTOR = {15: "0.5.1", MAJOR: "0.8.1"}
 """conda-forge's newest pgvector for each major version."""
-_MADE_AS = 3
-_FOR_TRIXIE = ("postgresql-15", "postgresql-client-15", "libicu72", "libldap-2.5-0", "libllvm14")
+_MADE_AS = 4
+_FOR_TRIXIE = (
+    "postgresql-15",
+    "postgresql-client-15",
+    "postgresql-server-dev-15",
+    "libicu72",
+    "libldap-2.5-0",
+    "libllvm14",
+)
 """Debian 12's PostgreSQL, and those of its libraries that Debian 13 lacks.  It uses the C library
 of Debian 13 there."""
 _URL = urlsplit(ADDRESS)
@@ -130,7 +137,7 @@ def _conda(name: str) -> Path:
 
 def _server(trees: Path, pool: Path) -> None:
     built, tree = _conda(f"postgresql-{MAJOR}"), trees / f"postgresql-{MAJOR}"
-    unused = shutil.ignore_patterns("*.a", "include", "man", "doc", "terminfo", "conda-meta")
+    unused = shutil.ignore_patterns("*.a", "man", "doc", "terminfo", "conda-meta")
     shutil.copytree(built, tree / _HOME, symlinks=True, ignore=unused)
     # The programs look for time zones where conda has installed them.
     links = {str(built)[1:]: _HOME, f"usr/share/postgresql/{MAJOR}": f"{_HOME}/share"}

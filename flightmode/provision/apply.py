@@ -32,6 +32,7 @@ from flightmode.provision.postgres_package_check import (
     find_overridden_preloads,
 )
 from flightmode.provision.postgres_settings_check import find_rejected_settings
+from flightmode.provision.proxy_library_steps import plan_library
 from flightmode.provision.release.compile_on_host import inspect_build_host
 from flightmode.provision.release.install import COMES_WITHIN_S, unpack_command
 from flightmode.provision.release.prepare import prepare_release_wheels
@@ -103,6 +104,7 @@ async def plan_all_hosts(
     true = right[0].ahead if right else ClockOffset(0.0, 0.0)
     looked = [(each, facts) for each, (facts, _) in zip(hosts, found, strict=True)]
     empty = {each.name for each, facts in looked if facts.serves is None and not facts.has_data}
+    libraries = await asyncio.gather(*(plan_library(each, remotes[each.name], release) for each in hosts))
     plans = [
         plan_host_steps(
             config,
@@ -112,8 +114,9 @@ async def plan_all_hosts(
             facts.clock_s - clock.ahead.relative_to(true).minimum_offset_s,
             fence_too=fence_too,
             is_new_cluster=empty >= config.nodes.keys(),
+            library=library,
         )
-        for each, (facts, clock) in zip(hosts, found, strict=True)
+        for each, (facts, clock), library in zip(hosts, found, libraries, strict=True)
     ]
     problems = [describe_wrong_local_clock(right)] if right else []
     problems += [f"{each.name} {problem}" for each in plans for problem in each.unfit]

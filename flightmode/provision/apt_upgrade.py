@@ -24,6 +24,7 @@ from flightmode.provision.plan import (
     proxy_takeover_step,
 )
 from flightmode.provision.probe_process_releases import PIDS_OF
+from flightmode.provision.proxy_library_steps import rebuild_step, render_with_builder
 from flightmode.remote.port import RemoteHost
 
 LOOK_WITHIN_S = 600.0
@@ -48,6 +49,8 @@ class OutdatedSoftware:
     """The packages with a newer version that apt does not install, as after `apt-mark hold`."""
     unread: tuple[str, ...] = ()
     """The sources whose lists apt could not fetch or verify.  It exits with 0 all the same."""
+    library: bool = False
+    """Whether the proxy's library is missing, or was built for another minor version."""
 
 
 def render_stale_units_script(units: Sequence[str]) -> str:
@@ -79,7 +82,7 @@ said=$({locked_apt_command(UPDATE)} 2>&1 >/dev/null) || {{ echo "$said" >&2; exi
 echo "$said" | sed -n 's,/dists/.*,,; s/^W: Failed to fetch /unread /p'
 apt-get -s {_UPGRADE} || exit 1
 {render_stale_units_script(wanted.units)}
-[ ! -e /run/reboot-required ] || echo reboot
+{render_with_builder("check", wanted, "echo library")}[ ! -e /run/reboot-required ] || echo reboot
 {NEWER_KERNEL}
 echo end
 """
@@ -97,6 +100,7 @@ def parse_outdated(answer: str) -> OutdatedSoftware | None:
         security=count_security_updates(answer),
         held_back=tuple(sorted(" ".join(_HELD_BACK.findall(answer)).split())),
         unread=tuple(dict.fromkeys(rest[0] for kind, *rest in lines if kind == "unread")),
+        library=["library"] in lines,
     )
 
 
@@ -116,6 +120,9 @@ def plan_os_upgrade(config: Config, wanted: DesiredHost, age: OutdatedSoftware) 
         steps.append(ProvisionStep("reboot", later, reboots=True))
     else:
         steps = [_unit_restart_step(config, wanted, name) for name in wanted.units if name in age.stale]
+    if age.library and not age.packages:
+        # apt's hook has failed to rebuild it.
+        steps.insert(0, rebuild_step(config, config.cluster.postgres_major))
     return HostPlan(wanted.name, (), tuple(steps))
 
 

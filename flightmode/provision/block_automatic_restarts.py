@@ -22,6 +22,7 @@ from flightmode.provision.desired_state import (
     HostBundle,
     HostRole,
 )
+from flightmode.provision.proxy_library_steps import render_with_builder
 
 # Both programs read their files in order, and the last one wins.
 NEEDRESTART: Final = "/etc/needrestart/conf.d/zz-flightmode.conf"
@@ -63,23 +64,25 @@ def add_auto_update_guards(_config: Config, host: DesiredHost, _bundle: HostBund
     apt = _APT + (_POSTGRES_WAITS if host.role is HostRole.DATABASE else "")
     files = (
         DesiredFile(NEEDRESTART, _NEEDRESTART.encode(), PUBLIC),
-        DesiredFile(AFTER_APT, render_post_apt_hook(host.units).encode(), ROOT_OWNED),
+        DesiredFile(AFTER_APT, render_post_apt_hook(host).encode(), ROOT_OWNED),
         DesiredFile(APT, apt.encode(), PUBLIC),
     )
     directories = {**host.directories, os.path.dirname(NEEDRESTART): ROOT_OWNED}
     return replace(host, directories=directories, files=(*host.files, *files))
 
 
-def render_post_apt_hook(units: tuple[str, ...]) -> str:
-    """Render the script that notes which processes of these units still use replaced files.
+def render_post_apt_hook(host: DesiredHost) -> str:
+    """Render the script that notes which processes of our units still use replaced files.
 
     Only root can see that.  The steward reads the note, and reports the processes that still run.
+    First the script rebuilds the proxy's library, if PostgreSQL has a new minor version.
     """
-    services = shlex.join(each for each in units if each.endswith(".service"))
+    services = shlex.join(each for each in host.units if each.endswith(".service"))
+    rebuild = render_with_builder("install", host, 'echo "To try again: flightmode provision"')
     return f"""#!/bin/sh
 # Made by `flightmode provision`.  apt runs this after it has changed packages.
 umask 022
-for unit in {services}; do
+{rebuild}for unit in {services}; do
     for pid in $(grep -lsE "/$unit(/|\\$)" /proc/[0-9]*/cgroup | cut -d/ -f3); do
         ! grep -qsE {shlex.quote(REPLACED_FILE)} "/proc/$pid/maps" || echo "$unit $pid"
     done

@@ -146,6 +146,8 @@ class DesiredHost:
     """PostgreSQL's data directory; empty on a host without PostgreSQL."""
     postgres_user: str = ""
     socket_dir: str = ""
+    library_bin_dir: str = ""
+    """The programs of the PostgreSQL that gets the proxy's library; empty on a host that needs none."""
     bootstraps: bool = False
     """Whether this is the one host that creates a new cluster."""
     unwanted: tuple[str, ...] = ()

@@ -9,6 +9,7 @@ from flightmode.provision.block_automatic_restarts import add_auto_update_guards
 from flightmode.provision.desired_state import DesiredHost, HostBundle, HostRole, build_base_host
 from flightmode.provision.hooks import AddToState, StateStage, load_host_hooks
 from flightmode.provision.proxy_files_units import add_proxy_file_units
+from flightmode.provision.proxy_library_steps import add_library
 from flightmode.provision.proxy_socket_dir import add_socket_dir
 from flightmode.provision.referenced_files_plan import with_named_files
 from flightmode.provision.user_separation import separate_users
@@ -25,6 +26,7 @@ _ORDER: Final[tuple[AddToState | StateStage, ...]] = (
     StateStage.BASE,
     separate_users,
     add_extension_packages,
+    add_library,
     StateStage.WEB,
     add_socket_dir,
     StateStage.BACKGROUND,

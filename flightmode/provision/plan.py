@@ -83,10 +83,12 @@ def plan_host_steps(
     *,
     fence_too: bool = False,
     is_new_cluster: bool = False,
+    library: Sequence[ProvisionStep] = (),
 ) -> HostPlan:
     """Plan one host. `release`: the name of Flightmode's wheels; `now_s`: our wall clock.
 
     `fence_too`: also replace a fence of another release, which restarts PostgreSQL.
+    `library`: the steps for the proxy's library.
     """
     unfit: tuple[str, ...] = ()
     if facts.predates_node_group and facts.release == release:
@@ -107,6 +109,7 @@ def plan_host_steps(
         *_plan_unit_masks(config, wanted, facts),
         *_plan_packages(config, wanted, facts),
         *_plan_users(wanted, facts),
+        *library,
         *_plan_directories(wanted, facts),
         *_plan_data_dir_parent(wanted, facts),
         *_plan_settings_check(config, wanted, facts),

@@ -48,6 +48,8 @@ class ProvisionStep:
     """Whether it installs Debian packages, whose duration is not up to us."""
     standbys_first: bool = False
     """Whether, on a serving cluster, the primary takes it only after the other nodes."""
+    before_turns: bool = False
+    """Whether, in a rolling change, all hosts take it before the first one's turn.  It must disturb nothing."""
     waits: bool = False
     """Whether it may exit with `NOT_YET`.  It is then retried, and its message is shown."""
     lasts: bool = False

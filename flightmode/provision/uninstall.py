@@ -36,6 +36,7 @@ from flightmode.provision.desired_state import (
 from flightmode.provision.hooks import UninstallStage, load_host_hooks
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.proxy_files_units import FILES_SERVICE
+from flightmode.provision.proxy_library_steps import render_library_removal
 from flightmode.provision.proxy_socket_dir import AT_BOOT
 from flightmode.provision.symlink_safe_commands import render_in_data_parent, render_probe_functions
 from flightmode.provision.systemd_units import FIREWALL_OFF, PROXY_RUN_DIR
@@ -85,7 +86,7 @@ def plan_uninstall(wanted: DesiredHost, found: Collection[str] = ()) -> HostPlan
         *([ProvisionStep("move the data aside", move_data_aside_command(data_dir, user))] if data_dir else []),
         ProvisionStep(
             DELETION,
-            f"rm -rf {' '.join(map(quote, ours))} {OF_OLD} && systemctl daemon-reload",
+            render_library_removal(wanted) + f"rm -rf {' '.join(map(quote, ours))} {OF_OLD} && systemctl daemon-reload",
         ),
         ProvisionStep(KEPT, kept + (_CACHE_KEPT if cache.SERVER in units else ""), tells=True),
     ]

@@ -191,18 +191,19 @@ class Founder:
         assert status["writes"] is not None, status["route"]
         return str(status["writes"])
 
-    def make_database(self) -> None:
-        """Create the database `ledger` with psql, as the superuser on the primary."""
+    def make_database(self, name: str = "ledger") -> None:
+        """Create a database with psql, as the superuser on the primary."""
         psql = "runuser -u postgres -- psql -h /run/flightmode/postgres -qc"
-        self.hosts.ssh(self.primary, f"{psql} 'CREATE DATABASE ledger OWNER app'")
+        self.hosts.ssh(self.primary, f"{psql} 'CREATE DATABASE {name} OWNER app'")
 
     def password(self) -> str:
         return (self.home / "secrets" / "app").read_text().strip()
 
     @contextmanager
-    def tunnel(self, machine: str = APP) -> Iterator[str]:
+    def tunnel(self, machine: str = APP, database: str = "ledger") -> Iterator[str]:
         """Open an SSH tunnel to that machine's proxy, and yield the conninfo for it."""
-        socket = self.hosts.scratch_dir / ".s.PGSQL.6432"
+        socket = self.hosts.scratch_dir / f"to-{machine}" / ".s.PGSQL.6432"
+        socket.parent.mkdir(exist_ok=True)
         argv = ["ssh", "-N", "-i", str(self.hosts.key), "-o", "StrictHostKeyChecking=no"]
         argv += ["-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR"]
         argv += ["-L", f"{socket}:127.0.0.1:6432"]
@@ -211,7 +212,7 @@ class Founder:
         try:
             until_blocking(lambda: socket.exists() or process.poll(), "ssh opens the tunnel")
             assert process.poll() is None, "the tunnel broke"
-            where = f"host={socket.parent} port=6432 dbname=ledger user=app"
+            where = f"host={socket.parent} port=6432 dbname={database} user=app"
             yield f"{where} password={self.password()}"
         finally:
             process.terminate()

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -14,8 +15,12 @@ import psycopg
 import pytest
 
 from chaos.storage import BUCKET
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.model.replication_origins import ORIGINS
 from flightmode.pki import app_certificates, write_private
+from flightmode.postgres.proxy_library.cache_dir import ROOTS_CACHE
+from flightmode.provision.proxy_library_steps import BUILD_LIBRARY
+from flightmode.provision.release.install import LOCK
 from tests.hosts.machines import APP, MACHINES, Founder, Told, acknowledged, founder, missing, told, writing
 from tests.hosts.released import RELEASED, environment_of
 from tests.hosts.test_all_is_lost import STORAGE, knows_storage, stored
@@ -33,6 +38,10 @@ PAUSE_S = 5.0
 """The longest pause of writes.  A switchover takes about a second on an idle machine."""
 FIRST, SECOND = "eba9a44", "67b7881a"
 """The `upgrade` of SECOND leaves the proxy of FIRST running."""
+WITHOUT_LIBRARY = "49d32193"
+"""The last release whose proxy loads no library into PostgreSQL."""
+LATE = "web2"
+LIBRARY = "/usr/lib/postgresql/15/lib/plugins/flightmode_1.so"
 NODE = {"agent", "api", "steward"}
 PROGRAMS = {"ams": {*NODE, "fence"}, "fra": {*NODE, "fence"}, "wit": NODE, APP: {"proxy"}}
 MAPPED = r"""
@@ -86,13 +95,23 @@ def the_proxies_have_their_origins(me: Founder) -> None:
     )
 
 
+def the_session_has_the_library(me: Founder, conninfo: str) -> bool:
+    """Ask the kernel what the backend of a proxy's session has mapped."""
+    with psycopg.connect(conninfo) as client:
+        ((pid,),) = client.execute("SELECT pg_backend_pid()").fetchall()
+        return LIBRARY in me.hosts.ssh(me.primary, f"cat /proc/{pid}/maps")
+
+
 @contextmanager
-def cluster_of(commit: str) -> Iterator[Founder]:
+def cluster_of(commit: str, *more_apps: str) -> Iterator[Founder]:
     """Provision a cluster with that release, and yield an operator who uses the checkout."""
     environment = environment_of(commit)
-    with founder(release=False) as me:
+    with founder(more=more_apps, release=False) as me:
         then = replace(me, environment=environment)
         then.begins()
+        for name in more_apps:
+            table = f'[provision.apps.{name}]\nhost = "{me.hosts.machines[name].address}"'
+            me.toml.write_text(f"{me.toml.read_text()}\n{table}\n")
         then.does("provision")
         me.make_database()
         secrets = me.hosts.ssh("wit", "ls /etc/flightmode/secrets")
@@ -139,6 +158,8 @@ def upgrades(me: Founder) -> None:
     old, primary = installed_on(me, APP), me.primary
     standby = "fra" if primary == "ams" else "ams"
     plan = re.findall(r"^ +\d+\. (\w+): (.*)", me.does("upgrade", "--plan").out, re.MULTILINE)
+    assert plan[:2] == [(standby, BUILD_LIBRARY), (primary, BUILD_LIBRARY)]
+    del plan[:2]
     assert list(dict.fromkeys(name for name, _ in plan)) == ["wit", standby, primary, APP]
     assert next(step for name, step in plan if name == primary) == "switch over to a standby"
     assert "all machines have" in me.does("upgrade", within_s=900.0).out
@@ -214,6 +235,69 @@ async def test_an_upgrade_disconnects_nobody(commit: str) -> None:
         a_new_proxy_that_dies_takes_nobody_along(me, conninfo)
         found.undisturbed(PAUSE_S)
         the_proxies_have_their_origins(me)
+        assert the_session_has_the_library(me, conninfo)
+
+
+@contextmanager
+def upgrade_waiting_at(me: Founder, name: str) -> Iterator[None]:
+    """Start `upgrade`, and keep it from installing on that machine until the block ends."""
+    me.hosts.ssh(name, f"systemd-run --quiet --unit=holder flock {LOCK} sleep infinity")
+    with ThreadPoolExecutor(1) as thread:
+        upgrade = thread.submit(me.does, "upgrade", within_s=1500.0)
+
+        def has_arrived() -> bool:
+            return upgrade.done() or any(me.hosts.machines[name].root.glob("opt/flightmode/.coming.*"))
+
+        try:
+            until_blocking(has_arrived, f"the upgrade reaches {name}", 1200.0)
+            assert not upgrade.done(), upgrade.result().out
+            yield
+        finally:
+            me.hosts.ssh(name, "systemctl stop holder")
+        assert "all machines have" in upgrade.result().out
+
+
+def apt_and_provision_repair_the_library(me: Founder) -> None:
+    """After a minor upgrade the file is not current either, and apt's hook takes the same path."""
+    standby = "fra" if me.primary == "ams" else "ams"
+    me.hosts.ssh(standby, f"rm {LIBRARY} && rm -r {ROOTS_CACHE} && apt-get install -qy --reinstall logrotate")
+    assert me.hosts.ssh(standby, f"stat -c '%a %U' {LIBRARY}").strip() == "644 root"
+    me.hosts.ssh(standby, f"rm {LIBRARY}")
+    assert BUILD_LIBRARY in me.does("provision").out
+    assert "nothing to do" in me.does("upgrade").out
+
+
+async def test_a_failover_in_an_upgrade_loses_nothing_of_old_and_new_proxies() -> None:
+    with cluster_of(WITHOUT_LIBRARY, LATE) as me, me.tunnel() as early, me.tunnel(LATE, "late") as late:
+        me.make_database("late")
+        old = installed_on(me, APP)
+
+        def upgrade_with_a_failover(*loads: ProxiedWorkload) -> None:
+            with upgrade_waiting_at(me, LATE):
+                assert releases_on(me, LATE) == {("proxy", old)}
+                assert [the_session_has_the_library(me, each) for each in (early, late)] == [True, False]
+                assert [fault for each in loads for fault in each.faults] == []
+                lost = me.primary
+                me.hosts.machines[lost].kill()
+                me.until_another_leads(lost)
+                for each in loads:
+                    asyncio.run(acknowledged(each, 50))
+                me.hosts.boot(lost)
+                me.until_whole(300.0)
+                assert releases_on(me, LATE) == {("proxy", old)}
+
+        async with writing(early, 4) as of_new, writing(late, 4) as of_old:
+            await asyncio.gather(acknowledged(of_new, 50), acknowledged(of_old, 50))
+            await asyncio.to_thread(upgrade_with_a_failover, of_new, of_old)
+            await asyncio.gather(acknowledged(of_new, 50), acknowledged(of_old, 50))
+            found = {"new": await told(of_new), "old": await told(of_old)}
+        print(*(f"through the {age} proxy: {each}" for age, each in found.items()), sep="\n")
+        everything_runs_the_new_release(me, old)
+        assert [the_session_has_the_library(me, each) for each in (early, late)] == [True, True]
+        apt_and_provision_repair_the_library(me)
+        for each in found.values():
+            each.has_only_allowed_errors()
+            assert each.errors.is_every_outcome_known, str(each)
 
 
 def strands_the_proxy(me: Founder) -> None:

@@ -25,6 +25,7 @@ from flightmode.parts.entry.operations import remove_entries
 from flightmode.parts.entry.provision.nginx_unit import render_nginx_unit
 from flightmode.parts.entry.provision.plan import plan_entry_removal
 from flightmode.parts.history.bundle.collect_logs import CollectedLogs, read_secrets_and_logs
+from flightmode.postgres.proxy_library.trial_login import TRIAL_SCRIPT
 from flightmode.postgres.restore import serve_restore_command
 from flightmode.provision import (
     apt_upgrade,
@@ -32,6 +33,7 @@ from flightmode.provision import (
     install_postgres_packages,
     plan_cluster_from_backup,
     port_probe,
+    proxy_library_steps,
     proxy_socket_dir,
     psql_commands,
     service_health_scripts,
@@ -144,6 +146,9 @@ def _render_release() -> Iterator[str]:
     yield compile_on_host._render_build_script(SYSTEMS["12"], "release", 2)
     yield compile_on_host._start_build_command(builder, "/var/cache/build", "build.service")
     yield install.unpack_command(RELEASE)
+    yield proxy_library_steps.library_step(_desired_host(CONFIG, "ams")).command
+    yield proxy_library_steps.rebuild_step(CONFIG, 18).command
+    yield TRIAL_SCRIPT
 
 
 def _render_user_separation() -> Iterator[str]:

@@ -30,6 +30,7 @@ ENTRY_POINTS = (
     "flightmode.daemon.dns_read",
     "flightmode.daemon.jobs",
     "flightmode.daemon.major_trial",
+    "flightmode.postgres.proxy_library.install",
     "flightmode.daemon.following",
     "flightmode.daemon.rehearsal",
     "flightmode.parts.entry.floating.hetzner",

@@ -58,6 +58,7 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
         f"{_IN}proxy/test_listen.py",
         f"{_IN}proxy/test_tools.py",
     ),
+    ("flightmode/postgres/proxy_library/",): (f"{_IN}test_proxy_library_install.py",),
     ("flightmode/provision/",): ("tests/hosts/test_three_servers.py",),
     (
         "flightmode/parts/entry/rules/",

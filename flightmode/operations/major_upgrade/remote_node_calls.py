@@ -27,6 +27,7 @@ from flightmode.postgres.settings import member_of_slot
 from flightmode.provision.apply import LASTS_WITHIN_S, run_plans
 from flightmode.provision.desired_state import TOML
 from flightmode.provision.install_postgres_packages import install_step, required_packages, simulate_install
+from flightmode.provision.proxy_library_steps import rebuild_step
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import HostPlan
 from flightmode.provision.user_separation import render_as_agent
@@ -106,11 +107,13 @@ class MajorUpgradeNodes:
 
     async def install_new_version(self, major: int) -> None:
         """Install the new version beside the old one, standbys first.  Restarts nothing."""
-        needs = required_packages(self.cluster_dir.config, (self.cluster_dir.config.cluster.postgres_major, major))
+        config = self.cluster_dir.config
+        needs = required_packages(config, (config.cluster.postgres_major, major))
+        library = [rebuild_step(config, major)] if config.proxy.server_library else []
         primary = await self._wait_for_primary()
         async with self._connect_database_nodes() as remotes:
             for name in sorted(remotes, key=lambda name: name == primary):
-                plan = HostPlan(name, (), (install_step(needs),))
+                plan = HostPlan(name, (), (install_step(needs), *library))
                 await run_plans([plan], remotes, NOTHING_NEW, self.report)
 
     async def find_obstacles(self, major: int) -> list[UpgradeObstacle]:

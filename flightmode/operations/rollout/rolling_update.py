@@ -113,6 +113,9 @@ class RollingUpdate:
             async with connect_to_hosts(self._cluster_dir, hosts) as remotes:
                 plans = await self._plan_hosts(hosts, remotes)
                 await prepare_release_for_plans(plans, remotes, self._release, self._report)
+                first = [host_restart_order.split_off_preparation(each)[0] for each in plans]
+                await run_plans(first, remotes, self._release, self._report)
+                steps += sum(len(each.steps) for each in first)
         for name in order:
             steps += await self._drain_and_update(name, primary_last=primary_last)
         cluster_dir, wait_s = self._cluster_dir, self._wait_s

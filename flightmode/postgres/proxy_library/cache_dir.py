@@ -27,7 +27,7 @@ def lock_cache_dir(cache: Path) -> Iterator[None]:
     cache.mkdir(mode=0o755, exist_ok=True)
     found = cache.lstat()
     if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.geteuid() or found.st_mode & 0o022:
-        raise PostgresCommandFailed(f"another user can change {cache}", hint=f"remove {cache}")
+        raise PostgresCommandFailed(f"another user can change {cache}", hint=f"sudo rm -r {cache}")
     cache.chmod(0o755)
     lock = os.open(cache / "lock", os.O_CREAT | os.O_RDWR, 0o600)
     try:

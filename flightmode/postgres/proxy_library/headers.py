@@ -4,7 +4,9 @@ The packages are only unpacked.  Installing postgresql-server-dev-N would add cl
 """
 
 import hashlib
+import os
 import re
+import shutil
 import tempfile
 from pathlib import Path
 from typing import Final
@@ -25,8 +27,8 @@ def find_header_dirs(postgres: PostgresInstallation, cache: Path) -> list[Path]:
     packaged = _FROM_APT.search(postgres.version)
     if packaged is None:
         if not (postgres.server_include_dir / "postgres.h").exists():
-            problem = f"the PostgreSQL in {postgres.bin_dir} has no C headers"
-            raise PostgresCommandFailed(problem, hint=f"install them into {postgres.server_include_dir}")
+            problem = f"the PostgreSQL in {postgres.bin_dir} has no C headers in {postgres.server_include_dir}"
+            raise PostgresCommandFailed(problem, hint="flightmode explain FM676")
         return [postgres.server_include_dir, postgres.include_dir, _write_xlocale_header(cache)]
     home = cache / f"headers-{hashlib.sha256(postgres.version.encode()).hexdigest()[:16]}"
     if not home.exists():
@@ -45,11 +47,16 @@ def _write_xlocale_header(cache: Path) -> Path:
 def _fetch_headers(package: str, version: str, home: Path) -> None:
     with tempfile.TemporaryDirectory(dir=home.parent) as name:
         work = Path(name)
+        work.chmod(0o755)
+        (work / "debs").mkdir(mode=0o700)
+        if os.geteuid() == 0:
+            # apt talks to the mirror as this user, but only if that user may write the files.
+            shutil.chown(work / "debs", "_apt")
         try:
-            run_tool("apt-get", "download", "-q", f"{package}={version}", *_OTHER_PACKAGES, cwd=work)
+            run_tool("apt-get", "download", "-q", f"{package}={version}", *_OTHER_PACKAGES, cwd=work / "debs")
         except PostgresCommandFailed:
             _download_with_new_lists(package, version, work)
-        for archive in work.glob("*.deb"):
+        for archive in work.glob("debs/*.deb"):
             run_tool("dpkg-deb", "--extract", archive, work / "unpacked")
         (work / "unpacked/usr/include").rename(home)
 
@@ -57,9 +64,12 @@ def _fetch_headers(package: str, version: str, home: Path) -> None:
 def _download_with_new_lists(package: str, version: str, work: Path) -> None:
     """Use lists of our own, which need neither root nor apt's lock."""
     (work / "lists/partial").mkdir(parents=True)
-    own = ("-o", f"Dir::State::Lists={work}/lists", "-o", f"Dir::Cache={work}")
+    (work / "lists").chmod(0o755)
+    # The machine's hooks must not take this for a refresh of its own lists.
+    (work / "apt.conf").write_text(f'Dir::State::Lists "{work}/lists";\nDir::Cache "{work}";\n#clear APT::Update;\n')
+    own = ("-c", work / "apt.conf")
     run_tool("apt-get", *own, "update", "-q")
     # A mirror drops old minor versions.  PostgreSQL keeps its binary interface within a major version.
     is_offered = version in run_tool("apt-cache", *own, "madison", package).split()
     wanted = f"{package}={version}" if is_offered else package
-    run_tool("apt-get", *own, "download", "-q", wanted, *_OTHER_PACKAGES, cwd=work)
+    run_tool("apt-get", *own, "download", "-q", wanted, *_OTHER_PACKAGES, cwd=work / "debs")

@@ -29,6 +29,12 @@ def split_after_packages(plan: HostPlan) -> tuple[HostPlan, HostPlan]:
     return _split_plan(plan, lambda step: step in first)
 
 
+def split_off_preparation(plan: HostPlan) -> tuple[HostPlan, HostPlan]:
+    """Split a plan into the steps that come before any host's turn, and those of its own turn."""
+    first, then = _split_plan(plan, lambda step: step.before_turns)
+    return HostPlan(plan.name, (), first.steps), then
+
+
 def split_off_etcd_restart(plan: HostPlan) -> tuple[HostPlan, HostPlan]:
     """Split a plan into the restart of etcd and the other steps.
 
@@ -74,8 +80,9 @@ def format_rolling_steps(
     `switches_over`: the primary, if it hands over before its own steps.  Without steps it does not.
     `drains`: the machines that are drained during their steps.
     """
-    lines = []
-    for plan in plans:
+    apart = [split_off_preparation(each) for each in plans]
+    lines = [f"{first.name}: {step.title}" for first, _ in apart for step in first.steps]
+    for _, plan in apart:
         is_drained = bool(plan.steps) and plan.name in drains
         if is_drained:
             lines.append(f"{plan.name}: drain, so that customers use the other machines")

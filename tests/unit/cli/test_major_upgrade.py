@@ -137,6 +137,7 @@ class Host:
             f"major_trial rehearse {self.name} 18": ("rehearse", rehearsal),
             "dry=--simulate": ("trial", ""),
             "postgresql-15 postgresql-18": ("install", ""),
+            "proxy-library.pyz install /usr/lib/postgresql/18/bin": ("library", ""),
             "pg_stat_replication": ("serves", self.world.serves),
         }
         event, said = next(it for text, it in known.items() if text in command + stdin.decode())
@@ -162,7 +163,7 @@ def types(world: World, postgres: int = 18, **options: Any) -> None:
 
 
 CHECKS = [
-    *("health", "plans", "trial ams", "trial fra", "install fra", "install ams"),
+    *("health", "plans", "trial ams", "trial fra", "install fra", "library fra", "install ams", "library ams"),
     *("obstacles ams", "obstacles fra"),
 ]
 FINISH = ["serves ams", "back up", "roll out 18", "serves ams"]

@@ -51,8 +51,11 @@ class Node:
     confs: list[str] = field(default_factory=list)
     altered: str | None = ""
     """What ALTER SYSTEM has written.  None: the file can't be read."""
+    has_library: bool = True
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
+        if "proxy-library.pyz check" in command:
+            return RemoteCommandResult(int(not self.has_library), "", "")
         if "--simulate" in command:
             return self.apt
         if "postgresql.auto.conf" in command and "grep " in command:

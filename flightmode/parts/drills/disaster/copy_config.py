@@ -121,6 +121,9 @@ def _derive_settings(production: Config, name: str, hosts: Sequence[str]) -> dic
     }
     found["cluster"]["name"] = name
     found["postgres"]["parameters"] = _filter_safe_parameters(production.postgres.parameters)
+    if not production.proxy.server_library:
+        # This PostgreSQL may be unable to build it.
+        found["proxy"] = {"server_library": False}
     return found | {"api": dict(OF_NEW_CLUSTERS), "nodes": _rename_nodes(production, hosts)}
 
 

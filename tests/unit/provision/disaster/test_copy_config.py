@@ -54,6 +54,11 @@ def test_the_copy_has_these_settings_and_no_others() -> None:
     }
 
 
+def test_the_copy_builds_no_library_if_production_has_none() -> None:
+    without = PRODUCTION.model_copy(update={"proxy": PRODUCTION.proxy.model_copy(update={"server_library": False})})
+    assert not parse_config(render_copy_toml(without, NAME, HOSTS), name="it").proxy.server_library
+
+
 def test_another_spelling_does_not_bring_a_silenced_parameter_back() -> None:
     postgres = PRODUCTION.postgres.model_copy(update={"parameters": {"Archive_Mode": "on"}})
     copy = parse_config(render_copy_toml(PRODUCTION.model_copy(update={"postgres": postgres}), NAME, HOSTS))
