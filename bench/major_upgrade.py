@@ -27,6 +27,7 @@ from flightmode.demo.load.proxied_workload import ProxiedWorkload, summarize_err
 from flightmode.model.major_upgrade import ENDED, PATH, UpgradePhase
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client, submit_and_wait
 from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
 
 _ROWS_IN_A_MB = 900
 _WITHIN_S = 300.0
@@ -70,8 +71,8 @@ async def _measure(tables: int, megabytes: int, clients: int) -> bool:
 
 def link_both_versions(scratch: Path) -> Path:
     """Put both versions side by side, where the agents find one from the other."""
-    (scratch / "postgresql-15").symlink_to("/usr/lib/postgresql/15")
-    (scratch / "postgresql-18").symlink_to(bin_dir("postgresql-18").parent)
+    (scratch / "postgresql-15").symlink_to(bin_dir_with_library(Path("/usr/lib/postgresql/15/bin")).parent)
+    (scratch / "postgresql-18").symlink_to(bin_dir_with_library(bin_dir("postgresql-18")).parent)
     return scratch / "postgresql-15" / "bin"
 
 

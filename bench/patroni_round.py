@@ -12,7 +12,7 @@ from pathlib import Path
 import clean_exit
 import psutil
 import psycopg
-from patroni_clusters import POSTGRES, ComparedCluster, FlightmodeCluster, PatroniCluster, other_database
+from patroni_clusters import ComparedCluster, FlightmodeCluster, PatroniCluster, other_database
 
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.host_names import APP, NODES, WITNESS
@@ -189,7 +189,7 @@ def _read_memory_mb(cluster: ComparedCluster, host: str) -> float:
     for pid in (_cgroup_of(cluster, host) / "cgroup.procs").read_text().split():
         with suppress(psutil.NoSuchProcess):
             process = psutil.Process(int(pid))
-            if Path(process.exe()) != POSTGRES / "postgres":
+            if Path(process.exe()).name != "postgres":
                 total_bytes += process.memory_full_info().pss
     return total_bytes / 1e6
 

@@ -22,7 +22,6 @@ from psycopg.conninfo import make_conninfo
 from scratch import scratch_dir
 
 from flightmode.demo.lab.kill_processes import remove_dir_and_shm
-from flightmode.postgres.proxy_library.build import SOURCES
 from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
 
 BIN = Path("/usr/lib/postgresql/15/bin")
@@ -97,7 +96,7 @@ def _template(bin_dir: Path) -> Path:
 
 @cache
 def _programs_with_library(bin_dir: Path, flags: tuple[str, ...]) -> Path:
-    return bin_dir_with_library(bin_dir, flags) if any(SOURCES.glob("*.c")) else bin_dir
+    return bin_dir_with_library(bin_dir, flags)
 
 
 @cache

@@ -97,6 +97,8 @@ def _check_programs(bin_dir: Path) -> None:
         "postgresql": (bin_dir / "postgres").exists(),
         "etcd-server": shutil.which("etcd") is not None,
         "pgbackrest": shutil.which("pgbackrest") is not None,
+        "gcc": shutil.which("gcc") is not None,
+        "libc6-dev": Path("/usr/include/stdlib.h").exists(),
     }
     missing = " ".join(name for name, there in packages.items() if not there)
     if missing:

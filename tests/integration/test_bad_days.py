@@ -109,7 +109,7 @@ async def test_an_agent_does_not_start_with_another_version_of_postgres(here: Li
     other = FLAVOURS["18"].bin_dir
     wrong = here.cluster.directory / "other-version.toml"
     text = (here.cluster.directory / "flightmode.toml").read_text()
-    wrong.write_text(text.replace(f'"{BIN}"', f'"{other}"'))
+    wrong.write_text(text.replace(f'"{here.cluster.config.postgres.bin_dir}"', f'"{other}"'))
     for verb in ("check", "agent"):
         ran = await command(verb, "--config", str(wrong), "--node", "fra")
         assert ran.status == 78

@@ -20,6 +20,7 @@ from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.model.cluster_state import CommitMode
 from flightmode.model.major_upgrade import ENDED, PATH, MajorUpgradeRecord, UpgradePhase
 from flightmode.model.upgrade_disk_state import UpgradeStage
+from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
 from tests.integration.live_cluster import Live, needs_servers
 from tests.integration.postgres_server import FLAVOURS, need
 from tests.integration.server_dirs import with_logs
@@ -87,7 +88,7 @@ async def announced_major(cluster: DemoCluster) -> int:
 def both_majors(lab: Lab) -> Path:
     """Put 15 and 18 side by side, and return the programs of 15."""
     for flavour in ("15", "18"):
-        (lab.scratch_dir / f"postgresql-{flavour}").symlink_to(FLAVOURS[flavour].bin_dir.parent)
+        (lab.scratch_dir / f"postgresql-{flavour}").symlink_to(bin_dir_with_library(FLAVOURS[flavour].bin_dir).parent)
     return lab.scratch_dir / "postgresql-15" / "bin"
 
 

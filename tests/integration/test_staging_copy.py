@@ -36,6 +36,7 @@ from flightmode.parts.staging.postgres.remove_production_secrets import run_psql
 from flightmode.parts.staging.proxy.settings import USERS, build_proxy_settings, render_user_list
 from flightmode.parts.staging.steward.copy_lifetime_duty import StagingDuty, StagingRecordFile
 from flightmode.parts.staging.steward.start_stop_copy import StagingCopyRunner
+from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
 from flightmode.postgres.system import postmaster
 from tests.integration.postgres_server import HOST, SMALL, Machine, Node
 from tests.integration.restore_bench import bench_of
@@ -134,7 +135,7 @@ async def socket_unit(node: Node) -> AsyncIterator[Path]:
     path = node.config.data_dir.with_name("staging.sock")
     with socket.create_server(str(path), family=socket.AF_UNIX) as listener:
         listener.setblocking(False)
-        unit = asyncio.create_task(activate(listener, home, node.config.bin_dir))
+        unit = asyncio.create_task(activate(listener, home, bin_dir_with_library(node.config.bin_dir)))
         try:
             yield path
         finally:
@@ -150,7 +151,7 @@ async def staged(node: Node, unit: Path | None = None) -> AsyncIterator[StagingC
     copy = StagingCopyBuilder(config, config.data_dir.with_name("data.staging"), user)
     book, runner = (
         StagingRecordFile(copy.room, (config.uid, config.gid)),
-        StagingCopyRunner(copy.room, config.bin_dir, unit),
+        StagingCopyRunner(copy.room, bin_dir_with_library(config.bin_dir), unit),
     )
     keeper = StagingDuty(runner, book, user, time.time)
     toml = parse_config(TOML.replace("10.9.0.0/16", "127.0.0.0/8"), base=copy.room)

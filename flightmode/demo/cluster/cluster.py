@@ -31,6 +31,7 @@ from flightmode.model.postgres_state import PostgresRunState
 from flightmode.parts.drills.fault.nftables_rules import render_isolation_rules
 from flightmode.pki import client_context, read_secret
 from flightmode.polling import Poll
+from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.etcd_members import EtcdMembers
@@ -96,11 +97,13 @@ class DemoCluster:
 
         With `drills`, each node has a steward and a fault runner.  After a drill has restarted a
         node, `find_process` no longer knows its processes.
+        The servers run from a copy of `bin_dir` that has the proxy's library.
         """
         self.lab, self._drills = lab, drills
         self._programs: dict[tuple[str, str], BootProgram] = {}
         self.directory = lab.scratch_dir / "cluster"
         self._toml = self.directory / "flightmode.toml"
+        bin_dir = bin_dir_with_library(bin_dir)
         self._setup = DemoClusterOptions(
             bin_dir, timing, guards, parameters, tls, backups, people, alerts, more, wait_in_solo
         )
