@@ -148,49 +148,6 @@ def client(port: int, **parameters: str) -> Iterator[Wire]:
         yield wire
 
 
-class ShamWire(Wire):
-    """A fake server's side. It answers what the proxy adds to a commit or a read, so a script sees only the query."""
-
-    after_answer = before_ready = b""
-
-    def next(self) -> Message:
-        while True:
-            tag, body = super().next()
-            if tag == "E" and body.startswith(b"fm_declare"):
-                return self._unwrap_query()
-            if tag == "P" and body.startswith(b"\0SELECT") and b"fm_read" in self.unread:
-                return self._unwrap_read(body)
-            if b"pg_logical_emit_message" in body:
-                self.send(READY_IDLE)
-            elif b"fm_declare" not in body and b"fm_warnings" not in body:
-                return tag, body
-
-    def send(self, *messages: bytes) -> None:
-        after, self.after_answer = self.after_answer, b""
-        proof, self.before_ready = self.before_ready, b""
-        super().send(b"".join(messages).replace(READY_IDLE, proof + READY_IDLE, 1), after)
-
-    def _unwrap_read(self, parsed: bytes) -> Message:
-        while super().next()[0] != "S":
-            """Skip the rest of the group."""
-        self.send(frame(b"1"), frame(b"2"))
-        self.before_ready = frame(b"C", b"SELECT 0\0")
-        return "Q", parsed[1:-2]
-
-    def _unwrap_query(self) -> Message:
-        said: list[Message] = []
-        while ("S", b"") not in said:
-            said.append(super().next())
-        lone = dict(said).get("Q")
-        self.send(frame(b"C", b"DECLARE CURSOR\0"), frame(b"C", b"BEGIN\0") if lone else frame(b"1") + frame(b"2"))
-        proof = frame(b"D", b"\0\1\0\0\0\x0bfm_warnings") + frame(b"C", b"SELECT 1\0")
-        if lone:
-            self.after_answer = frame(b"C", b"COMMIT\0") + proof + READY_IDLE
-        else:
-            self.before_ready = proof
-        return "Q", lone or b"COMMIT\0"
-
-
 Script = Callable[[Wire, "Sham"], None]
 
 
@@ -224,7 +181,7 @@ class Sham:
     def _serve(self, connection: socket.socket) -> None:
         # Most scripts end with an error, because the proxy closes the connection.
         with connection, suppress(OSError):
-            wire = ShamWire(connection)
+            wire = Wire(connection)
             opening = wire.opening()
             if opening[:4] == struct.pack("!I", 80877102):
                 self.cancels += 1

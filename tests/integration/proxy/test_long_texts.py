@@ -59,7 +59,7 @@ def test_a_name_of_ours_that_a_client_deallocates_is_missed_by_nobody():
     with staged(databases={"*": pool}) as stage, stage.connect() as one, stage.connect() as other:
         again = "SELECT 7 + %s::int"
         assert one.execute(again, (1,), prepare=True).fetchone() == (8,)
-        names = other.execute("SELECT name FROM pg_prepared_statements WHERE name <> 'fm_read'").fetchall()
+        names = other.execute("SELECT name FROM pg_prepared_statements").fetchall()
         for (name,) in names:
             other.execute(f"DEALLOCATE {name}".encode())
         assert names

@@ -499,7 +499,7 @@ def test_pitfall_46_a_notice_comes_through_and_is_no_answer(stage: Stage):
         assert [tag for tag, _ in wire.until_ready()] == ["N", "C", "Z"]
 
 
-def test_pitfall_46_who_wants_no_warnings_hears_none_and_is_told_of_an_unconfirmed_commit(
+def test_pitfall_46_who_wants_no_warnings_hears_none_and_gets_no_unconfirmed_commit(
     stage: Stage,
 ):
     warns = "DO $$ BEGIN RAISE WARNING 'hear'; END $$"
@@ -520,10 +520,11 @@ def test_pitfall_46_who_wants_no_warnings_hears_none_and_is_told_of_an_unconfirm
             wire.send(query("CREATE TABLE unconfirmed ()"))
             until_blocking(lambda: stage.value(waits), "the commit waits", equals=1)
             stage.value(waits.replace("count(*)", "pg_cancel_backend(pid)"))
-            assert words(wire.until_ready()) == ["08007", "I"]
+            assert stage.value("SELECT to_regclass('unconfirmed')") is None
         finally:
             stage.server.sql("ALTER SYSTEM RESET synchronous_standby_names")
             stage.server.sql("SELECT pg_reload_conf()")
+        assert words(wire.until_ready()) == ["CREATE TABLE", "I"]
         wire.ask(query("SET client_min_messages = warning"))
         wire.send(query(warns))
         assert [tag for tag, _ in wire.until_ready()] == ["N", "C", "Z"]

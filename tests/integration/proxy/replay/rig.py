@@ -119,7 +119,7 @@ class Rig:
         secrets = dict.fromkeys(("postgres", "app", "other"), "any")
         front = Front(self.base, nodes, self.server.name, pool_size, secrets=secrets)
         self._proxy = Flightmode(front)
-        self._proxy.changed = {"replay": "full", "times": PATIENT_LOGINS} | changed
+        self._proxy.changed = {"times": PATIENT_LOGINS} | changed
         self._stack.callback(self._proxy.stop)
         self._proxy.start()
         return self._proxy

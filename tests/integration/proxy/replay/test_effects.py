@@ -7,7 +7,15 @@ import pytest
 from postgres_servers import HOST
 
 from tests.integration.proxy.replay.link import Loss
-from tests.integration.proxy.replay.rig import COMMITTED, ORDER, UNKNOWN, Rig, say
+from tests.integration.proxy.replay.rig import (
+    COMMITTED,
+    ORDER,
+    RETRY,
+    TEA,
+    UNKNOWN,
+    Rig,
+    say,
+)
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
@@ -120,12 +128,19 @@ def effects(rig: Rig) -> int:
 
 
 def assert_is_not_replayed(rig: Rig, statement: str) -> None:
+    """The statement loses its answer. Without its effect it would run again, even if it writes."""
     with rig.wire() as wire:
-        assert say(wire, "BEGIN", ORDER, statement)[-1] == "T"
-        assert effects(rig) == 1
+        rig.link.lose(Loss(statement.encode(), "answered"))
+        assert (say(wire, "BEGIN", statement), effects(rig)) == (RETRY, 1)
+
+
+@slow
+@pytest.mark.parametrize("statement", [DIRECT, "SELECT tell()"])
+def test_an_effect_that_has_its_answer_is_not_replayed(rig: Rig, statement: str) -> None:
+    with rig.wire() as wire:
+        say(wire, "BEGIN", statement)
         rig.link.cut()
-        answer = say(wire, "SELECT 1")
-        assert (answer, effects(rig), rig.runs()) == (["40001", "E"], 1, 1)
+        assert (say(wire, "SELECT 1"), effects(rig)) == (RETRY, 1)
 
 
 def test_a_direct_effect_is_not_replayed(rig: Rig) -> None:
@@ -149,24 +164,24 @@ def test_a_hidden_effect_is_not_replayed(rig: Rig, place: str) -> None:
 def test_a_name_with_escapes_hides_no_effect(rig: Rig) -> None:
     """The proxy does not read such a name. So it pins the client, whose connection then ends."""
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER, r'SELECT U&"t\0065ll"()')
+        say(wire, "BEGIN", r'SELECT U&"t\0065ll"()')
         rig.link.cut()
         assert wire.next()[0] == "E"
-        assert (wire.is_closed(), effects(rig), rig.runs()) == (True, 1, 1)
+        assert (wire.is_closed(), effects(rig)) == (True, 1)
 
 
 @slow
 def test_a_transaction_that_avoids_them_is_replayed(rig: Rig) -> None:
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER, THING)
-        rig.link.cut()
+        rig.link.lose(Loss(TEA, "answered"))
+        say(wire, "BEGIN", ORDER)
         assert (say(wire, "COMMIT"), rig.orders(), rig.runs()) == (COMMITTED, 1, 2)
 
 
 @slow
 def test_a_trigger_that_is_newer_than_the_pool_counts(rig: Rig) -> None:
     with rig.wire() as wire:
-        say(wire, "BEGIN", "SELECT gate()", THING)
+        say(wire, "BEGIN", "SELECT gate()")
         rig.link.cut()
         say(wire, "SELECT 1", "ROLLBACK")
     rig.create(BY_TRIGGER.format("things"))
@@ -205,9 +220,8 @@ def test_a_lone_write_that_failed_after_its_effect_does_not_run_twice(rig: Rig) 
 @slow
 def test_a_write_to_a_foreign_table_is_not_replayed(rig: Rig) -> None:
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER, "INSERT INTO far VALUES (1)")
-        rig.link.cut()
-        assert (say(wire, "SELECT 1"), effects(rig), rig.runs()) == (["40001", "E"], 0, 1)
+        rig.link.lose(Loss(b"INTO far", "answered"))
+        assert (say(wire, "BEGIN", "INSERT INTO far VALUES (1)"), effects(rig)) == (RETRY, 0)
 
 
 @slow

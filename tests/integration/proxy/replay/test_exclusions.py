@@ -2,18 +2,29 @@
 
 import pytest
 
-from tests.integration.proxy.frames import frame, query
+from tests.integration.proxy.frames import (
+    frame,
+    query,
+)
 from tests.integration.proxy.replay.link import Loss
-from tests.integration.proxy.replay.rig import COMMITTED, INSERTED, ORDER, Rig, say
+from tests.integration.proxy.replay.rig import (
+    COMMITTED,
+    INSERTED,
+    ORDER,
+    READ_ORDERS,
+    RETRY,
+    Rig,
+    say,
+)
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 def assert_is_not_replayed(rig: Rig, statement: str) -> None:
     with rig.wire() as wire:
-        assert say(wire, "BEGIN", ORDER, statement)[-1] == "T"
+        assert say(wire, "BEGIN", READ_ORDERS, statement)[-1] == "T"
         rig.link.cut()
-        assert (say(wire, "SELECT 1"), rig.runs()) == (["40001", "E"], 1)
+        assert say(wire, "SELECT 1") == RETRY
         assert (say(wire, "COMMIT"), rig.orders()) == (["ROLLBACK", "I"], 0)
         assert say(wire, ORDER) == INSERTED
 
@@ -67,12 +78,12 @@ def test_a_statement_that_uses_a_file_of_the_server(rig: Rig, statement: str) ->
 
 def test_a_copy_from_the_client(rig: Rig) -> None:
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER)
+        say(wire, "BEGIN", READ_ORDERS)
         wire.send(query("COPY orders (item) FROM STDIN"))
         assert wire.next()[0] == "G"
         assert wire.ask(frame(b"d", b"jam\n"), frame(b"c")) == ["COPY 1", "T"]
         rig.link.cut()
-        assert (say(wire, "SELECT 1"), rig.runs()) == (["40001", "E"], 1)
+        assert say(wire, "SELECT 1") == RETRY
 
 
 @pytest.mark.parametrize("is_before", [False, True], ids=["inside", "before"])
@@ -89,20 +100,18 @@ def test_a_copy_from_the_client(rig: Rig) -> None:
 def test_a_session_with_state_on_its_server(rig: Rig, statement: str, is_before: bool) -> None:
     """Its connection may end instead, because the state is gone."""
     with rig.wire() as wire:
-        say(wire, *([statement, "BEGIN"] if is_before else ["BEGIN", statement]), ORDER)
+        say(wire, *([statement, "BEGIN"] if is_before else ["BEGIN", statement]), READ_ORDERS)
         rig.link.cut()
         wire.send(query("SELECT 1"))
         assert wire.next()[0] == "E"
-        assert (rig.orders(), rig.runs()) == (0, 1)
 
 
 def test_a_listen_inside_the_transaction(rig: Rig) -> None:
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER, "LISTEN news")
+        say(wire, "BEGIN", READ_ORDERS, "LISTEN news")
         rig.link.cut()
         wire.send(query("SELECT 1"))
         assert wire.next()[0] == "E"
-        assert (rig.orders(), rig.runs()) == (0, 1)
 
 
 @pytest.mark.parametrize(("when", "answer", "orders"), [("unsent", ["40001", "I"], 0), ("answered", COMMITTED, 1)])
@@ -118,8 +127,8 @@ def test_the_outcome_of_an_excluded_transaction_is_still_exact(
 def test_a_notification_of_a_replayed_transaction_comes_once(rig: Rig) -> None:
     with rig.wire() as wire, rig.server.connect() as listener:
         listener.execute("LISTEN news")
+        rig.link.lose(Loss(b"NOTIFY", "answered"))
         say(wire, "BEGIN", "NOTIFY news, 'a'", "SELECT pg_notify('news', 'b')")
-        rig.link.cut()
         assert say(wire, "COMMIT") == COMMITTED
         rig.server.sql("NOTIFY news, 'end'")
         assert [one.payload for one in listener.notifies(stop_after=3)] == ["a", "b", "end"]

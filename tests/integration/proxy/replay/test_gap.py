@@ -1,13 +1,10 @@
 """Others go on between the loss and the replay. No lock gets two holders, and no snapshot moves."""
 
-from typing import Any
-
-import psycopg
 import pytest
 
 from tests.integration.proxy.frames import SYNC, bind, execute, parse, query, words
 from tests.integration.proxy.replay.link import Loss
-from tests.integration.proxy.replay.rig import COMMITTED, ON_15_AND_18, REFUSED, RETRY, Rig, say
+from tests.integration.proxy.replay.rig import ON_15_AND_18, REFUSED, RETRY, Rig, say
 
 pytestmark = [pytest.mark.integration, ON_15_AND_18]
 slow = pytest.mark.slow
@@ -49,6 +46,11 @@ LOCKS = {
         + "; CREATE TRIGGER t AFTER INSERT ON orders EXECUTE FUNCTION enter()",
         "INSERT INTO orders DEFAULT VALUES",
     ),
+    "policy": (
+        "ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;"
+        f" CREATE POLICY held ON orders USING (EXISTS ({FOR_UPDATE}))",
+        "TABLE orders",
+    ),
     "view": (f"CREATE VIEW v AS {FOR_UPDATE}", "TABLE v"),
     "default": (
         "ALTER TABLE orders ADD has_lock bool DEFAULT pg_try_advisory_xact_lock(1)",
@@ -75,7 +77,7 @@ def lose_before(rig: Rig, statement: str, *others: str) -> str:
 
 @pytest.mark.parametrize(
     "kind",
-    [each if each in ("advisory", "update") else pytest.param(each, marks=slow) for each in LOCKS],
+    [each if each == "advisory" else pytest.param(each, marks=slow) for each in LOCKS],
 )
 def test_a_lock_has_no_second_holder(rig: Rig, kind: str) -> None:
     setup, lock = LOCKS[kind]
@@ -93,75 +95,6 @@ def test_a_lock_has_no_second_holder(rig: Rig, kind: str) -> None:
 def test_a_lock_that_was_not_granted_yet_is_asked_for_again(rig: Rig, lock: str) -> None:
     with rig.wire() as wire:
         assert say(wire, "BEGIN", lose_before(rig, lock, lock))[-2:] == ["SELECT 1", "T"]
-
-
-@slow
-@pytest.mark.parametrize("how", [{}, {"prepare": True, "binary": True}], ids=["text", "binary"])
-@pytest.mark.parametrize("change", ["UPDATE mutex AS m SET n = 7", "DELETE FROM ONLY mutex m"])
-@pytest.mark.parametrize(
-    ("other", "goes_on"),
-    [
-        ("UPDATE mutex SET n = 5 WHERE id = 2", True),
-        (FOR_UPDATE, False),
-        ("UPDATE mutex SET n = 1 - n", False),
-    ],
-    ids=["other_row", "locked", "swapped"],
-)
-def test_a_change_goes_on_only_with_the_same_rows(
-    rig: Rig, change: str, other: str, goes_on: bool, how: dict[str, Any]
-) -> None:
-    """A DELETE from a table with keys is never replayed."""
-    rig.create("ALTER TABLE mutex DROP CONSTRAINT mutex_pkey" * change.startswith("DELETE"))
-    with rig.connect() as client:
-        client.execute("BEGIN")
-        client.execute(f"{change} WHERE m.n = %s RETURNING 1, 2, 3".encode(), [0], **how)
-        lose_before(rig, "COMMIT", other)
-        if goes_on:
-            assert client.execute("COMMIT").statusmessage == "COMMIT"
-        else:
-            with pytest.raises(psycopg.errors.SerializationFailure):
-                client.execute("COMMIT")
-    assert rig.value("SELECT count(*) FROM mutex WHERE n = 0") == (not goes_on)
-
-
-def test_a_second_holder_that_rolled_back_is_noticed(rig: Rig) -> None:
-    with rig.wire() as wire:
-        say(wire, "BEGIN", TOUCH)
-        other = ("BEGIN", TOUCH, "ROLLBACK", "UPDATE accounts SET balance = balance + 10")
-        assert say(wire, lose_before(rig, "UPDATE accounts SET balance = 105", *other)) == RETRY
-
-
-@slow
-@pytest.mark.parametrize("change", ["DELETE FROM mutex", "UPDATE mutex SET id = id + 10"])
-def test_a_cascade_meets_no_commit_from_after_its_answer(rig: Rig, change: str) -> None:
-    rig.create(
-        "CREATE TABLE child (id int REFERENCES mutex ON DELETE CASCADE ON UPDATE CASCADE, n int);"
-        " INSERT INTO child VALUES (1, 0)"
-    )
-    with rig.wire() as wire:
-        say(wire, "BEGIN", change)
-        other = "UPDATE child SET n = 1 WHERE id = 1"
-        assert say(wire, lose_before(rig, "COMMIT", other)) == REFUSED
-
-
-@slow
-def test_a_transaction_is_not_overtaken_by_itself(rig: Rig) -> None:
-    rig.create("CREATE TABLE child (id int REFERENCES mutex); INSERT INTO child VALUES (2)")
-    with rig.wire() as wire:
-        say(wire, "BEGIN", "INSERT INTO child VALUES (1)", TOUCH, TOUCH, "UPDATE mutex SET n = n")
-        assert say(wire, lose_before(rig, "COMMIT")) == COMMITTED
-
-
-@slow
-def test_the_order_of_keys_is_the_order_of_the_lock(rig: Rig) -> None:
-    rig.create("CREATE TABLE history (id serial PRIMARY KEY, n int)")
-    change = "UPDATE mutex SET n = {0} WHERE id = 1"
-    note = "INSERT INTO history (n) VALUES ({0}) RETURNING id"
-    with rig.wire() as wire:
-        say(wire, "BEGIN", change.format(3), note.format(3))
-        other = f"{change}; {note}".format(4)
-        assert say(wire, lose_before(rig, "COMMIT", other)) == REFUSED
-    assert rig.rows("SELECT n FROM history ORDER BY id") == [(4,)]
 
 
 @pytest.mark.parametrize(
@@ -200,19 +133,12 @@ def test_a_cursor_shows_no_later_commit(rig: Rig, is_portal: bool) -> None:
 
 
 @slow
-def test_a_copy_gets_no_commit_from_after_its_answer(rig: Rig) -> None:
-    with rig.wire() as wire:
-        say(wire, "BEGIN", "INSERT INTO mutex SELECT 3, balance FROM accounts")
-        assert say(wire, lose_before(rig, "COMMIT", "UPDATE accounts SET balance = 0")) == REFUSED
-
-
-@slow
 def test_a_holder_and_a_waiter_commit_in_the_order_of_their_answers(rig: Rig) -> None:
     with rig.wire() as holder, rig.wire() as waiter:
         say(holder, "BEGIN", "UPDATE mutex SET n = 3 WHERE id = 1")
         waiter.send(query("UPDATE mutex SET n = 4 WHERE id = 1"))
         rig.until_backends("wait_event_type = 'Lock'")
         rig.link.cut()
-        assert say(holder, "COMMIT") in (COMMITTED, REFUSED)
+        assert say(holder, "COMMIT") == REFUSED
         assert words(waiter.until_ready())[0] in ("UPDATE 1", "08007")
     assert rig.value("SELECT n FROM mutex WHERE id = 1") == 4

@@ -11,7 +11,17 @@ import pytest
 
 from tests.integration.proxy.frames import Wire, query, words
 from tests.integration.proxy.replay.link import Loss
-from tests.integration.proxy.replay.rig import COMMITTED, INSERTED, ORDER, REFUSED, TEA, Rig, cluster, say
+from tests.integration.proxy.replay.rig import (
+    COMMITTED,
+    INSERTED,
+    ORDER,
+    READ_ORDERS,
+    REFUSED,
+    TEA,
+    Rig,
+    cluster,
+    say,
+)
 from tests.integration.proxy.stage import PATIENT_LOGINS, reloaded
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
@@ -29,7 +39,7 @@ def rig(rig: Rig) -> Rig:
 
 
 def hold_the_replay(rig: Rig, wire: Wire) -> None:
-    say(wire, "BEGIN", ORDER, "SELECT gate()")
+    say(wire, "BEGIN", "SELECT gate()")
     rig.close_gate()
     rig.link.cut()
     rig.until_at_gate()
@@ -37,15 +47,15 @@ def hold_the_replay(rig: Rig, wire: Wire) -> None:
 
 def test_a_replay_does_not_wait_for_its_own_old_backend(rig: Rig) -> None:
     with rig.wire() as wire:
+        rig.link.lose(Loss(RAISE.encode(), "answered", lingers=True))
         say(wire, "BEGIN", RAISE)
-        rig.link.cut(lingers=True)
         assert (say(wire, "COMMIT"), rig.value(AMOUNT)) == (COMMITTED, 1)
 
 
 @pytest.mark.parametrize("last", [RAISE, "COMMIT"])
 def test_a_cancel_request_ends_a_replay(rig: Rig, last: str) -> None:
     with rig.connect() as client, ThreadPoolExecutor(1) as thread:
-        for statement in ("BEGIN", ORDER, "SELECT gate()"):
+        for statement in ("BEGIN", "SELECT gate()"):
             client.execute(statement.encode())
         rig.link.lose(Loss(last.encode(), "unsent", rig.close_gate))
         answer = thread.submit(client.execute, last.encode())
@@ -77,13 +87,12 @@ def test_the_replay_of_a_client_that_has_left_is_cancelled(rig: Rig) -> None:
     with rig.wire() as wire:
         hold_the_replay(rig, wire)
     until_blocking(lambda: rig.backends(IN_GATE), "the replay has ended", 30, equals=0)
-    assert rig.orders() == 0
 
 
 def test_a_replay_that_takes_too_long_is_cancelled(rig: Rig) -> None:
     rig.start(times={"hold_for_s": 2, "server_connect_s": 2})
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER, "SELECT gate()")
+        say(wire, "BEGIN", "SELECT gate()")
         rig.close_gate()
         rig.link.cut()
         assert say(wire, "SELECT 1") == ["40001", "E"]
@@ -93,33 +102,32 @@ def test_a_replay_that_takes_too_long_is_cancelled(rig: Rig) -> None:
 def test_a_client_that_waits_for_a_replay_is_not_idle(rig: Rig) -> None:
     with rig.wire() as wire:
         hold_the_replay(rig, wire)
-        wire.send(query("COMMIT"))
+        wire.send(query(ORDER))
         with reloaded(rig.proxy, times={"idle_in_transaction_s": 1}):
             rig.until_backends(f"{IN_GATE} AND now() - query_start > '3 s'")
         rig.open_gate()
-        assert (words(wire.until_ready()), rig.orders()) == (COMMITTED, 1)
+        assert words(wire.until_ready()) == ["INSERT 0 1", "T"]
 
 
 def test_a_commit_in_doubt_is_not_idle(rig: Rig) -> None:
     rig.start(times=PATIENT_LOGINS)
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER, "SELECT gate()")
+        say(wire, "BEGIN", "SELECT gate()")
         rig.link.lose(Loss(b"COMMIT", "unsent", rig.close_gate))
         wire.send(query("COMMIT"))
         rig.until_at_gate()
         with reloaded(rig.proxy, times={"idle_in_transaction_s": 1}):
             rig.until_backends(f"{IN_GATE} AND now() - query_start > '3 s'")
         rig.open_gate()
-        assert (words(wire.until_ready()), rig.orders()) == (COMMITTED, 1)
+        assert words(wire.until_ready()) == COMMITTED
 
 
 def test_the_idle_timeout_of_the_server_is_not_undone(rig: Rig) -> None:
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER, "SET LOCAL idle_in_transaction_session_timeout = 50")
+        say(wire, "BEGIN", READ_ORDERS, "SET LOCAL idle_in_transaction_session_timeout = 50")
         rig.until_backends("state = 'idle in transaction'", 0)
         wire.send(query("SELECT 1"))
         assert wire.next()[0] == "E"
-        assert rig.runs() == 1
 
 
 @pytest.mark.parametrize("state", ["idle", "running", "lone"])
@@ -129,11 +137,11 @@ def test_an_operator_who_ends_a_backend_is_not_overruled(rig: Rig, state: str) -
         if state == "lone":
             wire.send(query(f"{ORDER} RETURNING gate()"))
         else:
-            say(wire, "BEGIN", ORDER)
+            say(wire, "BEGIN", READ_ORDERS)
         if state == "running":
             wire.send(query("SELECT gate()"))
         rig.until_at_gate(state != "idle")
-        pid = rig.value("SELECT pid FROM pg_stat_activity WHERE backend_xid IS NOT NULL")
+        pid = rig.value("SELECT pid FROM pg_locks WHERE relation = 'orders'::regclass")
         rig.terminate(f"pid = {pid}")
         rig.until_backends(f"pid = {pid}", 0)
         rig.open_gate()
@@ -141,7 +149,7 @@ def test_an_operator_who_ends_a_backend_is_not_overruled(rig: Rig, state: str) -
             wire.send(query("SELECT 1"))
         kinds = iter(lambda: wire.next()[0], None)
         assert next(kind for kind in kinds if kind in "EZ") == "E"
-        assert (rig.orders(), rig.runs()) == (0, 1)
+        assert (rig.orders(), rig.runs()) == (0, state == "lone")
 
 
 @pytest.mark.parametrize("pool_size", [1, 2])
@@ -156,10 +164,9 @@ def test_replays_behind_a_full_pool_do_not_wait_for_each_other(rig: Rig, pool_si
         rig.until_backends("wait_event_type = 'Lock'", pool_size - 1)
         # The old backend keeps its lock until the proxy ends it, which needs a server.
         rig.link.lose(Loss(b"COMMIT", "unsent", lingers=True))
-        answer = say(holder, "COMMIT")
-        assert answer in (COMMITTED, REFUSED)
+        assert say(holder, "COMMIT") == REFUSED
         assert [words(other.until_ready()) for other in others] == [["UPDATE 1", "I"]] * 3
-        assert rig.value(AMOUNT) == 3 + (answer == COMMITTED)
+        assert rig.value(AMOUNT) == 3
 
 
 def test_two_replays_that_want_the_same_row_do_not_block_each_other(rig: Rig) -> None:
@@ -179,8 +186,8 @@ def test_two_replays_that_want_the_same_row_do_not_block_each_other(rig: Rig) ->
         with ThreadPoolExecutor(1) as thread:
             second = thread.submit(finish_waiting)
             first = say(holder, "COMMIT")
-            assert (first in (COMMITTED, REFUSED), second.result(WAIT_S)) == (True, COMMITTED)
-        assert rig.value(AMOUNT) == 1 + (first == COMMITTED)
+            assert (first, second.result(WAIT_S)) == (REFUSED, COMMITTED)
+        assert rig.value(AMOUNT) == 1
 
 
 @pytest.mark.parametrize("before", [["BEGIN"], []], ids=["block", "lone"])
@@ -206,7 +213,7 @@ def test_a_proxy_that_dies_commits_nothing(rig: Rig, is_replaying: bool) -> None
     with rig.wire() as wire:
         if is_replaying:
             hold_the_replay(rig, wire)
-            wire.send(query("COMMIT"))
+            wire.send(query(ORDER), query("COMMIT"))
         else:
             say(wire, "BEGIN", ORDER)
         rig.proxy.stop()

@@ -5,7 +5,13 @@ from contextlib import ExitStack
 import pytest
 
 from tests.integration.proxy.replay.link import Loss
-from tests.integration.proxy.replay.rig import COMMITTED, ORDER, Rig, say
+from tests.integration.proxy.replay.rig import (
+    COMMITTED,
+    ORDER,
+    RETRY,
+    Rig,
+    say,
+)
 from tests.integration.proxy.stage import most_resident_kb
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -22,12 +28,12 @@ HALF = "SELECT repeat('x', 1000) FROM generate_series(1, 500)"
 @pytest.mark.parametrize("kind", LARGE)
 def test_a_large_transaction_gets_40001_and_the_next_is_replayed(rig: Rig, kind: str) -> None:
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER, *LARGE[kind])
+        say(wire, "BEGIN", *LARGE[kind])
         rig.link.cut()
-        assert (say(wire, "SELECT 1"), rig.runs()) == (["40001", "E"], 1)
-        say(wire, "ROLLBACK", "BEGIN", *LARGE[kind], "COMMIT", "BEGIN", ORDER, HALF)
+        assert say(wire, "SELECT 1") == RETRY
+        say(wire, "ROLLBACK", "BEGIN", *LARGE[kind], "COMMIT", "BEGIN", HALF)
         rig.link.cut()
-        assert (say(wire, "COMMIT"), rig.orders()) == (COMMITTED, 1)
+        assert (say(wire, ORDER, "COMMIT"), rig.orders()) == (COMMITTED, 1)
 
 
 @pytest.mark.parametrize(("when", "answer", "orders"), [("unsent", ["40001", "I"], 0), ("answered", COMMITTED, 1)])
@@ -58,6 +64,6 @@ def test_all_recordings_together_are_bounded(rig: Rig) -> None:
             say(wire, nearly_all)
         assert most_resident_kb(rig.proxy) - before_kb < 100 * 1024
         assert all(say(wire, "COMMIT") == COMMITTED for wire in wires)
-        say(wires[0], "BEGIN", ORDER, nearly_all)
+        say(wires[0], "BEGIN", nearly_all)
         rig.link.lose(Loss(b"'next'", "unsent"))
-        assert (say(wires[0], "SELECT 'next'", "COMMIT"), rig.orders()) == (COMMITTED, 1)
+        assert (say(wires[0], "SELECT 'next'", ORDER, "COMMIT"), rig.orders()) == (COMMITTED, 1)

@@ -1,34 +1,50 @@
-"""The operator chooses `off`, `outcome` or `full`, and a client can opt out."""
+"""The operator chooses `off`, `outcome` or `strict`, and a client can opt out."""
 
 import pytest
 
 from tests.integration.proxy.replay.link import Loss
-from tests.integration.proxy.replay.rig import COMMITTED, ORDER, TEA, Rig, say
+from tests.integration.proxy.replay.rig import (
+    COMMITTED,
+    ORDER,
+    READ_ORDERS,
+    RETRY,
+    TEA,
+    Rig,
+    say,
+)
 from tests.integration.proxy.stage import reloaded
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
 
-ANSWERS = {"off": "08007", "outcome": "40001", "full": "COMMIT"}
-"""What each mode answers to a COMMIT that never arrived."""
+ANSWERS = {"off": "08007", "outcome": "40001", "strict": "INSERT 0 1"}
+"""What each mode answers to a lone write that never arrived."""
 
 
-def answer_to_a_lost_commit(rig: Rig, *statements: str, **parameters: str) -> str:
+def answer_to_a_lost_write(rig: Rig, *statements: str, **parameters: str) -> str:
     with rig.wire(**parameters) as wire:
-        say(wire, *(statements or ["BEGIN"]), ORDER)
-        before = rig.orders()
-        rig.link.lose(Loss(b"COMMIT", "unsent"))
-        answer = say(wire, "COMMIT")[0]
-        assert rig.orders() - before == (answer == "COMMIT")
+        before = rig.runs()
+        rig.link.lose(Loss(TEA, "unsent"))
+        answer = say(wire, *statements, ORDER)[0]
+        assert rig.runs() - before == (answer == ANSWERS["strict"])
         return answer
+
+
+@slow
+@pytest.mark.parametrize("mode", ["strict", "full"])
+def test_full_means_strict(rig: Rig, mode: str) -> None:
+    rig.start(replay=mode, admin={"users": ["postgres"]})
+    assert answer_to_a_lost_write(rig, "BEGIN", READ_ORDERS) == ANSWERS["strict"]
+    assert answer_to_a_lost_write(rig, "BEGIN", "DELETE FROM orders") == "40001"
+    assert rig.losses() == {("replayed", ""): 1, ("retry", "strict"): 1}
 
 
 def test_a_user_overrides_a_database_which_overrides_the_proxy(rig: Rig) -> None:
     databases = {"postgres": {}, "shop": {"dbname": "postgres", "replay": "outcome"}}
-    rig.start(replay="off", databases=databases, users={"other": {"replay": "full"}})
-    assert answer_to_a_lost_commit(rig) == ANSWERS["off"]
-    assert answer_to_a_lost_commit(rig, database="shop") == ANSWERS["outcome"]
-    assert answer_to_a_lost_commit(rig, database="shop", user="other") == ANSWERS["full"]
+    rig.start(replay="off", databases=databases, users={"other": {"replay": "strict"}})
+    assert answer_to_a_lost_write(rig) == ANSWERS["off"]
+    assert answer_to_a_lost_write(rig, database="shop") == ANSWERS["outcome"]
+    assert answer_to_a_lost_write(rig, database="shop", user="other") == ANSWERS["strict"]
 
 
 @slow
@@ -41,18 +57,12 @@ def test_a_lower_mode_replays_nothing(rig: Rig, mode: str, place: str) -> None:
         "user": {"users": {"app": {"replay": mode}}},
     }
     rig.start(**sections[place])
-    assert answer_to_a_lost_commit(rig) == ANSWERS[mode]
-    with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER)
-        rig.link.cut()
-        assert (say(wire, "SELECT 1"), rig.runs()) == (["40001", "E"], 2)
-    with rig.wire() as wire:
-        rig.link.lose(Loss(TEA, "unsent"))
-        assert (say(wire, ORDER), rig.runs()) == ([ANSWERS[mode], "I"], 2)
+    assert answer_to_a_lost_write(rig) == ANSWERS[mode]
+    assert answer_to_a_lost_write(rig, "BEGIN", READ_ORDERS) == "40001"
 
 
 def test_a_refused_replay_leaves_its_server_clean_in_the_pool(rig: Rig) -> None:
-    rig.start(replay="strict", pool_size=1)
+    rig.start(pool_size=1)
     with rig.connect() as other, rig.wire() as wire:
         say(wire, "SET work_mem = '5MB'", "BEGIN", ORDER)
         rig.link.lose(Loss(b"COMMIT", "unsent"))
@@ -72,21 +82,12 @@ def test_the_mode_outcome_finds_a_commit(rig: Rig) -> None:
 
 
 @slow
-def test_the_mode_off_leaves_commits_without_an_origin(rig: Rig) -> None:
-    rig.start(replay="off")
-    with rig.wire() as wire:
-        say(wire, ORDER, "BEGIN", ORDER, "COMMIT")
-    origins = "SELECT (pg_xact_commit_timestamp_origin(xmin)).roident FROM orders"
-    assert rig.rows(origins) == [(0,), (0,)]
-
-
-@slow
 def test_a_reload_stops_the_replay_of_an_open_transaction(rig: Rig) -> None:
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER)
+        say(wire, "BEGIN", READ_ORDERS)
         with reloaded(rig.proxy, users={"app": {"replay": "off"}}):
             rig.link.cut()
-            assert (say(wire, "SELECT 1"), rig.runs()) == (["40001", "E"], 1)
+            assert say(wire, "SELECT 1") == RETRY
 
 
 @pytest.mark.parametrize(
@@ -111,8 +112,7 @@ def test_a_client_opts_out_by_a_statement(rig: Rig, statements: list[str]) -> No
     rig.create(
         "CREATE FUNCTION opt_out() RETURNS void LANGUAGE plpgsql AS 'BEGIN SET LOCAL flightmode.replay = off; END'"
     )
-    assert answer_to_a_lost_commit(rig, *statements) in ("40001", "08007")
-    assert rig.runs() == 1
+    assert answer_to_a_lost_write(rig, *statements) == "40001"
 
 
 @slow
@@ -121,24 +121,23 @@ def test_a_client_opts_out_by_bound_parameters(rig: Rig, is_local: bool) -> None
     with rig.connect() as client:
         client.execute("BEGIN")
         client.execute("SELECT set_config(%s, %s, %s)", ("flightmode.replay", "off", is_local))
-        client.execute(ORDER)
+        client.execute(READ_ORDERS)
         rig.link.cut()
         assert client.pgconn.exec_(b"SELECT 1").error_field(ord("C")) == b"40001"
-        assert rig.runs() == 1
 
 
 @slow
 @pytest.mark.parametrize("parameters", [{"options": "-c flightmode.replay=off"}, {"flightmode.replay": "off"}], ids=str)
 def test_a_client_opts_out_when_it_logs_in(rig: Rig, parameters: dict[str, str]) -> None:
-    assert (answer_to_a_lost_commit(rig, **parameters), rig.runs()) == ("40001", 1)
-    assert answer_to_a_lost_commit(rig) == "COMMIT"
+    assert (answer_to_a_lost_write(rig, **parameters), rig.runs()) == ("40001", 0)
+    assert answer_to_a_lost_write(rig) == ANSWERS["strict"]
 
 
 @slow
 def test_a_role_opts_out(rig: Rig) -> None:
     rig.server.sql("ALTER ROLE app SET flightmode.replay = off")
-    assert (answer_to_a_lost_commit(rig), rig.runs()) == ("40001", 1)
-    assert answer_to_a_lost_commit(rig, user="other") == "COMMIT"
+    assert (answer_to_a_lost_write(rig), rig.runs()) == ("40001", 0)
+    assert answer_to_a_lost_write(rig, user="other") == ANSWERS["strict"]
 
 
 @slow
@@ -151,4 +150,4 @@ def test_a_role_opts_out(rig: Rig) -> None:
     ids=["local", "reset"],
 )
 def test_an_opt_out_that_has_ended_does_not_count(rig: Rig, before: list[str]) -> None:
-    assert answer_to_a_lost_commit(rig, *before, "BEGIN") == "COMMIT"
+    assert answer_to_a_lost_write(rig, *before, "BEGIN") == ANSWERS["strict"]

@@ -6,7 +6,14 @@ import pytest
 
 from tests.integration.proxy.frames import SYNC, bind, execute, parse
 from tests.integration.proxy.replay.link import Loss
-from tests.integration.proxy.replay.rig import COMMITTED, ORDER, Rig, say
+from tests.integration.proxy.replay.rig import (
+    COMMITTED,
+    ORDER,
+    READ_ORDERS,
+    TEA,
+    Rig,
+    say,
+)
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -33,8 +40,8 @@ def test_the_client_is_told_the_settings_after_its_commit(rig: Rig, when: str, s
         with client.transaction():
             client.execute(f"SET {scope} TimeZone = 'Asia/Tokyo'".encode())
             client.execute(f"SET {scope} work_mem = '7MB'".encode())
+            rig.link.lose(Loss(TEA if when == "unsent" else b"COMMIT", when))
             client.execute(ORDER)
-            rig.link.lose(Loss(b"COMMIT", when))
         assert client.info.parameter_status("TimeZone") == zone
         assert client.execute("SHOW TimeZone").fetchone() == (zone,)
         assert client.execute("SHOW work_mem").fetchone() == ("4MB" if scope else "7MB",)
@@ -56,8 +63,8 @@ def test_a_replay_has_the_role_and_the_search_path_of_its_client(rig: Rig) -> No
     )
     with rig.wire(user="other") as wire:
         say(wire, "SET ROLE app", "SET search_path = tenant")
+        rig.link.lose(Loss(b"INTO days", "answered"))
         say(wire, "BEGIN", "INSERT INTO days DEFAULT VALUES")
-        rig.link.cut()
         assert say(wire, "COMMIT") == COMMITTED
     assert (rig.rows("TABLE tenant.days"), months(rig)) == ([("app",)], [])
 
@@ -77,9 +84,9 @@ def test_a_statement_that_was_prepared_under_other_settings_keeps_its_meaning(ri
         wire.ask(RUN)
         (meant,) = say(wire, "SELECT extract(month FROM day) FROM days")[1:-2]
         say(wire, "ROLLBACK", "BEGIN")
+        rig.link.lose(Loss(execute(), "answered"))
         wire.ask(RUN)
-        rig.link.cut()
-        assert (say(wire, "COMMIT")[0], months(rig)) in [("COMMIT", [int(meant)]), ("40001", [])]
+        assert (say(wire, "COMMIT")[0], months(rig)) in [("COMMIT", [int(meant)]), ("ROLLBACK", [])]
 
 
 @pytest.mark.parametrize("is_pipelined", [False, True])
@@ -90,19 +97,19 @@ def test_a_statement_is_parsed_again_under_its_set_local(rig: Rig, is_pipelined:
         say(wire, "BEGIN", local)
         wire.ask(parse(DAY, "s"), RUN)
         say(wire, "COMMIT", "BEGIN")
+        rig.link.lose(Loss(execute(), "answered"))
         if is_pipelined:
             wire.ask(parse(local), bind(), execute(), RUN)
         else:
             say(wire, local)
             wire.ask(RUN)
-        rig.link.cut()
-        assert (say(wire, "COMMIT")[0], months(rig)) in [("COMMIT", [2, 2]), ("40001", [2])]
+        assert (say(wire, "COMMIT")[0], months(rig)) in [("COMMIT", [2, 2]), ("ROLLBACK", [2])]
 
 
 def test_the_next_client_inherits_nothing_from_a_replay(rig: Rig) -> None:
     rig.start(pool_size=1)
     with rig.wire() as tenant, rig.wire() as other:
-        say(tenant, "SET app.tenant = 'acme'", "BEGIN", "SET work_mem = '7MB'", ORDER)
+        say(tenant, "SET app.tenant = 'acme'", "BEGIN", "SET work_mem = '7MB'", READ_ORDERS)
         rig.link.cut()
         assert say(tenant, "COMMIT") == COMMITTED
         assert say(other, "SHOW work_mem")[1] == "4MB"
