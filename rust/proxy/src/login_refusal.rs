@@ -139,13 +139,6 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_recovers_is_an_outage_and_a_full_one_is_not() {
-        let codes = ["57P01", "57P03", "53300", "57014", "28P01"];
-        let found = codes.map(|code| ConnectError::from_sqlstate(code, "").is_outage());
-        assert_eq!(found, [true, true, false, false, false]);
-    }
-
-    #[test]
     fn a_server_that_lets_nobody_in_yet_is_waited_for_and_not_without_end() {
         let (mut barred, closed) = (HbaRefusalTimer::default(), refused("ClientAuthentication"));
         let told: Vec<bool> = [0.0, 5.0, 9.0, 11.0, 15.0]

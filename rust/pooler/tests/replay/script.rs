@@ -4,7 +4,7 @@ use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::replay::recording::Recording;
 use flightmode_pooler::replay::script::{find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript};
 
-use crate::wire::{bind, done, error, group, parse, query, ready, recording};
+use crate::wire::{bare, bind, done, error, group, parse, query, ready, recording};
 
 /// A recording with answered queries, and perhaps a request in flight.
 fn unit(answered: &[&str], open: Option<Vec<u8>>) -> Recording {

@@ -27,12 +27,7 @@ impl Client {
     pub fn says(&mut self, message: &FromClient) -> SendAction {
         let mut raw = Vec::new();
         message.write(&mut raw);
-        let action = (self.session).on_client_message(message, &raw, Requester::Clients, &mut self.budget);
-        // The relay does this.
-        if matches!(raw[0], b'S' | b'Q' | b'F') {
-            self.session.on_request_tracked();
-        }
-        action
+        (self.session).on_client_message(message, &raw, Requester::Clients, &mut self.budget)
     }
 
     pub fn asks(&mut self, sql: &str) {
