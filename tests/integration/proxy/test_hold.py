@@ -44,7 +44,7 @@ SLOW_VIEW = (
 """A view that hangs on the server with this port, and answers at once on the other one."""
 # The view hides pg_sleep, which would make the proxy take this statement for a write.
 LONG_READ = "SELECT count(*) FROM slow WHERE n > 0"
-LONG_WRITE = "INSERT INTO told SELECT 'write' FROM (SELECT count(*) FROM big a, big b, big c WHERE a.n <> b.n) AS s"
+LONG_WRITE = f"INSERT INTO told SELECT 'write' FROM ({LONG_READ}) AS s"
 POOL = 5
 """The number of clients in `IN_FLIGHT`, so that one more client has to wait."""
 
@@ -133,9 +133,9 @@ class Stage:
         assert row is not None
         return int(str(row[0]))
 
-    def unconfirmed(self) -> int:
-        """Count the commits on `ams` that wait for the standby."""
-        with self.servers["ams"].connect() as connection:
+    def unconfirmed(self, name: str = "ams") -> int:
+        """Count the commits that wait for the standby."""
+        with self.servers[name].connect() as connection:
             row = connection.execute("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'").fetchone()
         assert row is not None
         return int(str(row[0]))
@@ -167,9 +167,9 @@ def stage(**times: float) -> Iterator[Stage]:
         servers["ams"].create()
         servers["ams"].start()
         servers["ams"].sql(*TABLES, SLOW_VIEW.format(port=servers["ams"].port, sleep_s=NEVER_S))
-        # A commit with synchronous_commit = on waits for a standby that never comes.
-        servers["ams"].sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
         servers["fra"].copy(servers["ams"])
+        # On ams, a commit with synchronous_commit = on waits for a standby that never comes.
+        servers["ams"].sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
         servers["fra"].start()
         ports = {name: server.port for name, server in servers.items()}
         front = Front(base, ports, "ams", pool_size=POOL, secrets={"postgres": ""})
@@ -256,7 +256,7 @@ async def commit_afterwards(scene: Scene, connection: Connection) -> None:
 
 async def write_in_flight(scene: Scene, connection: Connection) -> None:
     scene.ready += 1
-    assert await refusal(connection, LONG_WRITE) == "08007"
+    await connection.execute(LONG_WRITE.encode())
     assert status(connection) == "IDLE"
 
 
@@ -272,7 +272,7 @@ async def commit_in_flight(scene: Scene, connection: Connection) -> None:
     await connection.execute("SET LOCAL synchronous_commit = on")
     await connection.execute("INSERT INTO told VALUES ('commit')")
     scene.ready += 1
-    assert await refusal(connection, "COMMIT") == "08007"
+    assert (await connection.execute("COMMIT")).statusmessage == "COMMIT"
     assert status(connection) == "IDLE"
 
 
@@ -307,6 +307,7 @@ async def clients(scene: Scene) -> AsyncIterator[None]:
         stage = scene.stage
         for text in (LONG_READ, LONG_WRITE, "COMMIT"):
             await asyncio.to_thread(until_blocking, lambda text=text: stage.running(text) == 1, text)
+        await asyncio.to_thread(until_blocking, lambda: stage.counted("commit"), "the standby has the commit")
         yield
 
 
@@ -324,8 +325,8 @@ def is_held(made: Stage, fault: str) -> bool:
     If the server has only gone silent, no client can have seen it yet.
     """
     if fault in ("killed", "handed_over"):
-        held = {"idle", "new", "waiting", "the read"}
-        return made.waiting() == len(held) and not made.open_at("ams")
+        held = {"idle", "new", "waiting", "the read", "the write", "the commit"}
+        return made.waiting() >= len(held) and not made.open_at("ams")
     # After seconds of silence the read is held too, so a late check finds one more.
     return made.waiting() >= len({"idle", "new", "waiting"})
 
@@ -346,9 +347,8 @@ async def test_a_failover_is_as_the_table_says_for_every_client(fault: str):
                 # Until the proxy has heard of it, a COMMIT goes to a server that is only silent.
                 await asyncio.to_thread(until_blocking, lambda: made.counted("idle"), "served", equals=1)
                 scene.promoted.set()
-        counts = {who: made.counted(who) for who in ("idle", "new", "waiting")}
-        assert counts == {"idle": 1, "new": 1, "waiting": 1}
-        assert {made.counted(who) for who in ("transaction", "afterwards", "write")} == {0}
+        assert {made.counted(who) for who in ("idle", "new", "waiting", "write", "commit")} == {1}
+        assert {made.counted(who) for who in ("transaction", "afterwards")} == {0}
 
 
 @pytest.mark.slow_but_first
@@ -422,14 +422,16 @@ async def test_what_is_sent_behind_a_read_that_runs_again_may_write():
 
 @pytest.mark.timing
 async def test_a_vanished_host_is_noticed_without_any_news():
-    with stage(hold_for_s=12) as made:
+    with stage() as made:
         async with await made.connect() as connection:
             await connection.execute("SELECT 1")
             with dropping(made.servers["ams"].port):
                 began_s = time.monotonic()
-                assert await refusal(connection, "INSERT INTO told VALUES ('lost')") == "08007"
+                write = asyncio.create_task(connection.execute("INSERT INTO told VALUES ('held')"))
+                await asyncio.to_thread(until_blocking, made.waiting, "it is held")
                 assert time.monotonic() - began_s < 8
-            await connection.execute("INSERT INTO told VALUES ('back')")
+            made.servers["ams"].sql("ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()")
+            await asyncio.wait_for(write, WAIT_S)
 
 
 @pytest.mark.timing
@@ -507,30 +509,16 @@ async def test_a_write_that_meets_a_standby_under_promotion_waits_for_its_end():
 async def test_a_write_at_a_promoted_session_is_never_run_twice():
     """The session last reported being a standby, but the write may still have committed."""
     with stage() as made:
+        fra = made.servers["fra"]
         async with await made.connect() as connection:
-            await connection.execute("SELECT 1")
+            await connection.execute("SET synchronous_commit = on")
+            fra.sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
             await asyncio.to_thread(made.kill)
             await asyncio.to_thread(made.promote)
-            lost = asyncio.create_task(refusal(connection, LONG_WRITE))
-            await asyncio.to_thread(until_blocking, lambda: made.running(LONG_WRITE, "fra"), "the write", equals=1)
-            made.servers["fra"].kill()
-            assert await asyncio.wait_for(lost, WAIT_S) == "08007"
-
-
-async def test_a_commit_whose_wait_for_its_standby_is_cancelled_is_no_success():
-    """This holds for the simple and the extended protocol. Later statements succeed."""
-    with stage() as made:
-        async with await made.connect() as connection:
-            for params, name in ((None, "simple"), (("extended",), "extended")):
-                insert = "INSERT INTO told VALUES " + ("(%s)" if params else f"('{name}')")
-                await connection.execute("SET synchronous_commit = on")
-                task = asyncio.create_task(connection.execute(insert.encode(), params))
-                # Before the commit, a cancel would roll the statement back.
-                await asyncio.to_thread(until_blocking, made.unconfirmed, "it waits", equals=1)
-                connection.cancel()
-                with pytest.raises(psycopg.Error) as caught:
-                    await asyncio.wait_for(task, WAIT_S)
-                assert caught.value.sqlstate == "08007", name
-                await connection.execute("SET synchronous_commit = local")
-                await connection.execute("INSERT INTO told VALUES ('next')", prepare=False)
-                assert await value(connection, "SELECT 1") == 1
+            write = asyncio.create_task(connection.execute("INSERT INTO told VALUES ('once')"))
+            await asyncio.to_thread(until_blocking, lambda: made.unconfirmed("fra"), "its commit waits")
+            fra.sql("ALTER SYSTEM RESET synchronous_standby_names")
+            fra.kill()
+            fra.start()
+            await asyncio.wait_for(write, WAIT_S)
+        assert made.counted("once") == 1
