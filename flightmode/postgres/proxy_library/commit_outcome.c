@@ -5,7 +5,6 @@
 #include "access/xlogutils.h"
 #include "catalog/pg_control.h"
 #include "storage/procarray.h"
-#include "tcop/cmdtag.h"
 
 /* Plain servers and logical decoding skip such a record. */
 XLogRecPtr write_noop(void *data, int length)
@@ -24,7 +23,7 @@ static const char *judge_receipt(const Receipt *last, TransactionId xid, uint64 
 		return "unknown";
 	if (!TransactionIdDidCommit(xid))
 		return "absent";
-	return psprintf("committed %u %s " UINT64_FORMAT, last->messages, GetCommandTagName(last->command), last->rows);
+	return psprintf("committed %u %.27s", last->messages, last->tag);
 }
 
 /* Reads backwards, because `floor` may lie inside a record. Missing WAL raises an error. */

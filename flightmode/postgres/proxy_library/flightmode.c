@@ -97,13 +97,13 @@ static void on_utility(PlannedStmt *plan, const char *sql, bool is_shared, Proce
 	(is_own ? standard_ProcessUtility : next_utility) (plan, sql, is_shared, context, params, env, dest, done);
 }
 
+/* A simple query sends its tag only after its commit. */
 static void on_executor_end(QueryDesc *query)
 {
-	if (query->sourceText == debug_query_string && query->plannedstmt->canSetTag)
-	{
-		receipt.command = query->operation == CMD_SELECT ? CMDTAG_SELECT : CreateCommandTag((Node *) query->plannedstmt);
-		receipt.rows = query->estate->es_processed;
-	}
+	if (query->sourceText == debug_query_string && query->plannedstmt->canSetTag && GetTopTransactionIdIfAny())
+		snprintf(receipt.tag, sizeof receipt.tag, "%s%s " UINT64_FORMAT,
+				 query->operation == CMD_SELECT ? "SELECT" : CreateCommandName((Node *) query->plannedstmt),
+				 query->operation == CMD_INSERT ? " 0" : "", query->estate->es_processed);
 	next_executor_end(query);
 }
 
@@ -133,11 +133,10 @@ static int on_message(char type, const char *body, size_t length)
 	{
 		if (writes_receipts && !RecoveryInProgress())
 			report_wal();
-		receipt.rows = receipt.messages = has_tag = 0;
-		receipt.command = CMDTAG_UNKNOWN;
+		receipt.messages = receipt.tag[0] = has_tag = 0;
 	}
 	else if (type == 'C' && !has_tag)
-		has_tag = true;
+		has_tag = strlcpy(receipt.tag, body, sizeof receipt.tag) > 0;
 	else if (type == 'D' || !strchr("123nNSA", type))
 		receipt.messages++;
 	return next_methods.putmessage(type, body, length);

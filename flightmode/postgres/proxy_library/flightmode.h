@@ -12,9 +12,8 @@ typedef struct
 {
 	char		session[16];	/* random; only the proxy knows it */
 	uint64		number;			/* counts the session's receipts */
-	uint64		rows;			/* with `command`, the statement's tag */
-	uint32		command;		/* a CommandTag */
 	uint32		messages;		/* how many messages of the answer the proxy can't make up */
+	char		tag[28];		/* the command tag, with the row count */
 } Receipt;
 
 #pragma GCC visibility push(hidden)

@@ -67,6 +67,7 @@ pub fn complete_answer(owed: &[RequestKind], held: &[u8], receipt: &Receipt) -> 
         _ if count(b"E") > 0 => return None,
         [RequestKind::Query] if count(b"C") > 0 => (&[RequestKind::Sync][..], true),
         [RequestKind::Query] => (owed, count(b"TD") == receipt.messages),
+        [.., RequestKind::Query] => return None,
         _ => (owed.get(count(b"123nTCs")..)?, receipt.messages == 0),
     };
     let end = match rest {

@@ -107,7 +107,7 @@ impl SharedPosition {
 pub struct Receipt {
     /// How many rows, descriptions and further tags the server has sent before the commit.
     pub messages: usize,
-    /// The tag of the last statement. `None` if a rule has replaced that statement.
+    /// The tag of its statement. `None` if a rule has replaced a simple query's statement.
     pub tag: Option<String>,
 }
 
@@ -125,11 +125,7 @@ impl CommitVerdict {
             return Some(Self::Absent);
         }
         let (messages, tag) = text.strip_prefix("committed ")?.split_once(' ')?;
-        let tag = match tag.split_once(' ')? {
-            ("INSERT", rows) => Some(format!("INSERT 0 {rows}")),
-            ("SELECT" | "UPDATE" | "DELETE" | "MERGE", _) => Some(tag.to_owned()),
-            _ => None,
-        };
+        let tag = (!tag.is_empty()).then(|| tag.to_owned());
         let messages = messages.parse().ok()?;
         Some(Self::Committed(Receipt { messages, tag }))
     }

@@ -29,9 +29,9 @@ fn a_report_is_found_before_the_end_of_an_answer() {
 #[test]
 fn only_a_clear_verdict_counts() {
     for (text, tag) in [
-        ("INSERT 5", Some("INSERT 0 5")),
+        ("INSERT 0 5", Some("INSERT 0 5")),
         ("MERGE 0", Some("MERGE 0")),
-        ("??? 0", None),
+        ("", None),
     ] {
         let receipt = Receipt {
             messages: 2,

@@ -124,5 +124,5 @@ fn only_an_exchange_that_prepares_may_precede_a_lone_request() {
     let prepared = recording(&[([parse("", "TABLE t"), bare("H")].concat(), bare("1"))], last());
     assert!(read(&prepared).is_one_exchange() && read(&prepared).is_last_unanswered());
     assert!(!read(&recording(&[(query("DELETE FROM u"), ready(b'I'))], last())).is_one_exchange());
-    assert!(!read(&recording(&[], Some((query("TABLE t"), bare("T"))))).is_last_unanswered());
+    assert!(!read(&recording(&[], Some((parse("", "TABLE t"), bare("1"))))).is_last_unanswered());
 }

@@ -2,22 +2,23 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::net::Shutdown;
 use std::rc::Rc;
+use std::task::{ready, Poll};
 use std::time::Duration;
 
 use bytes::Buf;
 use flightmode_pooler::hold::ClientActivity;
 use flightmode_pooler::session::Session;
+use flightmode_wire::client::FromClient;
 use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer};
-use socket2::SockRef;
-use tokio::io::AsyncWriteExt;
-use tokio::time::timeout;
+use tokio::task::coop::poll_proceed;
+use tokio::time::{sleep, timeout};
 
+use super::hangup::WRITE_WITHIN;
 use super::takeover::KeepAliveGuard;
 use super::{HeldServer, Relay};
 use crate::liveness::is_server_lost;
-use crate::net::stream::read;
+use crate::net::stream::{read, write};
 use crate::server::{self, ServerConn};
 
 /// The time limit of the cancel request, and the pause between two looks at a server that ignores it.
@@ -73,50 +74,73 @@ impl Relay {
             bytes: passing.map_or(0, |(left, _)| left),
             requests: self.session.replies().pending_ready_count(),
         };
+        let has_writes_behind = owed.requests > 1 && !matches!(self.session.activity(), ClientActivity::Read { .. });
+        let is_cut = self.source.is_mid_message() || (within.is_zero() && !server.is_flushed());
         // Keep the process alive until the statement has ended or is cancelled.
         let bound = KeepAliveGuard::new(&shard);
         tokio::task::spawn_local(async move {
-            let may_end = owed.requests > 0 && within > Duration::ZERO;
-            if may_end && timeout(within, finish_requests(&mut server, &mut owed)).await.is_ok() {
-                return pool.remove_lost(&shard, id);
+            while owed.requests > 0 && !within.is_zero() {
+                let (limit, left) = if has_writes_behind {
+                    (WRITE_WITHIN, owed.requests - 1)
+                } else {
+                    (within, 0)
+                };
+                match timeout(limit, owed.discard(&mut server, left)).await {
+                    Err(_) => break,
+                    Ok(Ok(())) if left > 0 => (),
+                    Ok(_) => return pool.remove_lost(&shard, id),
+                }
             }
-            if let Err(wrong) = server::send_cancel(&target, &key, MOMENT).await {
-                tracing::debug!("could not cancel the statement of a lost client: {wrong}");
-            }
+            let cancel = async || {
+                let sent = server::send_cancel(&target, &key, MOMENT).await;
+                sent.unwrap_or_else(|wrong| {
+                    tracing::debug!("could not cancel the statement of a lost client: {wrong}")
+                });
+            };
+            cancel().await;
             drop(bound);
-            // Only the running request counts. A server that waits for input sees its end.
-            owed.requests = 1;
-            let is_shut =
-                (server.stream.socket()).is_some_and(|one| SockRef::from(&one).shutdown(Shutdown::Write).is_ok());
-            while is_shut && pool.node_of(id).is_some() && !server.stream.as_tcp().is_some_and(is_server_lost) {
-                if timeout(MOMENT, discard_output(&mut server, &mut owed)).await.is_ok() {
+            // A server that waits for more input ends at this.
+            server.queue_message(&FromClient::Terminate);
+            owed.requests = owed.requests.max(1);
+            let left = owed.requests - 1;
+            while !is_cut && pool.node_of(id).is_some() && !server.stream.as_tcp().is_some_and(is_server_lost) {
+                if timeout(MOMENT, owed.discard(&mut server, left)).await.is_ok() {
                     break;
                 }
             }
+            drop(server);
             pool.remove_lost(&shard, id);
+            if left > 0 {
+                // The next request has begun. The server notices the closed connection only when it answers.
+                sleep(MOMENT).await;
+                cancel().await;
+            }
         });
     }
 }
 
-async fn finish_requests(server: &mut ServerConn, owed: &mut OwedOutput) -> io::Result<()> {
-    server.stream.write_all(&server.unsent).await?;
-    server.stream.flush().await?;
-    discard_output(server, owed).await
-}
-
-async fn discard_output(server: &mut ServerConn, owed: &mut OwedOutput) -> io::Result<()> {
-    let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
-    loop {
-        let length = owed.bytes.min(server.unread.len());
-        server.unread.advance(length);
-        owed.bytes -= length;
-        if owed.bytes == 0 && owed.requests == 0 {
-            return Ok(());
-        } else if let Some(frame) = rules.peek_header(&server.unread).map_err(io::Error::other)? {
-            owed.requests -= usize::from(frame.tag == b'Z');
-            owed.bytes = frame.len;
-        } else if poll_fn(|cx| read(&mut server.stream, &mut server.unread, cx)).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
+impl OwedOutput {
+    /// Sends what is queued, and discards the output until only `left` requests are unanswered.
+    async fn discard(&mut self, server: &mut ServerConn, left: usize) -> io::Result<()> {
+        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
+        poll_fn(|cx| loop {
+            write(&mut server.stream, &mut server.unsent, cx)?;
+            let length = self.bytes.min(server.unread.len());
+            server.unread.advance(length);
+            self.bytes -= length;
+            if self.requests <= left {
+                return Poll::Ready(Ok(()));
+            } else if let Some(frame) = rules.peek_header(&server.unread).map_err(io::Error::other)? {
+                self.requests -= usize::from(frame.tag == b'Z');
+                self.bytes = frame.len;
+            } else {
+                // An endless result must not keep the shard.
+                ready!(poll_proceed(cx)).made_progress();
+                if ready!(read(&mut server.stream, &mut server.unread, cx))? == 0 {
+                    return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+                }
+            }
+        })
+        .await
     }
 }

@@ -13,7 +13,7 @@ use super::{has_hung_up, start_timer, HeldServer, Relay, Timer, WakeReason};
 
 /// The time for each request that may write. A short lock or a slow standby must not drop the
 /// writes that wait behind it.
-const WRITE_WITHIN: Duration = Duration::from_secs(5);
+pub(super) const WRITE_WITHIN: Duration = Duration::from_secs(5);
 
 /// When to look at the client's socket.
 pub(super) struct HangupCheck {
