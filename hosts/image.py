@@ -21,7 +21,7 @@ LATER = ("etcd-server", "nftables", "postgresql", "python3", "python3-venv", "sy
 """What hosts will install: it lies in apt's cache there, so that no run waits for a mirror."""
 PACKAGES = ("systemd-sysv", "dbus", "openssh-server", "iproute2", "ca-certificates", "procps")
 """A kernel and a network come from the machine; what is left of a cloud image is this."""
-INSTALLED = (*LATER, "logrotate", "pgbackrest")
+INSTALLED = (*LATER, "logrotate", "pgbackrest", "gcc", "libc6-dev")
 """The packages of the second image: all that `provision` installs on any host."""
 
 
