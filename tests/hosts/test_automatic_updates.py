@@ -20,11 +20,12 @@ pytestmark = [
 ]
 
 # Without Debian's sources, apt is fast, and offers only the updates of `PUBLISH`.
+# That has no libc6-dev, whose old version would hold libc6 back.
+WITHOUT_DEBIAN = "NEEDRESTART_SUSPEND=1 apt-get -q -y remove libc6-dev && mv /etc/apt/sources.list /root/"
 SET_UP = """set -e
 export DEBIAN_FRONTEND=noninteractive
 apt-get -q update
 apt-get -q -y --no-install-recommends install sudo ufw needrestart unattended-upgrades
-mv /etc/apt/sources.list /root/
 echo '$nrconf{restart} = "a";' > /etc/needrestart/conf.d/automatic.conf
 cat > /etc/apt/apt.conf.d/52own <<'END'
 Unattended-Upgrade::Origins-Pattern { "label=Story-Security"; };
@@ -94,6 +95,7 @@ def provision_with_sudo(me: Founder) -> None:
     assert (refused.status, "FM835" in refused.out) == (77, True), refused.out
     on_all(me, NO_PASSWORD)
     assert "the cluster is healthy" in me.does("provision").out
+    on_all(me, WITHOUT_DEBIAN)
     assert "nothing to do" in me.does("provision").out
     print(me.hosts.ssh("ams", "ufw status"))
 
