@@ -94,10 +94,9 @@ async def await_quiet_machine() -> None:
                 return
 
 
-async def count_commits(cluster: DemoCluster) -> float:
+async def run_pgbench(cluster: DemoCluster, seconds: int) -> float:
     """Return the commits a second of eight clients that insert one row each."""
-    await await_quiet_machine()
-    options = ("--no-vacuum", "--client=8", f"--time={SECONDS}", "--file=-")
+    options = ("--no-vacuum", "--client=8", f"--time={seconds}", "--file=-")
     place, pipe = cluster.conninfo(await find_primary(cluster)), asyncio.subprocess.PIPE
     run = await asyncio.create_subprocess_exec(BIN / "pgbench", *options, place, stdin=pipe, stdout=pipe)
     output, _ = await run.communicate(b"INSERT INTO rate VALUES (md5(random()::text))")
@@ -108,7 +107,8 @@ async def count_commits(cluster: DemoCluster) -> float:
 
 
 async def measure_case(case: str, cluster: DemoCluster) -> None:
-    figures: dict[str, Any] = {"case": case, "commits a second": await count_commits(cluster)}
+    await await_quiet_machine()
+    figures: dict[str, Any] = {"case": case, "commits a second": await run_pgbench(cluster, SECONDS)}
     clock = SystemClock()
     workload = DirectWorkload({name: cluster.conninfo(name) for name in DATABASES}, clients=8, clock=clock)
     async with workload:
