@@ -68,7 +68,8 @@ async def stage(tmp_path, monkeypatch):
         stack.callback(server.kill)
         server.start()
         server.sql(SCHEMA)
-        proxy = stack.enter_context(in_process(server.port, databases={"*": {"pool_size": 40}}))
+        # These tests need commits in doubt.  And a verdict would wait for the standby, which is absent.
+        proxy = stack.enter_context(in_process(server.port, databases={"*": {"pool_size": 40, "replay": "off"}}))
         yield Stage(server, proxy)
 
 
