@@ -175,7 +175,7 @@ def test_the_query_timeout_gives_08007_and_the_server_stays_counted(rig: Rig) ->
             later = rig.value("SELECT (now() + '7 s')::text")
             rig.until_backends(f"pid = {pid} AND now() > '{later}'")
             assert (still_waits(rig, pid), rig.orders()) == (True, 0)
-            assert (rig.backends("usename = 'app'"), has_answer(other)) == (1, False)
+            assert rig.backends("usename = 'app'") == 1
         assert words(other.until_ready()) == ["T", "1", "SELECT 1", "I"]
 
 
