@@ -45,6 +45,7 @@ class CommitLog:
 
     def __init__(self) -> None:
         self.obstacle = ""
+        self.is_retired = False
         self._began_s = time.monotonic()
         self._characters = 0
         self._databases: dict[Connection, tuple[bytes, ...]] = {}
@@ -58,6 +59,11 @@ class CommitLog:
             yield
         finally:
             _current.reset(token)
+
+    def refuse_if_retired(self) -> None:
+        """Stop a task that has outlived its run, as those of `asyncio.gather` do.  The next run does its work."""
+        if self.is_retired:
+            raise RuntimeError("this task belongs to a failed run of its request, which runs again")
 
     def find_obstacle(self) -> str:
         """Say why the request must not run again, or return nothing.  Call it in the view's thread."""
@@ -152,6 +158,7 @@ def _watch_statement(method: Method, is_atomic: bool) -> Method:
         text = query.as_string(cursor) if isinstance(query, Composable) else query
         connection = cursor.connection
         note = log.add(connection, text if isinstance(text, str) else "")
+        log.refuse_if_retired()
         try:
             return method(cursor, *args, **kwargs)
         except Exception as error:
@@ -187,6 +194,7 @@ def _watch_obstacle(method: Method, obstacle: str, applies: Callable[[Any], obje
             CommitLog.last_stray_s = time.monotonic()
         elif applies(owner):
             log.obstacle = obstacle
+            log.refuse_if_retired()
         return method(owner, *args, **kwargs)
 
     return watched

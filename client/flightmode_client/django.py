@@ -167,7 +167,7 @@ class RetryMiddleware:
             if not run.is_candidate():
                 break
             time.sleep(choose_pause_s(_FIRST_PAUSE_S, run.number))
-            if not self._may_repeat(run):
+            if not self._try_retire(run):
                 break
         return run.finish(request, response)
 
@@ -178,7 +178,7 @@ class RetryMiddleware:
             if not run.is_candidate():
                 break
             await asyncio.sleep(choose_pause_s(_FIRST_PAUSE_S, run.number))
-            if not await sync_to_async(self._may_repeat)(run):
+            if not await sync_to_async(self._try_retire)(run):
                 break
         return run.finish(request, response)
 
@@ -200,6 +200,12 @@ class RetryMiddleware:
             yield run
             logger.info("running %r again: %s", request.path, pages.first_line(run.errors[0]))
             saved.restore()
+
+    def _try_retire(self, run: "_RequestRun") -> bool:
+        """Like `_may_repeat`.  The run's tasks are stopped first, so that none commits after the check."""
+        run.log.is_retired = True
+        run.log.is_retired = self._may_repeat(run)
+        return run.log.is_retired
 
     def _may_repeat(self, run: "_RequestRun") -> bool:
         obstacle = "it is unknown whether the request has committed"

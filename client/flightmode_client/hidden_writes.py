@@ -17,6 +17,7 @@ WITH RECURSIVE part (class, id, owner) AS (
     UNION SELECT 'pg_proc'::regclass::oid, castfunc FROM pg_cast WHERE oid >= 16384
     UNION SELECT next.* FROM reached, LATERAL (
         SELECT refclassid, refobjid FROM pg_depend WHERE classid = reached.class AND objid = reached.id
+            AND refclassid <> 'pg_language'::regclass
         UNION ALL SELECT class, id FROM part WHERE reached.class = 'pg_class'::regclass AND owner = reached.id
     ) AS next
 )

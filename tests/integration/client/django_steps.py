@@ -5,6 +5,7 @@ import os
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from contextvars import copy_context
 
 from asgiref.sync import sync_to_async
 from django.conf import settings
@@ -130,6 +131,20 @@ async def awaited(request):
     return await sync_to_async(atomic)(request)
 
 
+first_runs = []
+
+
+@transaction.non_atomic_requests
+def outlived(request):
+    """A task of the first run writes only during the second."""
+    if counts["runs"] == 1:
+        first_runs.append(copy_context())
+    else:
+        with suppress(RuntimeError):
+            first_runs.pop().run(execute, INSERT)
+    return atomic(request)
+
+
 def lazy(request):
     take_steps(request.GET.getlist("step"))
     template = engines["django"].from_string("{{ late }}")
@@ -143,5 +158,6 @@ def take_counts(_):
     return response
 
 
-urlpatterns = [*(path(each.__name__, each) for each in (atomic, plain, awaited, lazy)), path("counts", take_counts)]
+VIEWS = (atomic, plain, awaited, lazy, outlived)
+urlpatterns = [*(path(each.__name__, each) for each in VIEWS), path("counts", take_counts)]
 wsgi, asgi = get_wsgi_application(), get_asgi_application()

@@ -32,6 +32,7 @@ CREATE TABLE orders (key text);
 CREATE FUNCTION place() RETURNS int LANGUAGE sql AS $$ INSERT INTO orders VALUES ('hidden') RETURNING 1 $$;
 CREATE VIEW ordering AS SELECT place();
 CREATE VIEW "Outer view" AS TABLE ordering;
+CREATE FUNCTION tenant() RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN 1; END $$;
 CREATE VIEW listing AS SELECT upper(key) FROM orders;
 CREATE TABLE failures (moment text, code text);
 CREATE SEQUENCE tries;
@@ -255,3 +256,11 @@ def test_the_manual_s_handler_for_sqlalchemy_runs_again_only_after_a_rollback(se
         session.commit()
         with pytest.raises(sqlalchemy.exc.InvalidRequestError, match="closed transaction"):
             session.execute(sqlalchemy.text(failure("now")))
+
+
+async def test_a_task_that_outlives_the_first_run_writes_nothing(visit):
+    assert (await visit("outlived", ["fail", "write"])).outcome == (200, 2, 1)
+
+
+async def test_a_stable_function_in_plpgsql_is_no_write(visit):
+    assert (await visit("plain", ["SELECT tenant()", "fail", "write"])).outcome == (200, 2, 1)
