@@ -68,7 +68,12 @@ def _download_with_new_lists(package: str, version: str, work: Path) -> None:
     # The machine's hooks must not take this for a refresh of its own lists.
     (work / "apt.conf").write_text(f'Dir::State::Lists "{work}/lists";\nDir::Cache "{work}";\n#clear APT::Update;\n')
     own = ("-c", work / "apt.conf")
-    run_tool("apt-get", *own, "update", "-q")
+    try:
+        run_tool("apt-get", *own, "update", "-q")
+    except PostgresCommandFailed:
+        # One dead source fails the update, although the others have their lists.
+        if not run_tool("apt-cache", *own, "madison", package).strip():
+            raise
     # A mirror drops old minor versions.  PostgreSQL keeps its binary interface within a major version.
     is_offered = version in run_tool("apt-cache", *own, "madison", package).split()
     wanted = f"{package}={version}" if is_offered else package
