@@ -169,7 +169,7 @@ pub struct Session {
     /// Whether the last completed statement has ended its transaction, so that only `ReadyForQuery`
     /// is missing.
     has_ended: bool,
-    /// A statement has ended since the last `ReadyForQuery`, as it can behind a Flush.
+    /// A statement that may commit by itself has ended since the last `ReadyForQuery`.
     has_run_early: bool,
     /// Whether the messages that got no server contain a BEGIN (see `wait_timeout`).
     begins_unserved: bool,
@@ -443,8 +443,7 @@ impl Session {
                 Some(RequestKind::Execute | RequestKind::Query | RequestKind::FunctionCall)
             )
         {
-            self.running.pop_front();
-            self.has_run_early = true;
+            self.has_run_early |= self.running.pop_front().is_none_or(|done| !done.text.is_data);
         }
     }
 

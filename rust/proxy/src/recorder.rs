@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use flightmode_pooler::guc::SettingValues;
-use flightmode_pooler::replay::commit::{scan_answer, CommitKind, HeldAnswer, MOST_HELD};
+use flightmode_pooler::replay::commit::{scan_answer, CommitKind, HeldAnswer, MOST_HELD, SERVER_BUFFER};
 use flightmode_pooler::replay::receipt::WalReport;
 use flightmode_pooler::replay::recording::{Recording, SharedByteCount};
 
@@ -25,8 +25,10 @@ pub struct Recorder {
     pub commit: Option<CommitInFlight>,
     /// What a lost server had sent of the commit's answer, and the session has not seen.
     pub held: BytesMut,
-    /// The answers of this exchange are not held: they are long, or the client has asked for them early.
+    /// The answers of this exchange are not held: a Flush has asked for them early.
     is_streaming: bool,
+    /// The last message has ended a request, so a Flush changes nothing.
+    pub is_synced: bool,
 }
 
 impl Recorder {
@@ -38,6 +40,7 @@ impl Recorder {
             commit: None,
             held: BytesMut::new(),
             is_streaming: false,
+            is_synced: false,
         })
     }
 
@@ -46,28 +49,27 @@ impl Recorder {
             self.settings = Rc::clone(settings);
         }
         if bytes == b"H\0\0\0\x04" {
-            self.is_streaming |= self.commit.is_none();
+            self.is_streaming |= !self.is_synced;
         } else {
-            self.commit = None;
+            (self.commit, self.is_synced) = (None, false);
         }
         self.recording.on_sent(bytes);
     }
 
-    /// Whether the server's output must stay in `unread`, because its commit is not over.
-    pub fn holds_answer(&mut self, unread: &mut BytesMut) -> bool {
-        if self.commit.is_none() || unread.ends_with(b"Z\0\0\0\x05I") {
-            return false;
+    /// How many bytes at the end of `unread` must stay there. See `scan_answer` for the arguments.
+    pub fn hold_answer(&mut self, unread: &mut BytesMut, from: usize, requests: usize) -> usize {
+        if self.is_streaming || from >= unread.len() {
+            return 0;
         }
-        self.is_streaming |= unread.len() > MOST_HELD;
-        let action = if self.is_streaming {
-            HeldAnswer::Passes
-        } else {
-            scan_answer(unread)
-        };
-        if let HeldAnswer::EndsAt(at) = action {
-            self.held = unread.split_to(at);
+        match scan_answer(unread, from, requests, self.commit.map_or(SERVER_BUFFER, |_| MOST_HELD)) {
+            HeldAnswer::From(at) => unread.len() - at,
+            HeldAnswer::Void(range) => {
+                let error = unread.split_off(range.end);
+                self.held = unread.split_off(range.start);
+                unread.extend_from_slice(&error);
+                0
+            }
         }
-        action == HeldAnswer::Waits
     }
 
     /// Ends the exchange in flight, because no reply is outstanding.

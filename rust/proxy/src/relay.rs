@@ -135,9 +135,7 @@ impl Relay {
 
     /// Does all work that is possible without waiting. Returns whether the relay continues.
     fn process_ready_work(&mut self) -> bool {
-        if !replay::holds_answer(&mut self.phase) {
-            self.process_server_output();
-        }
+        self.process_server_output();
         replay::end_exchange_if_idle(self);
         self.process_client_input();
         if self.phase.has_round() {

@@ -94,11 +94,18 @@ impl ReplayState {
         ) != (mode, config.server_library)
     }
 
+    /// Call it only while nothing is in flight. A COMMIT may write its receipt before its Sync is sent.
+    pub fn share_position(&self, server: &mut ServerConn) {
+        if let Some(library) = &mut server.library {
+            self.position.borrow_mut().exchange(library);
+        }
+    }
+
     /// Notes how a server's request commits. Call it before the end of that request is sent.
     pub fn track_commit(&self, server: &mut ServerConn, kind: Option<CommitKind>) {
-        if let (Some(library), Some(recorder)) = (&mut server.library, &mut server.recorder) {
-            self.position.borrow_mut().exchange(library);
+        if let (Some(library), Some(recorder)) = (&server.library, &mut server.recorder) {
             let since = library.wal;
+            recorder.is_synced = true;
             recorder.commit = kind
                 .filter(|_| since.flushed > 0)
                 .map(|kind| CommitInFlight { kind, since });

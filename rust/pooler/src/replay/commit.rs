@@ -2,6 +2,9 @@
 //!
 //! The server's library sends a write's rows before the commit begins. The proxy then has them if
 //! the commit is found. The client has not seen them, so the write can run again if it is absent.
+//! Nor can a driver take a row or a tag for a success.
+
+use std::ops::Range;
 
 use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
@@ -12,8 +15,10 @@ use super::recording::is_answer;
 use super::split_messages;
 use crate::pending_replies::RequestKind;
 
-/// A longer answer is not held.
+/// So much is held of a write that may run again.
 pub const MOST_HELD: usize = 256 << 10;
+/// So much is held of any other answer. A plain server keeps as much in its own buffer.
+pub const SERVER_BUFFER: usize = (8 << 10) - 1;
 
 /// The kind of request that commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,34 +29,42 @@ pub enum CommitKind {
     Alone,
 }
 
-/// What to do with a server's output during a commit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What to do with a server's output.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HeldAnswer {
-    Waits,
-    Passes,
-    /// The error that ends the session begins at this offset. The client must not get what precedes it.
-    EndsAt(usize),
+    /// The output from this offset on waits for more.
+    From(usize),
+    /// The error that ends the session follows these bytes. The client must not get them.
+    Void(Range<usize>),
 }
 
-/// Decides about output that the session has not seen. It begins with a whole message.
-pub fn scan_answer(output: &[u8]) -> HeldAnswer {
-    let mut at = 0;
-    for message in split_messages(Peer::Server, output) {
+/// Decides about output that the session has not seen. Its first whole message begins at `from`. The
+/// server owes so many `requests` their `ReadyForQuery`. Of more than `most` bytes, only a tag waits.
+pub fn scan_answer(output: &[u8], mut from: usize, mut requests: usize, most: usize) -> HeldAnswer {
+    let (mut at, mut last_tag) = (from, 0);
+    for message in split_messages(Peer::Server, &output[from..]) {
         let says = |test: fn(&ErrorFields) -> bool| ErrorFields::read(&message[HEADER..]).is_ok_and(|one| test(&one));
         match message[0] {
             b'1' | b'2' | b'3' | b'n' | b't' | b'T' | b'D' | b'C' | b's' | b'S' => (),
             // The server closes the connection next.
             b'N' if says(|one| one.is_immediate_shutdown() || one.is_unconfirmed_commit()) => (),
-            b'E' if says(|one| one.is_fatal()) => return HeldAnswer::EndsAt(at),
-            _ => return HeldAnswer::Passes,
+            b'E' if says(|one| one.is_fatal()) => return HeldAnswer::Void(from..at),
+            _ => from = at + message.len(),
         }
+        requests = requests.saturating_sub(usize::from(message[0] == b'Z'));
+        last_tag = if message[0] == b'C' { message.len() } else { 0 };
         at += message.len();
     }
-    match FrameRules::new(Peer::Server, ConnectionStage::Session).peek_header(&output[at..]) {
-        Ok(_) => HeldAnswer::Waits,
-        // The session reports it, and gives the server up.
-        Err(_) => HeldAnswer::Passes,
-    }
+    // The session reports a wrong header, and gives the server up.
+    let is_wrong = FrameRules::new(Peer::Server, ConnectionStage::Session)
+        .peek_header(&output[at..])
+        .is_err();
+    HeldAnswer::From(match output.len() {
+        all if requests == 0 || is_wrong => all,
+        all if all - from <= most => from,
+        all if all == at => all - last_tag,
+        all => all,
+    })
 }
 
 /// The replies to the `owed` messages of a lone request that has committed. `held` is what the

@@ -42,15 +42,21 @@ impl Session {
         let may_have_committed = self.has_run_early && self.replies.tx_status() == TxStatus::Idle;
         let is_plain = is_one && self.opened.is_none() && !may_have_committed;
         let texts = self.running.iter().map(|running| &*running.text);
-        is_plain.then(|| self.find_commit_kind(texts)).flatten()
+        is_plain
+            .then(|| self.find_commit_kind(texts, self.unit.effect()))
+            .flatten()
     }
 
     /// Like `commit_kind`, for a request on the fast path.
     pub fn round_commit_kind(&self, round: &FastRequest) -> Option<CommitKind> {
-        self.find_commit_kind(std::iter::once(&*round.text))
+        self.find_commit_kind(std::iter::once(&*round.text), round.text.effect())
     }
 
-    fn find_commit_kind<'a>(&self, mut texts: impl Iterator<Item = &'a ClassifiedSql> + Clone) -> Option<CommitKind> {
+    fn find_commit_kind<'a>(
+        &self,
+        mut texts: impl Iterator<Item = &'a ClassifiedSql>,
+        effect: Effect,
+    ) -> Option<CommitKind> {
         match self.replies.tx_status() {
             TxStatus::Open => {
                 let only = (texts.next()?, texts.next());
@@ -60,8 +66,7 @@ impl Session {
                 (one.said == StatementKind::Commit && !one.chains).then_some(CommitKind::Commit)
             }
             TxStatus::Idle => {
-                let writes = texts.clone().any(|text| text.effect() == Effect::MayWrite);
-                (writes && texts.all(|text| text.is_data)).then_some(CommitKind::Alone)
+                (effect == Effect::MayWrite && texts.all(|text| text.is_data)).then_some(CommitKind::Alone)
             }
             TxStatus::Failed => None,
         }

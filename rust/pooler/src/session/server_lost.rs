@@ -94,7 +94,9 @@ impl Session {
         let how = self.rerun_mode();
         let is_left_open = self.will_be_in_transaction();
         let is_over = self.awaits_only_ready() && !is_left_open;
-        let leaves_no_trace = again && (is_left_open || !self.may_have_written());
+        // An earlier request of a pipeline may have committed before the block began.
+        let is_in_block = is_left_open && self.replies.pending_ready_count() <= 1;
+        let leaves_no_trace = again && (is_in_block || !self.may_have_written());
         let loss = std::mem::take(&mut self.unit).on_server_lost(budget);
         if is_over {
             self.on_committed();
@@ -146,7 +148,7 @@ impl Session {
         let mut all = self.running.iter().flat_map(|one| &one.text.statements);
         let is_one = matches!((all.next(), all.next()), (Some(one), None) if one.said == StatementKind::Begin);
         let is_alone = self.replies.pending_ready_count() == 1 && !self.replies.is_in_group();
-        is_one && is_alone && self.replies.tx_status() == TxStatus::Idle
+        is_one && is_alone && self.opened.is_none() && self.replies.tx_status() == TxStatus::Idle
     }
 
     /// Whether the statements in flight leave a transaction open. The client's later messages then

@@ -20,18 +20,36 @@ fn complete(owed: &[RequestKind], held: &[u8], messages: usize) -> Option<Vec<u8
 
 #[test]
 fn rows_wait_for_the_commit_but_an_error_or_a_notice_does_not() {
-    let after = |last: Vec<u8>| scan_answer(&[rows(), last].concat());
-    assert_eq!(after(done("UPDATE 2")), HeldAnswer::Waits);
-    assert_eq!(after(error("23505")[..9].to_vec()), HeldAnswer::Waits);
-    for last in [ready(b'I'), error("23505"), report(b'N', "NOTICE", "57P01", "hello")] {
-        assert_eq!(after(last), HeldAnswer::Passes);
+    let after = |last: &[u8]| scan_answer(&[&rows(), last].concat(), 0, 1, 999);
+    let farewells = [
+        message(b'N', b"Rquickdie\0\0"),
+        message(b'N', b"RSyncRepWaitForLSN\0\0"),
+    ];
+    for last in [done("UPDATE 2"), error("23505")[..9].to_vec()]
+        .iter()
+        .chain(&farewells)
+    {
+        assert_eq!(after(last), HeldAnswer::From(0));
     }
-    assert_eq!(after(message(b'N', b"Rquickdie\0\0")), HeldAnswer::Waits);
-    assert_eq!(after(message(b'N', b"RSyncRepWaitForLSN\0\0")), HeldAnswer::Waits);
+    for last in [ready(b'I'), error("23505"), report(b'N', "NOTICE", "57P01", "hello")] {
+        assert_eq!(after(&last), HeldAnswer::From(rows().len() + last.len()));
+    }
     assert_eq!(
-        after(report(b'E', "FATAL", "57P01", "bye")),
-        HeldAnswer::EndsAt(rows().len())
+        after(&report(b'E', "FATAL", "57P01", "bye")),
+        HeldAnswer::Void(0..rows().len())
     );
+}
+
+#[test]
+fn in_a_pipeline_only_the_unfinished_answer_waits_and_of_a_long_one_its_tag() {
+    let first = [rows(), done("UPDATE 2"), ready(b'I')].concat();
+    let output = [first.clone(), rows(), done("UPDATE 2")].concat();
+    assert_eq!(scan_answer(&output, 0, 2, 999), HeldAnswer::From(first.len()));
+    assert_eq!(
+        scan_answer(&output, 0, 2, 9),
+        HeldAnswer::From(first.len() + rows().len())
+    );
+    assert_eq!(scan_answer(&output, 0, 1, 999), HeldAnswer::From(output.len()));
 }
 
 #[test]

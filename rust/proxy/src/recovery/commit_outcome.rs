@@ -12,12 +12,12 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// Returns when the server is a primary, and the lost backend no longer runs there. The outcome
 /// can't change after that. `false` if the server can't tell.
 ///
-/// A backend that waits for its standby is left alone: ending it would show its rows too early.
+/// A backend that works is only cancelled. It may be in a commit, and ending that would show its rows too early.
 pub async fn wait_for_backend_exit(server: &mut ServerConn, lost: &LibrarySession) -> io::Result<bool> {
     let LibrarySession { pid, started, .. } = lost;
     let sql = format!(
-        "SELECT NOT pg_is_in_recovery() AND 0 = count(CASE WHEN wait_event = 'SyncRep' \
-         THEN true ELSE pg_terminate_backend(pid) END) \
+        "SELECT NOT pg_is_in_recovery() AND 0 = count(CASE WHEN wait_event IN ('ClientRead', 'ClientWrite') \
+         THEN pg_terminate_backend(pid) ELSE pg_cancel_backend(pid) END) \
          FROM pg_stat_activity WHERE pid = {pid} \
          AND extract(epoch FROM backend_start - '2000-01-01 00:00+00') * 1000000 = {started}"
     );

@@ -125,6 +125,9 @@ impl Relay {
             return false;
         }
         self.take_message(length, raw);
+        if let Some(held) = self.phase.server_mut().filter(|_| self.session.replies().is_idle()) {
+            self.pool.replay.share_position(&mut held.server);
+        }
         self.on_client_message(raw);
         if matches!(tag, b'S' | b'Q') && !is_dropped {
             replay::track_commit(self, self.session.commit_kind());
@@ -265,7 +268,9 @@ impl Relay {
 
     /// Processes as much of the server's output as possible.
     pub fn process_server_output(&mut self) {
-        if self.end_round() {
+        let kept = replay::hold_answer(self);
+        let keeps_all = kept > 0 && self.phase.server().is_some_and(|held| held.server.unread.len() == kept);
+        if keeps_all || self.end_round() {
             return;
         }
         let Some(held) = self.phase.server_mut() else {
@@ -276,7 +281,7 @@ impl Relay {
         let mut unread = std::mem::take(&mut held.server.unread);
         acquire_buffer(&mut self.to_client);
         self.to_client.reserve(unread.len());
-        let taken = self.process_replies(id, &unread);
+        let taken = self.process_replies(id, &unread[..unread.len() - kept]);
         if let Some(held) = self.phase.server_mut().filter(|held| held.id == id) {
             unread.advance(taken);
             held.server.unread = unread;

@@ -46,6 +46,7 @@ pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
     };
     if let Some(recorder) = &mut server.recorder {
         recorder.on_sent(said, relay.session.settings().shared_values());
+        relay.pool.replay.share_position(server);
         relay
             .pool
             .replay
@@ -54,13 +55,19 @@ pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
     server.send(said);
 }
 
-/// Whether the session must not see the server's output yet (see `pooler::replay::commit`).
-pub fn holds_answer(phase: &mut Phase) -> bool {
-    let Some(held) = phase.server_mut().filter(|held| held.passing.is_none()) else {
-        return false;
+/// How many bytes at the end of the server's output the session must not see yet (see `pooler::replay::commit`).
+pub fn hold_answer(relay: &mut Relay) -> usize {
+    let is_round = relay.phase.has_round();
+    let Some(held) = relay.phase.server_mut() else {
+        return 0;
     };
     let server = &mut *held.server;
-    (server.recorder.as_mut()).is_some_and(|one| one.holds_answer(&mut server.unread))
+    let is_over = matches!(server.unread[..], [] | [.., b'Z', 0, 0, 0, 5, _]);
+    let (Some(recorder), Some(_), false) = (&mut server.recorder, &server.library, is_over) else {
+        return 0;
+    };
+    let requests = relay.session.replies().pending_ready_count() + usize::from(is_round);
+    recorder.hold_answer(&mut server.unread, held.passing.map_or(0, |(left, _)| left), requests)
 }
 
 /// Ends the exchange, or the whole unit, if no reply is outstanding.
