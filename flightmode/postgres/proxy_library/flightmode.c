@@ -94,6 +94,7 @@ static void on_utility(PlannedStmt *plan, const char *sql, bool is_shared, Proce
 	/* These two wait before any callback. */
 	if ((kind == TRANS_STMT_COMMIT_PREPARED || kind == TRANS_STMT_ROLLBACK_PREPARED) && !IsTransactionBlock())
 		begin_commit();
+	note_utility(node, context != PROCESS_UTILITY_TOPLEVEL);
 	(is_own ? standard_ProcessUtility : next_utility) (plan, sql, is_shared, context, params, env, dest, done);
 }
 
@@ -131,6 +132,8 @@ static int on_message(char type, const char *body, size_t length)
 		return 0;
 	if (type == 'Z')
 	{
+		if (body[0] == 'I')
+			report_state();
 		if (writes_receipts && !RecoveryInProgress())
 			report_wal();
 		receipt.messages = receipt.tag[0] = has_tag = 0;
@@ -179,6 +182,7 @@ PGDLLEXPORT void _PG_init(void)
 	DefineCustomStringVariable("flightmode.question", "", NULL, &question, "", PGC_USERSET, GUC_NO_SHOW_ALL, NULL, NULL, NULL);
 	DefineCustomStringVariable("flightmode.outcome", "", NULL, &outcome, "", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL, show_outcome);
 	DefineCustomStringVariable("flightmode.baseline", "", NULL, &baseline, "", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL, show_baseline);
+	watch_state();
 	pqsignal(SIGINT, on_sigint);
 	RegisterXactCallback(on_transaction, NULL);
 	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;

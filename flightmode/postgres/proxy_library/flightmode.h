@@ -19,4 +19,7 @@ typedef struct
 #pragma GCC visibility push(hidden)
 XLogRecPtr	write_noop(void *data, int length);
 const char *find_outcome(const char *question);
+void		watch_state(void);
+void		note_utility(Node *node, bool is_nested);
+void		report_state(void);
 #pragma GCC visibility pop

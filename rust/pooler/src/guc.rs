@@ -13,6 +13,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use crate::keep_warnings::value_for_server;
+
 /// The settings that decide what a constant means.
 pub const OF_CONSTANTS: [&str; 10] = [
     "standard_conforming_strings",
@@ -159,6 +161,19 @@ impl Settings {
         if name == AUTHORIZATION {
             self.set_one(ROLE, value.map(|_| NO_ROLE));
         }
+    }
+
+    /// Takes the value that the server has between two transactions. `None`: its default.
+    pub fn adopt(&mut self, name: &[u8], value: Option<&[u8]>) {
+        self.cancel_reapply(name);
+        if self.get(name).map(|known| value_for_server(name, known)) != value {
+            self.set_one(name, value);
+            self.commit();
+        }
+    }
+
+    pub fn cancel_reapply(&mut self, name: &[u8]) {
+        self.to_reapply.retain(|listed| listed != name);
     }
 
     /// Records a SET LOCAL.

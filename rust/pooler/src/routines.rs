@@ -1,14 +1,13 @@
 //! Knows what the functions and tables of a database can do besides changing rows.
 //!
 //! A statement's SQL does not show what its functions, triggers and views do. So the proxy reads
-//! their bodies from the catalog. It needs that to pin a client whose function leaves state in the
-//! session, and to refuse a replay.
+//! their bodies from the catalog. It needs that after the loss of a server, which can report
+//! nothing any more: to refuse a replay, and to tell a client that it has lost state.
 //!
 //! Rule: err on the safe side. Objects with the same name count as one, whatever their schema, and
 //! a body uses everything that it names.
 
 use std::collections::HashMap;
-use std::rc::Rc;
 
 use crate::lexer::{tokenize, Token};
 use crate::row_access::{changes_schema, opens_cursor, stores_values, takes_locks};
@@ -27,6 +26,8 @@ const EFFECT: u16 = 1 << PINS.len();
 /// The bits of [`RowAccess`].
 const HOLDS: u16 = EFFECT << 1;
 const STORES: u16 = EFFECT << 2;
+/// It may leave state in the session, also by dynamic SQL.
+const STATE: u16 = EFFECT << 3;
 const OUTLASTS: u16 = HOLDS - 1;
 
 /// What the functions, triggers, rules and views behind a name may do with rows (see `row_access`).
@@ -42,6 +43,7 @@ pub struct RowAccess {
 pub struct Routines {
     traits: HashMap<Vec<u8>, u16>,
     has_any_effects: bool,
+    pub leaves_any_state: bool,
 }
 
 impl Routines {
@@ -55,7 +57,7 @@ impl Routines {
                 b"u" => {
                     // A view or a default can call a built-in function that locks or notifies.
                     let own = row_access_flags(&[Token::Quoted(text.to_vec())]);
-                    found.push((name.clone(), own));
+                    found.push((name.clone(), own | (u16::from(text == b"set_config") * STATE)));
                     users.entry(normalize_name(text)).or_default().push(name);
                 }
                 b"t" => found.push((name, row_access_flags(&tokenize(text, true).unwrap_or_default()))),
@@ -66,6 +68,7 @@ impl Routines {
                         users.entry(normalize_name(&used)).or_default().push(name.clone());
                     }
                     this.has_any_effects |= own & EFFECT != 0;
+                    this.leaves_any_state |= own & STATE != 0;
                     found.push((name, own));
                 }
                 _ => {
@@ -112,9 +115,9 @@ impl Routines {
         PINS.into_iter().filter(move |pin| traits & pin_flag(*pin) != 0)
     }
 
-    /// Whether a call of any of these functions needs a pin.
-    pub fn any_needs_pin(&self, functions: &[Rc<[u8]>]) -> bool {
-        functions.iter().any(|name| self.pins_for_call(name).next().is_some())
+    /// Whether a statement with this name in it may leave state in the session.
+    pub fn leaves_state(&self, name: &[u8]) -> bool {
+        (self.flags_of(EVERYTHING) | self.flags_of(name)) & STATE != 0
     }
 
     fn flags_of(&self, name: &[u8]) -> u16 {
@@ -167,7 +170,19 @@ fn body_flags(words: &[Token]) -> u16 {
         || mentions_replay_setting(words);
     let pins = find_pins_in_body(words).into_iter().map(pin_flag);
     let own = row_access_flags(words) | (u16::from(is_unknown) * EFFECT) | (u16::from(changes_schema(words)) * HOLDS);
-    pins.fold(own, |all, one| all | one)
+    let leaves_state = pins.len() > 0 || (0..words.len()).any(|at| executes_stateful_sql(&words[at..]));
+    pins.fold(own | (u16::from(leaves_state) * STATE), |all, one| all | one)
+}
+
+/// Whether these words begin an EXECUTE of anything but a literal that leaves no state.
+fn executes_stateful_sql(words: &[Token]) -> bool {
+    words[0].is_keyword("execute")
+        && match words {
+            [_, Token::Text(sql), ..] | [_, _, Token::Sign(b'('), Token::Text(sql), ..] => {
+                !tokenize(sql, true).is_ok_and(|sql| find_pins_in_body(&sql).is_empty())
+            }
+            _ => true,
+        }
 }
 
 fn row_access_flags(words: &[Token]) -> u16 {

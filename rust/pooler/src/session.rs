@@ -9,6 +9,7 @@
 //!   settings made earlier in that transaction.
 //! - A pin counts from the moment its statement is sent. It ends when the statement that removes
 //!   its cause commits, because ROLLBACK undoes DISCARD TEMP and UNLISTEN.
+//! - After each transaction, the report of the server corrects both (see `server_state`).
 //! - A pinned client that loses its server is disconnected at once. Otherwise it would assume that
 //!   it still has its lock or temporary table.
 
@@ -28,6 +29,7 @@ mod recheck_pins;
 mod refused_settings;
 mod reset_settings;
 mod server_lost;
+mod server_state;
 mod takeover;
 mod wait_timeout;
 
@@ -71,6 +73,7 @@ use message_kinds::{is_parse_or_close, step_of, tag_of};
 use name_map::NameMap;
 use pins::PinSet;
 pub use refused_settings::SetErrorCause;
+pub use server_state::ReportedState;
 pub use takeover::SavedSession;
 pub use wait_timeout::AwaitsError;
 

@@ -305,7 +305,7 @@ fn classify_rollback(rest: &[Token]) -> StatementKind {
 const LONGEST_VALUE: usize = 64 << 10;
 
 /// Classifies a change of one setting. A few settings belong to the transaction, or pin.
-fn classify_setting(name: Vec<u8>, value: Option<Vec<u8>>) -> StatementKind {
+pub(crate) fn classify_setting(name: Vec<u8>, value: Option<Vec<u8>>) -> StatementKind {
     match name.as_slice() {
         b"transaction_isolation" | b"transaction_read_only" | b"transaction_deferrable" => {
             StatementKind::SetTransaction
@@ -414,8 +414,7 @@ fn creates_temp_object(words: &[Token]) -> bool {
             .any(|two| two[0].is_name("pg_temp") && two[1] == Token::Sign(b'.'))
 }
 
-/// The pin that a DO block needs, judging by the words of its body. Dynamic SQL counts as
-/// unreadable.
+/// The pin that a DO block needs, judging by the words of its body. Dynamic SQL may leave any state.
 fn pin_for_do_block(rest: &[Token]) -> Option<Pin> {
     let is_language = |at: usize| at > 0 && rest[at - 1].is_keyword("language");
     let body = rest.iter().enumerate().find_map(|(at, token)| match token {
@@ -445,7 +444,7 @@ fn pin_for_do_block(rest: &[Token]) -> Option<Pin> {
         } else if begins && word.is_keyword("load") {
             Some(Pin::Library)
         } else {
-            word.is_keyword("execute").then_some(Pin::Unreadable)
+            word.is_keyword("execute").then_some(Pin::Function)
         }
     })
 }

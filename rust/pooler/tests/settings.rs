@@ -179,7 +179,7 @@ fn pitfall_06_what_lives_in_the_session_pins_it() {
         ("DO LANGUAGE plpgsql 'BEGIN LISTEN a; END'", Pin::Listen),
         ("DO $$ BEGIN PERFORM pg_advisory_lock(1); END $$", Pin::AdvisoryLock),
         ("DO $$ BEGIN SET x TO 1; END $$", Pin::Setting),
-        ("DO $$ BEGIN EXECUTE a; END $$", Pin::Unreadable),
+        ("DO $$ BEGIN EXECUTE a; END $$", Pin::Function),
         (r"DO E'\x41'", Pin::Unreadable),
         ("DO LANGUAGE 'plpgsql' $$ BEGIN SET x TO 1; END $$", Pin::Setting),
         ("DO $$ BEGIN UPDATE pg_settings SET setting = 1; END $$", Pin::Setting),

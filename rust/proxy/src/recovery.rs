@@ -19,6 +19,7 @@ use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::replay::receipt::{CommitVerdict, LibrarySession};
 use flightmode_pooler::replay::script::{PreparedSqlMap, ReplayScript, UsedObjects};
 use flightmode_pooler::replay::{forbids_replay, keeps_snapshot, ISOLATION, SETTING};
+use flightmode_pooler::statement::Pin;
 
 use crate::client_event::{GrantedServer, TaskFailure};
 use crate::prepared::build_set_queries;
@@ -91,7 +92,7 @@ impl ServerTask {
                 if granted.server.prepared.names().next().is_some() {
                     self.pool.machine.borrow_mut().close_at_checkin(granted.id);
                 }
-                return self.return_server(Ok(granted), false);
+                return self.return_server(Ok(granted));
             }
             let has_run = known.runs > runs;
             if done.is_ok() && !has_run {
@@ -112,7 +113,7 @@ impl ServerTask {
             TaskFailure::Unknown | TaskFailure::Unanswered | TaskFailure::Pinned(_) => ReplayOutcome::Unknown,
         };
         self.pool.replay.record(fate, Some(reason), 1);
-        self.return_server(Err(known.failed), false);
+        self.return_server(Err(known.failed));
     }
 
     /// Closes the server of a failed attempt. A statement that runs there is cancelled, because it
@@ -188,7 +189,7 @@ impl ServerTask {
         if !commit_outcome::wait_for_backend_exit(server, &unit.library).await? {
             return Ok(Err(NoReplayReason::NoRecord));
         }
-        let reading = (self.pool).read_routines(&self.shard, server, unit.lost_s, &unit.called);
+        let reading = (self.pool).read_routines(&self.shard, server, unit.lost_s);
         let routines = reading.await?;
         let pins = |name: &Rc<[u8]>| routines.as_ref()?.pins_for_call(name).next();
         if let Some(pin) = unit.called.iter().find_map(pins) {
@@ -201,11 +202,17 @@ impl ServerTask {
         if let Some(answer) = build_end_answer(&unit.owed, "ROLLBACK").filter(|_| rolls_back) {
             return inject_answer(server, &unit.recorder.settings, &answer, ReplayOutcome::RolledBack).await;
         }
+        let uses = script.map_or(UsedObjects::Anything, |script| script.used_objects());
         let in_doubt = unit.recorder.commit;
         if let Some(commit) = in_doubt {
             match commit_outcome::ask_for_receipt(server, &unit.library, commit.since).await? {
                 None => return Ok(Err(NoReplayReason::NoRecord)),
                 Some(CommitVerdict::Absent) => (),
+                // The report of the session's new state was lost with the answer.
+                Some(_) if routines.as_ref().is_none_or(|routines| uses.leaves_state(routines)) => {
+                    known.failed = TaskFailure::Pinned(Pin::Function);
+                    return Ok(Err(NoReplayReason::SessionState));
+                }
                 Some(CommitVerdict::Committed(receipt)) => {
                     known.failed = TaskFailure::Unanswered;
                     let answer = match commit.kind {
@@ -220,7 +227,6 @@ impl ServerTask {
             }
         }
         // A foreign server commits before this one does. So "absent" is not the whole outcome.
-        let uses = script.map_or(UsedObjects::Anything, |script| script.used_objects());
         if routines.is_none_or(|routines| uses.has_effects(&routines)) {
             return Ok(Err(NoReplayReason::Effects));
         } else if in_doubt.is_some() {

@@ -21,6 +21,7 @@ mod retry_read;
 mod sequences;
 mod server_lost;
 mod server_terminated;
+mod session_state;
 mod startup;
 mod takeover;
 
@@ -439,6 +440,12 @@ impl Relay {
         }
         self.at.attach_server(id, &server);
         self.session.on_reapplied();
+        server.state.changed.clear();
+        let resets = self.needs_reset(id, &server);
+        if resets {
+            server.settings = Rc::default();
+            server.prepared.clear();
+        }
         let mut changes = self.session.changes_for_server(&server.settings);
         let mut right = AccessMode::Writes;
         if self.source.is_rerun_read_only() {
@@ -451,18 +458,17 @@ impl Relay {
             ..GrantTerms::USUAL
         };
         let mut held = HeldServer::new(id, server, terms);
-        held.undoes = changes.iter().any(|(_, value)| value.is_none());
-        if !changes.is_empty() {
-            held.server.settings = Rc::clone(self.session.settings().shared_values());
-        }
+        held.undoes = resets || changes.iter().any(|(_, value)| value.is_none());
+        // This includes a refused value. Else `adopt_state` would take its absence for a RESET.
+        held.server.settings = Rc::clone(self.session.settings().shared_values());
         self.phase = Phase::Serving(held);
-        self.begin_server_setup(&changes, asks_value);
+        self.begin_server_setup(&changes, resets, asks_value);
     }
 
     /// Returns the server to the pool, unless something binds it to this client.
     fn release_server(&mut self) {
         let is_open = |held: &HeldServer| matches!(held.work, ServerWork::Open);
-        if !self.phase.server().is_some_and(is_open) || replay::try_start_lookup(self) || self.try_recheck_pins() {
+        if !self.phase.server().is_some_and(is_open) || self.try_recheck_pins() {
             return;
         }
         if !self.may_release_server() || self.source.has_whole_message() || self.try_send_unlisten() {

@@ -77,8 +77,6 @@ impl Serialize for OutcomeCounts {
 pub struct ReplayState {
     pub mode: Cell<ReplayMode>,
     pub fates: RefCell<OutcomeCounts>,
-    /// A sample needs a newer reading of the catalog.
-    pub wants_routines: Cell<bool>,
     position: RefCell<SharedPosition>,
     loads_library: Cell<bool>,
     units: Cell<u64>,

@@ -18,6 +18,7 @@ use flightmode_pooler::guc::SettingValues;
 use flightmode_pooler::pool::ClientId;
 use flightmode_pooler::prepared::ServerStatements;
 use flightmode_pooler::replay::receipt::LibrarySession;
+use flightmode_pooler::session::ReportedState;
 use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer};
 use flightmode_wire::scram::{ChannelBinding, Credential, ScramClient as Scram};
 use flightmode_wire::server::{Authentication, FromServer};
@@ -81,10 +82,9 @@ pub struct ServerConn {
     pub is_muted_by_default: bool,
     /// Set if it has loaded the proxy's library.
     pub library: Option<LibrarySession>,
+    pub state: ReportedState,
     /// Set unless replay is off.
     pub recorder: Option<Box<Recorder>>,
-    /// The notifications that came during own queries.
-    notified: Vec<u8>,
 }
 
 /// Connects and logs in. `usual` is the timeout for connecting, and also for the login unless the
@@ -364,8 +364,8 @@ async fn log_in(
         baseline: None,
         is_muted_by_default: false,
         recorder: None,
-        notified: Vec::new(),
         library: None,
+        state: ReportedState::default(),
     };
     for (name, value) in reported {
         server.on_parameter_status(&name, &value);

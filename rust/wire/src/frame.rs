@@ -167,7 +167,7 @@ fn server_body_range(tag: u8, longest: usize) -> Option<(usize, usize)> {
         b'1' | b'2' | b'3' | b'n' | b'I' | b's' | b'c' => (0, 0),
         b'Z' => (1, 1),
         b'C' => (1, SMALL_FROM_SERVER),
-        b'S' => (2, SMALL_FROM_SERVER),
+        b'S' => (2, WHOLE_FROM_SERVER),
         b't' => (2, 2 + 4 * 65_535),
         b'G' | b'H' | b'W' => (3, 3 + 2 * 65_535),
         b'T' => (2, longest.min(WHOLE_FROM_SERVER)),

@@ -211,24 +211,6 @@ class Sham:
                 connection.shutdown(socket.SHUT_RDWR)
 
 
-def after_catalog(script: Script) -> Script:
-    """Return a script whose first session answers `read_catalog` before it runs `script`."""
-
-    def longer(wire: Wire, server: Sham) -> None:
-        asked = b"pg_proc" if server.sessions > 1 else b""
-        while b"pg_proc" not in asked:
-            _, asked = wire.next()
-            wire.send(frame(b"C", b"SELECT 0\0"), READY_IDLE)
-        script(wire, server)
-
-    return longer
-
-
-def read_catalog(client: Wire) -> None:
-    """Make a pool read the catalog, which it does for its first commit."""
-    assert client.ask(query("INSERT INTO t DEFAULT VALUES")) == ["SELECT 0", "I"]
-
-
 @contextmanager
 def sham(script: Script) -> Iterator[Sham]:
     made = Sham(script)

@@ -22,7 +22,6 @@ from tests.integration.proxy.frames import (
     Script,
     Sham,
     Wire,
-    after_catalog,
     bind,
     client,
     execute,
@@ -31,7 +30,6 @@ from tests.integration.proxy.frames import (
     frame,
     parse,
     query,
-    read_catalog,
     sham,
     startup,
     words,
@@ -383,8 +381,7 @@ def test_pitfall_47_a_server_whose_message_has_no_end_is_given_up(tag: str):
 def test_pitfall_47_a_long_notice_goes_on_in_parts():
     notice = frame(b"N", b"SNOTICE\0C00000\0M" + b"x" * 8_000_000 + b"\0\0")
     answer = notice + frame(b"C", b"DO\0") + READY_IDLE
-    with before(after_catalog(_after_a_query(answer))) as (made, _), client(made.port) as wire:
-        read_catalog(wire)
+    with before(_after_a_query(answer)) as (made, _), client(made.port) as wire:
         before_kb = most_resident_kb(made)
         assert wire.ask(query("DO 'loud'")) == ["DO", "I"]
         assert most_resident_kb(made) - before_kb < 3000
@@ -499,8 +496,7 @@ def test_pitfall_42_a_server_that_says_goodbye_while_idle_is_not_handed_out():
                     wire.send(farewell)
                     return
 
-    with before(after_catalog(brief)) as (made, server), client(made.port) as wire:
-        read_catalog(wire)
+    with before(brief) as (made, server), client(made.port) as wire:
         assert wire.ask(query("INSERT INTO t VALUES (1)")) == ["INSERT 0 1", "I"]
         until_blocking(lambda: server.sessions > 1, "another session is made")
         assert wire.ask(query("INSERT INTO t VALUES (1)")) == ["INSERT 0 1", "I"]

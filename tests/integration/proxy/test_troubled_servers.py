@@ -6,11 +6,9 @@ from tests.integration.proxy.frames import (
     READY_IDLE,
     Sham,
     Wire,
-    after_catalog,
     client,
     frame,
     query,
-    read_catalog,
     startup,
 )
 from tests.integration.proxy.stage import PATIENT
@@ -44,8 +42,7 @@ def test_a_server_that_is_stopped_at_once_raises_no_doubt_about_a_commit(answere
             if tag == "Q":
                 wire.send(DONE)
 
-    with before(after_catalog(brief)) as (made, _), client(made.port) as wire:
-        read_catalog(wire)
+    with before(brief) as (made, _), client(made.port) as wire:
         for tags in ("CZ" if answered else "EZ", "CZ"):
             wire.send(query("COMMIT"))
             assert "".join(tag for tag, _ in wire.until_ready()) == tags

@@ -30,11 +30,6 @@ pub struct ServerInfo {
 }
 
 impl Pool {
-    /// Whether the server will be closed at its checkin.
-    pub fn is_closing(&self, server: ServerId) -> bool {
-        self.servers.get(&server).is_some_and(|found| found.closing)
-    }
-
     /// Moves a waiting client to the head of the queue, because its transaction has begun already.
     pub fn move_to_queue_front(&mut self, client: ClientId) {
         let at = self.queue.iter().rposition(|one| one.client == client);

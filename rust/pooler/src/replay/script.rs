@@ -250,6 +250,14 @@ pub enum UsedObjects {
 impl UsedObjects {
     pub const NOTHING: Self = Self::Names(BTreeSet::new());
 
+    /// Whether they may leave state in the session.
+    pub fn leaves_state(&self, routines: &Routines) -> bool {
+        match self {
+            Self::Anything => routines.leaves_any_state,
+            Self::Names(names) => names.iter().any(|name| routines.leaves_state(name)),
+        }
+    }
+
     /// Whether they may have an effect that no rollback undoes.
     pub fn has_effects(&self, routines: &Routines) -> bool {
         match self {

@@ -130,7 +130,7 @@ impl Session {
                     StatementKind::Other
                 } else {
                     // It could be any function, such as `set_config`.
-                    StatementKind::Pins(Pin::Unreadable)
+                    StatementKind::Pins(Pin::Function)
                 };
                 self.track_running(RequestKind::FunctionCall, wrap_statement(said))
             }
@@ -192,7 +192,7 @@ impl Session {
                 // Pipelined SQL after it may already be classified, and the server may read it
                 // differently.
                 said if said.parts().iter().any(|part| self.reading.is_changed_by(part)) => {
-                    self.pins.insert(Pin::Setting);
+                    self.pins.insert(Pin::Unreadable);
                 }
                 StatementKind::Touches(touch @ Invalidation::Database(_)) => {
                     self.touched.get_or_insert_default().add(touch);

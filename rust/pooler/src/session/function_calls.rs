@@ -1,4 +1,4 @@
-//! Pins a client that has called a function which leaves state in the session (see `routines`).
+//! Lists the functions that a client has called since its server last told the state of the session.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -9,7 +9,7 @@ use crate::routines::Routines;
 /// A client that calls more different functions without a pause is pinned.
 const MOST: usize = 1024;
 
-/// The functions that a client has called on its server, and that were not looked up yet.
+/// The functions that a client has called on its server, and that may have left state.
 #[derive(Debug, Default)]
 pub struct CalledFunctions(BTreeSet<Rc<[u8]>>);
 
@@ -35,13 +35,11 @@ impl Session {
         self.called.iter().flat_map(|called| &called.0)
     }
 
-    /// Pins the client for the functions that it has called. The server is asked later whether a
-    /// lock or a temporary table is really left.
+    /// Pins the client for the functions that it has called on a server that is lost.
     pub fn pin_for_calls(&mut self, routines: &Routines) {
         let called = self.called.take().unwrap_or_default();
         for pin in called.0.iter().flat_map(|name| routines.pins_for_call(name)) {
             self.pins.insert(pin);
-            self.schedule_pin_check(pin);
         }
     }
 

@@ -39,6 +39,10 @@ impl PinSet {
         self.0 &= !pin_bit(pin);
     }
 
+    pub fn set(&mut self, pin: Pin, is_in: bool) {
+        self.0 = self.0 & !pin_bit(pin) | (u16::from(is_in) * pin_bit(pin));
+    }
+
     pub fn extend(&mut self, others: Self) {
         self.0 |= others.0;
     }

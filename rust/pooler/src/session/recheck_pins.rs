@@ -1,73 +1,79 @@
-//! Asks the server whether a client's pins are still needed.
+//! Asks a server without the library which pins a client needs.
 //!
-//! A client closes a cursor, releases a lock, or loses a temporary table with its transaction. The
-//! SQL does not tell whether that was the last object of its kind, but the server knows.
-//!
-//! The proxy asks only between transactions, only for a pinned client, and only after a statement
-//! that may have changed the answer. Other clients pay nothing.
+//! The SQL does not tell whether it has closed the last cursor, or what its functions have done.
+//! The proxy asks between transactions, and only after such a statement.
 
 use super::{PinSet, ReleaseMode, Session};
 use crate::statement::Pin;
 
-/// For each pin, a query that has rows while the pin is needed. Operators are schema-qualified,
-/// because a client may define its own.
-const SIGNS: [(Pin, &str); 4] = [
+/// For each pin, a query that has rows while the pin is needed. 2615 is `pg_namespace`. No query
+/// lists the custom settings, so the bodies of the called functions stand for them.
+const SIGNS: [(Pin, &str); 5] = [
     (
         Pin::Temporary,
-        // The objects that are dropped with the session (`RemoveTempRelations`). 2615 is
-        // `pg_namespace`.
-        "pg_catalog.pg_depend WHERE refclassid OPERATOR(pg_catalog.=) 2615::pg_catalog.oid \
-         AND refobjid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()",
+        "pg_depend WHERE refclassid = 2615 AND refobjid = pg_my_temp_schema()",
     ),
     (
         Pin::AdvisoryLock,
-        "pg_catalog.pg_locks WHERE locktype OPERATOR(pg_catalog.=) 'advisory'::pg_catalog.text \
-         AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()",
+        "pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()",
     ),
-    (Pin::HeldCursor, "pg_catalog.pg_cursors WHERE is_holdable"),
-    (Pin::SqlPrepare, "pg_catalog.pg_prepared_statements WHERE from_sql"),
+    (Pin::HeldCursor, "pg_cursors WHERE is_holdable"),
+    (Pin::SqlPrepare, "pg_prepared_statements WHERE from_sql"),
+    (
+        Pin::Function,
+        r"(WITH RECURSIVE bodies AS NOT MATERIALIZED (
+            SELECT proname, lower(concat(prosrc, pg_get_function_sqlbody(oid))) AS body FROM pg_proc WHERE oid >= 16384
+        ), called AS (SELECT body FROM bodies WHERE proname ~ '^(NAMES)$'
+            UNION SELECT b.body FROM bodies b JOIN called c ON strpos(c.body, lower(proname)) > 0
+        ) TABLE called) AS c WHERE body ~ $$\m(execute|setseed|set_limit|dblink_connect|listen|load)\M$$
+            OR body ~ $$set_config(?![^;]*true\s*\))|(^|;|begin|then|else|loop)\s*(re)?set\s(?!\s*local)$$",
+    ),
 ];
-
-fn can_recheck(pin: Pin) -> bool {
-    SIGNS.iter().any(|(known, _)| *known == pin)
-}
 
 impl Session {
     /// Notes that this pin may no longer be needed, or may never have been.
     pub(super) fn schedule_pin_check(&mut self, pin: Pin) {
-        if can_recheck(pin) && self.pins.contains(pin) {
+        if SIGNS[..4].iter().any(|(known, _)| *known == pin) && self.pins.contains(pin) {
             self.doubted.insert(pin);
         }
     }
 
-    /// Whether any pin is waiting for a check.
-    pub fn needs_pin_check(&self) -> bool {
-        !self.doubted.is_empty()
-    }
-
-    /// The simple query that checks the pins now. `None` if another pin would remain anyway.
+    /// The simple query that checks the pins now. `None` if its answer would change nothing.
     pub fn pin_check_query(&mut self) -> Option<Vec<u8>> {
-        if self.doubted.is_empty() || self.mode == ReleaseMode::Session || !self.replies.can_release_server() {
+        if !self.replies.can_release_server() {
             return None;
         }
-        let doubted = self.doubted.intersection(self.pins);
-        if doubted.is_empty() || doubted != self.pins {
+        // A dot matches any character. So the names need no quoting, in any encoding.
+        let letter = |byte: &u8| {
+            if byte.is_ascii_alphanumeric() || *byte == b'_' {
+                char::from(*byte).into()
+            } else {
+                String::from(".?")
+            }
+        };
+        let names: Vec<String> = self
+            .called_functions()
+            .map(|name| name.iter().take(63).map(letter).collect())
+            .collect();
+        let mut asked = self.doubted.intersection(self.pins);
+        if self.called.take().is_some() && !self.pins.contains(Pin::Function) {
+            for (pin, _) in SIGNS {
+                asked.insert(pin);
+            }
+        } else if asked.is_empty() || asked != self.pins || self.mode == ReleaseMode::Session {
             return None;
         }
-        self.doubted = PinSet::default();
-        self.asked = doubted;
+        self.pins.extend(asked);
+        (self.doubted, self.asked) = (PinSet::default(), asked);
         // The row count has one bit for each pin that is still needed.
-        let parts = SIGNS.iter().enumerate().filter(|(_, (pin, _))| doubted.contains(*pin));
+        let parts = SIGNS.iter().enumerate().filter(|(_, (pin, _))| asked.contains(*pin));
         let parts: Vec<_> = parts
             .map(|(at, (_, sign))| {
-                let rows = 1 << at;
-                format!(
-                    "SELECT FROM pg_catalog.generate_series(1, {rows}) \
-                     WHERE EXISTS (SELECT FROM {sign})"
-                )
+                format!("SELECT FROM generate_series(1, 1 << {at}) WHERE EXISTS (SELECT FROM {sign})")
             })
             .collect();
-        Some(parts.join(" UNION ALL ").into_bytes())
+        let sql = parts.join(" UNION ALL ").replace("NAMES", &names.join("|"));
+        Some(format!("SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit = off; {sql}").into_bytes())
     }
 
     /// Whether such a query is in flight.

@@ -81,7 +81,7 @@ impl Session {
 
     /// Handles the command tag of one of the proxy's own statements.
     pub(super) fn on_restore_done(&mut self, tag: &[u8]) {
-        let Some(restoring) = &mut self.restoring else {
+        let Some(restoring) = self.restoring.as_mut().filter(|_| tag != b"DISCARD ALL") else {
             return;
         };
         // A value may be set after a RESET of its own.

@@ -27,14 +27,10 @@ pub struct ServerTask {
 }
 
 impl ServerTask {
-    /// Sends the client its server. If it has left, a server that `is_clean` returns to the pool.
-    pub fn return_server(&self, result: Result<GrantedServer, TaskFailure>, is_clean: bool) {
+    /// Sends the client its server. If it has left, the server is closed.
+    pub fn return_server(&self, result: Result<GrantedServer, TaskFailure>) {
         if let Err(ClientEvent::Returned(Ok(granted))) = self.events.send(ClientEvent::Returned(result)) {
-            if is_clean {
-                self.pool.checkin(&self.shard, granted.id, granted.server);
-            } else {
-                self.pool.remove_lost(&self.shard, granted.id);
-            }
+            self.pool.remove_lost(&self.shard, granted.id);
         }
     }
 

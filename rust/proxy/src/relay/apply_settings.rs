@@ -37,34 +37,23 @@ impl Relay {
         self.phase.is_in_setup()
     }
 
-    /// Asks the server whether the client's pins are still needed. Returns whether it has asked.
-    pub(super) fn try_recheck_pins(&mut self) -> bool {
-        let is_quiet = self.phase.server().is_some_and(HeldServer::is_drained);
-        if !self.session.needs_pin_check() || !is_quiet || !self.source.is_empty() {
-            return false;
-        }
-        let Some(sql) = self.session.pin_check_query() else {
-            return false;
-        };
-        self.run_setup_queries();
-        self.send_own_message(&FromClient::Query(&sql));
-        true
-    }
-
     /// Begins to prepare a newly granted server. `changes` are the settings in which it differs
-    /// from the client.
-    pub(super) fn begin_server_setup(&mut self, changes: &[SettingChange], asks_value: Option<bool>) {
+    /// from the client, after a DISCARD ALL if it `resets`.
+    pub(super) fn begin_server_setup(&mut self, changes: &[SettingChange], resets: bool, asks_value: Option<bool>) {
         if let (true, Some(held)) = (self.session.lacks_settings(), self.phase.server()) {
             self.pool.machine.borrow_mut().close_at_checkin(held.id);
         }
-        let forgets = self.needs_discard_sequences(asks_value);
+        let forgets = !resets && self.needs_discard_sequences(asks_value);
         let question = self.due_baseline_query();
-        let is_as_it_is = changes.is_empty() && !forgets && question.is_none();
+        let is_as_it_is = changes.is_empty() && !resets && !forgets && question.is_none();
         if is_as_it_is && !self.is_in_recovery() {
             self.send_parameter_changes();
             return self.end_hold();
         }
         self.run_setup_queries();
+        if resets {
+            self.send_own_message(&FromClient::Query(b"DISCARD ALL"));
+        }
         // Ask before applying the client's settings, which may include a short `statement_timeout`.
         if let Some(sql) = question {
             self.send_own_message(&FromClient::Query(sql));
@@ -138,6 +127,9 @@ impl Relay {
 
     /// Continues after the server has answered the proxy's own queries.
     pub fn on_setup_done(&mut self) {
+        if let Some(held) = self.phase.server_mut() {
+            held.server.state.changed.clear();
+        }
         if self.is_in_recovery() {
             // It is still being promoted, and a read now could miss committed data.
             self.set_server_work(ServerWork::Settling(start_timer(RECOVERY_PAUSE)));

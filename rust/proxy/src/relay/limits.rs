@@ -57,6 +57,9 @@ impl Relay {
     pub fn on_client_ready(&mut self, status: TxStatus) {
         self.restart_hangup_check();
         self.statements.on_ready();
+        if status == TxStatus::Idle {
+            self.adopt_state();
+        }
         let behind = self.session.replies().is_running();
         let now_s = self.shard.now_s();
         self.at.activity.on_ready(status, behind, now_s, &self.pool.counts);

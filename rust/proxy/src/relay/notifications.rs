@@ -185,7 +185,10 @@ impl Relay {
             return !is_shared;
         }
         if let Some(held) = self.phase.server() {
-            if held.listens == ServerListens::No {
+            if held.listens == ServerListens::No && held.server.library.is_some() {
+                // This client's function has just begun to listen. The report follows.
+                return !is_shared;
+            } else if held.listens == ServerListens::No {
                 // SQL that the proxy could not see has made this server listen, perhaps for another
                 // client.
                 self.pool.machine.borrow_mut().close_at_checkin(held.id);

@@ -17,7 +17,7 @@ use flightmode_pooler::session::FastRequest;
 
 use super::{Phase, Relay};
 use crate::recorder::Recorder;
-pub use catalog_lookup::{check_reread, on_client_input, try_start_lookup, PendingReread};
+pub use catalog_lookup::{check_reread, on_client_input, PendingReread};
 pub use start_recovery::{on_server_died, on_socket_error, on_task_done, spawn_recovery, take_interrupted_unit};
 
 /// The recorder of the client's server. The proxy's own queries before a unit are not recorded.

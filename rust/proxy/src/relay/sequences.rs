@@ -10,17 +10,15 @@
 use flightmode_pooler::sequences::mentions_lastval_or_currval;
 use flightmode_wire::client::FromClient;
 
-use super::{HeldServer, Relay};
+use super::Relay;
 
 impl Relay {
     /// Whether the newly granted server needs `DISCARD SEQUENCES`. `may_read_sequence` says whether
     /// the client's statement calls these functions, if that is already known.
     pub(super) fn needs_discard_sequences(&self, asks_value: Option<bool>) -> bool {
-        let is_anothers = |held: &HeldServer| {
-            let last = held.server.last_client;
-            last.is_some() && (last, Some(held.id)) != (Some(self.id), self.last_server)
-        };
-        self.phase.server().is_some_and(is_anothers)
+        self.phase
+            .server()
+            .is_some_and(|held| self.is_anothers(held.id, &held.server))
             && asks_value.unwrap_or_else(|| self.source.whole_messages().any(|raw| self.may_read_sequence(raw)))
     }
 

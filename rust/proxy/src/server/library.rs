@@ -46,6 +46,7 @@ impl ServerConn {
         match (name, &mut self.library) {
             (SESSION, None) => self.library = LibrarySession::parse(value),
             (WAL, Some(library)) => library.wal = WalReport::parse(value).unwrap_or_default(),
+            (b"flightmode.state", _) => self.state.on_report(value),
             _ => (),
         }
         name.starts_with(PREFIX)

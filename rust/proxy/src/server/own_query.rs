@@ -63,8 +63,7 @@ impl ServerConn {
                 {
                     return Err(io::ErrorKind::ConnectionAborted.into());
                 }
-                FromServer::Notice(_) => (),
-                FromServer::Notification { .. } => self.notified.extend_from_slice(&raw),
+                FromServer::Notice(_) | FromServer::Notification { .. } => (),
                 _ => return Ok(raw),
             }
         }
@@ -85,13 +84,6 @@ impl ServerConn {
             }
         })
         .await
-    }
-
-    /// Puts the notifications that came during own queries back, for the client that listens.
-    pub fn restore_notifications(&mut self) {
-        let behind = self.unread.split();
-        (self.unread).extend_from_slice(&std::mem::take(&mut self.notified));
-        self.unread.extend_from_slice(&behind);
     }
 
     /// Runs a simple query.

@@ -77,7 +77,7 @@ impl ServerPool {
                     server,
                     stale_s,
                 } => self.grant_server(shard, client, server, stale_s),
-                PoolAction::Connect { server, node } if !self.has_room(shard, server, node) => {
+                PoolAction::Connect { server, node } if !self.has_room(shard, Some(server), node) => {
                     let acts = self.machine.borrow_mut().cancel_login(server, shard.now_s());
                     self.apply_actions(shard, acts);
                 }

@@ -80,6 +80,7 @@ def test_a_lone_query_gets_the_answer_of_a_direct_connection(rig: Rig, level: st
 
 @pytest.mark.slow
 def test_a_dropped_table_makes_nobody_read_the_catalog(rig: Rig) -> None:
+    rig.until_catalog_is_read()
     with rig.wire() as wire:
         say(wire, "SELECT gate()", "SELECT gate()", "SELECT 1")
         reading = rig.link.lose(Loss(b"pg_rewrite", "unsent"))

@@ -1,8 +1,9 @@
-"""A function that leaves state in the session pins its client, so nobody else inherits it."""
+"""A function's state belongs to its client, who learns when that state is lost."""
 
 import pytest
 
-from tests.integration.proxy.frames import query
+from tests.integration.proxy.frames import fields, query
+from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import ORDER, Rig, say
 from tests.wait import until_blocking
 
@@ -62,13 +63,15 @@ def test_a_setting_that_a_function_makes_belongs_to_its_client(rig: Rig) -> None
     ],
     ids=["nested", "set", "standard_body", "block", "lone_write", "do", "call"],
 )
-def test_each_way_to_call_it_pins(rig: Rig, setup: str, statements: list[str]) -> None:
+@pytest.mark.parametrize("library", [True, False])
+def test_each_way_to_call_it_is_seen(rig: Rig, setup: str, statements: list[str], library: bool) -> None:
+    rig.start(server_library=library)
     rig.create(CHOOSE, setup)
     assert_stays_private(rig, *statements)
 
 
 @slow
-def test_a_function_that_is_replaced_through_the_proxy_pins(rig: Rig) -> None:
+def test_a_function_that_is_replaced_through_the_proxy_is_seen(rig: Rig) -> None:
     rig.create(HARMLESS)
     with rig.wire() as wire:
         say(wire, "SELECT choose('nobody')", CHOOSE)
@@ -76,7 +79,7 @@ def test_a_function_that_is_replaced_through_the_proxy_pins(rig: Rig) -> None:
 
 
 @slow
-def test_a_function_that_is_created_behind_the_proxy_pins(rig: Rig) -> None:
+def test_a_function_that_is_created_behind_the_proxy_is_seen(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "SELECT gate()")
     rig.create(CHOOSE)
@@ -95,9 +98,10 @@ def test_a_catalog_that_cannot_be_read_leaks_no_setting(rig: Rig) -> None:
 
 @slow
 @pytest.mark.parametrize("body", ["PERFORM set_config('app.tenant', 'a', true)", "PERFORM pg_advisory_xact_lock(1)"])
-def test_state_that_ends_with_the_transaction_pins_nobody(rig: Rig, body: str) -> None:
+@pytest.mark.parametrize("library", [True, False])
+def test_state_that_ends_with_the_transaction_pins_nobody(rig: Rig, body: str, library: bool) -> None:
     rig.create(plpgsql(body))
-    rig.start(pool_size=1)
+    rig.start(pool_size=1, server_library=library)
     with rig.wire() as one, rig.wire() as other:
         say(one, "SELECT enter()")
         assert say(other, TENANT)[1] == ""
@@ -119,3 +123,30 @@ def test_a_client_does_not_go_on_without_the_lock_of_its_function(rig: Rig) -> N
         rig.link.cut()
         assert wire.next()[0] == "E"
         assert wire.is_closed()
+
+
+@slow
+def test_the_setting_of_a_function_outlives_its_server(rig: Rig) -> None:
+    rig.create(CHOOSE)
+    with rig.wire() as wire:
+        say(wire, "SELECT choose('acme')")
+        rig.link.cut()
+        assert say(wire, TENANT)[1] == "acme"
+
+
+@slow
+@pytest.mark.parametrize("sql", ["SET app.tenant = %s", "SELECT %s"])
+def test_a_client_does_not_go_on_without_what_a_trigger_of_its_commit_has_set(rig: Rig, sql: str) -> None:
+    body = f"BEGIN EXECUTE format('{sql}', 2); RETURN NEW; END"
+    rig.create(
+        f"CREATE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql AS $${body}$$",
+        "CREATE TRIGGER t AFTER INSERT ON orders EXECUTE FUNCTION fire()",
+    )
+    rig.link.lose(Loss(b"'tea'", "answered"))
+    with rig.wire() as wire:
+        wire.send(query(ORDER))
+        tag, answer = wire.next()
+        if sql.startswith("SET"):
+            assert (fields(answer)["V"], fields(answer)["C"]) == ("FATAL", "08007")
+        else:
+            assert tag == "C"

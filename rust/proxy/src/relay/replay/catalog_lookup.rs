@@ -1,15 +1,11 @@
-//! Lends a client's server to a task that reads the catalog: after the client has called a
-//! function, and before its read runs again.
-
-use std::rc::Rc;
+//! Lends a client's server to a task that reads the catalog, before its lost read runs again.
 
 use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::replay::script::UsedObjects;
-use flightmode_pooler::statement::Pin;
 
 use super::server_task::build_task;
 use crate::client_event::{GrantedServer, TaskFailure};
-use crate::relay::{HeldServer, Phase, Relay, ServerListens};
+use crate::relay::{Phase, Relay, ServerListens};
 use crate::replay_state::ReplayOutcome;
 
 /// The least time that a reading gets, even if `hold_for` is shorter.
@@ -24,40 +20,6 @@ pub struct PendingReread {
     pub is_looked_up: bool,
 }
 
-/// Between two units, pins the client for the functions that it has called. Returns whether a task
-/// has got its server, to read the catalog first.
-pub fn try_start_lookup(relay: &mut Relay) -> bool {
-    let (session, pool) = (&relay.session, &relay.pool);
-    let now_s = relay.shard.now_s();
-    if !session.has_unchecked_calls() && !pool.replay.wants_routines.get() {
-        return false;
-    }
-    let is_between = |held: &&HeldServer| held.is_drained() && session.replies().can_release_server();
-    let Some(held) = (relay.phase.server().filter(is_between)).filter(|_| !relay.source.is_mid_message()) else {
-        return false;
-    };
-    let is_known = !session.has_unchecked_calls()
-        || (pool.has_fresh_routines(&held.server, now_s)
-            && session
-                .called_functions()
-                .all(|name| pool.routines.covers_function(name)));
-    if !pool.replay.wants_routines.take() && is_known {
-        relay.session.pin_for_calls(&pool.routines.get());
-        return false;
-    }
-    spawn_lookup(relay, now_s);
-    true
-}
-
-/// Pins the client for its calls after a reading, also after one that has failed.
-pub(super) fn pin_after_lookup(relay: &mut Relay) {
-    let known = &relay.pool.routines;
-    if !relay.session.called_functions().all(|name| known.covers_function(name)) {
-        relay.session.add_pin(Pin::Function);
-    }
-    relay.session.pin_for_calls(&known.get());
-}
-
 /// Whether a task reads the catalog on the client's server.
 pub fn is_looking_up(relay: &Relay) -> bool {
     matches!(relay.phase, Phase::WithTask(_)) && relay.session.replies().can_release_server()
@@ -70,19 +32,16 @@ pub fn on_client_input(relay: &Relay) {
     }
 }
 
-/// Carries out what has come during a reading: RECONNECT, or a cancel request for the statement
+/// Carries out what has come during a reading: a cancel request for the statement
 /// that waits. A pinned client keeps its server, so its statement runs.
 pub(super) fn apply_deferred_events(relay: &mut Relay) {
     let Some(held) = relay.phase.server() else {
         return;
     };
     let is_cancelled = relay.at.is_cancelled.get() && relay.source.has_whole_message();
-    let is_closing = relay.pool.machine.borrow().is_closing(held.id) && relay.reread.is_none();
-    if (is_cancelled || is_closing) && held.listens == ServerListens::No && relay.may_release_server() {
+    if is_cancelled && held.listens == ServerListens::No && relay.may_release_server() {
         relay.check_in();
-        if is_cancelled {
-            relay.fail_request("57014", "canceling statement due to user request");
-        }
+        relay.fail_request("57014", "canceling statement due to user request");
     }
 }
 
@@ -121,23 +80,16 @@ fn spawn_lookup(relay: &mut Relay, since_s: f64) {
     relay.at.detach_server();
     relay.at.is_cancelled.set(false);
     relay.at.activity.on_waiting(relay.shard.now_s());
-    let (id, mut server, session) = (held.id, held.server, &relay.session);
-    server.settings = Rc::clone(session.settings().shared_values());
-    server.last_client = Some(relay.id);
-    let is_free =
-        session.may_release_server() && held.listens == ServerListens::No && !session.settings().needs_reapply();
-    let called: Vec<_> = session.called_functions().cloned().collect();
+    let (id, mut server) = (held.id, held.server);
     let task = build_task(relay, relay.hold_budget_s().max(READS_WITHIN_S));
     tokio::task::spawn_local(async move {
-        let work = (task.pool).read_routines(&task.shard, &mut server, since_s, &called);
-        let Ok(routines) = task.run_until_lost(id, work).await else {
+        let work = (task.pool).read_routines(&task.shard, &mut server, since_s);
+        if task.run_until_lost(id, work).await.is_err() {
             task.pool.remove_lost(&task.shard, id);
-            return task.return_server(Err(TaskFailure::Lost), false);
-        };
-        server.restore_notifications();
-        let is_clean = is_free && routines.is_some_and(|known| !known.any_needs_pin(&called));
+            return task.return_server(Err(TaskFailure::Lost));
+        }
         let stale_s = None;
         let granted = GrantedServer { id, server, stale_s };
-        task.return_server(Ok(granted), is_clean);
+        task.return_server(Ok(granted));
     });
 }

@@ -8,11 +8,6 @@ use super::start_recovery::{collect_prepared_sql, has_server_bound_state};
 use crate::recorder::Recorder;
 use crate::relay::{HeldServer, Relay};
 use crate::replay_state::ReplayOutcome;
-use crate::shard_state::routines::CatalogRead;
-
-/// A sample is an estimate, so an old reading of the catalog serves. After DDL it serves briefly.
-const SERVES_S: f64 = 600.0;
-const SERVES_AFTER_CHANGE_S: f64 = 5.0;
 
 /// Counts the unit `weight` times, unless the catalog must be read first. `was_tracked`: its
 /// last request was a commit whose receipt could be found.
@@ -20,19 +15,13 @@ pub fn record_coverage(relay: &Relay, was_tracked: bool, weight: u64) {
     let Some((held, Some(recorder))) = (relay.phase.server()).map(|one| (one, &one.server.recorder)) else {
         return;
     };
-    let (pool, now_s) = (&relay.pool, relay.shard.now_s());
-    let serves = |one: CatalogRead| {
-        if one.changes == pool.routines.changes.get() {
-            now_s < one.began_s + SERVES_S
-        } else {
-            now_s < one.began_s + SERVES_AFTER_CHANGE_S
-        }
-    };
-    let is_known = pool.routines.last_read_for(&held.server).is_some_and(serves);
-    pool.replay.wants_routines.set(!is_known);
+    let pool = &relay.pool;
+    if let (Some(node), true) = (pool.node_of(held.id), held.server.library.is_some()) {
+        pool.refresh_routines(&relay.shard, node, &held.server);
+    }
     match check_replayable(relay, held, recorder, was_tracked) {
         Ok(false) => (),
-        Ok(true) | Err(NoReplayReason::Effects) if !is_known => (),
+        Ok(true) if pool.routines.last_read_for(&held.server).is_none() => (),
         Ok(true) => pool.replay.record(ReplayOutcome::Covered, None, weight),
         Err(reason) => pool.replay.record(ReplayOutcome::NotCovered, Some(reason), weight),
     }

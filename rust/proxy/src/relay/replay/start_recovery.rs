@@ -10,7 +10,7 @@ use flightmode_pooler::replay::script::{find_unparsed_names, PreparedSql, Prepar
 use flightmode_pooler::route::TargetRole;
 use flightmode_pooler::session::Session;
 
-use super::catalog_lookup::{apply_deferred_events, pin_after_lookup, PendingReread};
+use super::catalog_lookup::{apply_deferred_events, PendingReread};
 use super::server_task::build_task;
 use crate::client_event::{GrantedServer, TaskFailure};
 use crate::net::stream::read_now;
@@ -175,7 +175,6 @@ pub fn on_task_done(relay: &mut Relay, result: Result<GrantedServer, TaskFailure
     let Phase::WithTask(terms) = std::mem::replace(&mut relay.phase, Phase::Idle) else {
         return;
     };
-    pin_after_lookup(relay);
     let meaning = match result {
         Ok(GrantedServer { id, server, .. }) => {
             let (replies, now_s) = (relay.session.replies(), relay.shard.now_s());

@@ -1,0 +1,50 @@
+//! Keeps a client's session state from the other clients of its server.
+//!
+//! The library reports that state. A server without it is asked, and is reset for each client.
+
+use std::rc::Rc;
+
+use flightmode_pooler::pool::ServerId;
+use flightmode_wire::client::FromClient;
+
+use super::{HeldServer, Relay, ServerListens};
+use crate::server::ServerConn;
+
+impl Relay {
+    /// Takes the client's settings and pins from its server, at the end of a transaction.
+    pub(super) fn adopt_state(&mut self) {
+        let Some(held) = self.phase.server_mut().filter(|held| held.server.library.is_some()) else {
+            return;
+        };
+        let server = &mut *held.server;
+        (self.session).adopt_state(&mut server.state, &server.settings, held.listens != ServerListens::No);
+        server.settings = Rc::clone(self.session.settings().shared_values());
+        if server.state.is_spoiled {
+            self.pool.machine.borrow_mut().close_at_checkin(held.id);
+        }
+    }
+
+    /// Whether the server has had a client, and is not as this client has left its last one.
+    pub(super) fn is_anothers(&self, id: ServerId, server: &ServerConn) -> bool {
+        server.last_client.is_some() && (server.last_client, Some(id)) != (Some(self.id), self.last_server)
+    }
+
+    /// Whether a newly granted server may have state that nobody has reported.
+    pub(super) fn needs_reset(&self, id: ServerId, server: &ServerConn) -> bool {
+        server.library.is_none() && self.is_anothers(id, server)
+    }
+
+    /// Asks a server without the library which pins the client needs. Returns whether it has asked.
+    pub(super) fn try_recheck_pins(&mut self) -> bool {
+        let may_ask = |held: &HeldServer| held.server.library.is_none() && held.is_drained();
+        if !self.phase.server().is_some_and(may_ask) || !self.source.is_empty() {
+            return false;
+        }
+        let Some(sql) = self.session.pin_check_query() else {
+            return false;
+        };
+        self.run_setup_queries();
+        self.send_own_message(&FromClient::Query(&sql));
+        true
+    }
+}
