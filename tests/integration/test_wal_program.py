@@ -12,7 +12,6 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import IO
 
 import pytest
 from cryptography import x509
@@ -280,12 +279,12 @@ def encode_control(control: object) -> bytes:
     return b"c" + len(body).to_bytes(4) + body
 
 
-def encode_flushed(end: int, **more: bool) -> bytes:
-    return encode_control({"flushed": {"begin": 0, "end": end, "older_logs": 0, **more}})
+def encode_flushed(end: int) -> bytes:
+    return encode_control({"flushed": {"begin": 0, "end": end, "older_logs": 0}})
 
 
 @contextmanager
-def play_witness(rig: WalRig, *, is_awaited: bool = True) -> Iterator[tuple[ssl.SSLSocket, int]]:
+def play_witness(rig: WalRig) -> Iterator[tuple[ssl.SSLSocket, int]]:
     """Take the store's place until the sender has sent WAL.  Also yield where that begins."""
     kill_process(rig.store)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -293,7 +292,7 @@ def play_witness(rig: WalRig, *, is_awaited: bool = True) -> Iterator[tuple[ssl.
     begin = int(read_position(rig.ams)) >> 24 << 24
     with socket.create_server((HOST, rig.port)) as listener:
         listener.settimeout(20)
-        rig.write_order(rig.ams, keep_from=begin, is_awaited=is_awaited)
+        rig.write_order(rig.ams, keep_from=begin)
         with context.wrap_socket(listener.accept()[0], server_side=True) as witness:
             witness.sendall(encode_control("end") + encode_flushed(begin))
             while not (record := witness.recv(1 << 16)).startswith(b"p"):
@@ -316,48 +315,3 @@ def test_the_sender_leaves_a_witness_that_floods_it_or_confirms_unsent_wal(
     with play_witness(rig) as (witness, begin):
         witness.sendall(encode_flushed(begin + ahead) * 250)
         until_blocking(lambda: problem in rig.read_problem(), "the sender has left")
-
-
-def read_message(stream: IO[bytes]) -> tuple[bytes, bytes]:
-    tag = stream.read(1)
-    assert tag, "the other side has left"
-    return tag, stream.read(int.from_bytes(stream.read(4)))
-
-
-@slow
-@pytest.mark.parametrize(
-    ("is_awaited", "offer", "tag"),
-    [(False, {"can_defer": True}, b"d"), (True, {"can_defer": True}, b"p"), (False, {}, b"p")],
-)
-def test_a_flush_is_deferred_only_if_no_commit_waits_and_the_witness_offers_it(
-    rig: WalRig, is_awaited: bool, offer: dict[str, bool], tag: bytes
-) -> None:
-    # The first piece is then small, and `play_witness` reads all of it.
-    rig.ams.sql(*NEXT_SEGMENT)
-    with play_witness(rig, is_awaited=is_awaited) as (witness, begin), witness.makefile("rb") as stream:
-        witness.sendall(encode_flushed(begin, **offer))
-        until_blocking(lambda: read_value(rig.ams, f"SELECT max(flush_lsn) {ROW}"), "the sender has the answer")
-        end = read_position(rig.ams)
-        rig.ams.sql(ORDER)
-        messages = iter(lambda: read_message(stream), None)
-        assert next(kind for kind, body in messages if kind != b"c" and int.from_bytes(body[:8]) >= end) == tag
-
-
-@slow
-def test_deferred_pieces_are_stored_and_flushed_although_the_sender_falls_silent(rig: WalRig) -> None:
-    rig.write_order(rig.ams, is_awaited=False)
-    rig.await_flush(rig.ams)
-    rig.ams.sql(*[ORDER, "SELECT pg_sleep(0.005)"] * 50)
-    check_copy(rig, rig.ams)
-    kill_process(rig.sender)
-    header = json.loads(next(rig.store_dir.glob("*/header.json")).read_text()) | {"term": 2}
-    context = ssl.create_default_context(cafile=rig.base / "ams-tls" / "ca.crt")
-    context.load_cert_chain(rig.base / "ams-tls" / "node.crt", rig.base / "ams-tls" / "node.key")
-    plain = socket.create_connection((HOST, rig.port), timeout=10)
-    with context.wrap_socket(plain, server_hostname=HOST) as store, store.makefile("rb") as stream:
-        store.sendall(encode_control({"open": {"header": json.dumps(header), "keep_from": 0}}))
-        store.sendall(encode_control({"start": {"begin": 0}}))
-        piece = bytes(8) + (100).to_bytes(4) + bytes(50)
-        store.sendall(b"d" + len(piece).to_bytes(4) + piece)
-        answers = (body for _, body in iter(lambda: read_message(stream), None) if body.startswith(b'{"flushed"'))
-        assert [json.loads(next(answers))["flushed"]["end"] for _ in range(2)] == [0, 100]

@@ -67,13 +67,11 @@ class WalRig:
         files = ("--order-file", self.base / "order.json", "--report-file", self.base / "report.json")
         return self._start("send", *login, "--tls-dir", self.base / "ams-tls", "--secret-file", self.secret, *files)
 
-    def write_order(
-        self, server: Server, term: int = 1, keep_from: int | None = None, *, is_awaited: bool = True
-    ) -> None:
+    def write_order(self, server: Server, term: int = 1, keep_from: int | None = None) -> None:
         keep_from = read_position(server) if keep_from is None else keep_from
         order = {"term": term, "host": HOST, "port": self.port, "application_name": NAME}
         draft = self.base / "order.draft"
-        draft.write_text(json.dumps(order | {"keep_from": keep_from, "is_awaited": is_awaited}))
+        draft.write_text(json.dumps(order | {"keep_from": keep_from, "is_awaited": True}))
         draft.replace(self.base / "order.json")
 
     def read_problem(self) -> str:

@@ -49,7 +49,7 @@ impl Pieces {
             Self::Remote(stream, inbox) => match limit_time(ANSWER_WITHIN, inbox.receive(stream)).await? {
                 Message::Piece(piece) => Ok(Some(piece)),
                 Message::Control(Control::End) => Ok(None),
-                other => Err(other.into_error()),
+                other @ Message::Control(_) => Err(other.into_error()),
             },
         }
     }

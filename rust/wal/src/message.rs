@@ -5,7 +5,6 @@
 //! | `Open` | the last `Piece` of that timeline, after its `Header` if that differs; or `End` |
 //! | then `Start` | `Flushed` |
 //! | then any number of `Piece` and `Keep` | `Flushed`, once for all that arrived together |
-//! | or `DeferredPiece`, if it `can_defer` | `Flushed`, after another message or a short silence |
 //! | `List` | `Logs` |
 //! | `Fetch` | `Header`, each `Piece`, and `End` |
 //!
@@ -27,8 +26,6 @@ const READ_BYTES: usize = 64 << 10;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     Piece(Piece),
-    /// No commit waits for this piece. The witness writes it at once, but may flush it with later ones.
-    DeferredPiece(Piece),
     Control(Control),
 }
 
@@ -71,9 +68,6 @@ pub struct Progress {
     pub begin: Lsn,
     pub end: Lsn,
     pub older_logs: usize,
-    /// Whether the witness knows `DeferredPiece`. That of release 0.2.0 does not.
-    #[serde(default)]
-    pub can_defer: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,7 +91,6 @@ impl Message {
     pub fn encode(&self) -> Vec<u8> {
         let (tag, body) = match self {
             Self::Piece(piece) => (b'p', piece.encode()),
-            Self::DeferredPiece(piece) => (b'd', piece.encode()),
             Self::Control(control) => (b'c', serde_json::to_vec(control).expect("all keys are text")),
         };
         [&[tag][..], &(body.len() as u32).to_be_bytes(), &body].concat()
@@ -136,7 +129,7 @@ impl Inbox {
             return Ok(None);
         };
         let length = u32::from_be_bytes(*length) as usize;
-        if !matches!(tag, b'p' | b'd' | b'c') || length > MOST_BYTES {
+        if !matches!(tag, b'p' | b'c') || length > MOST_BYTES {
             return Err(invalid_data("the other side is no flightmode-wal"));
         }
         let Some(body) = rest.get(..length) else {
@@ -144,7 +137,6 @@ impl Inbox {
         };
         let message = match tag {
             b'p' => Message::Piece(Piece::parse(body)?),
-            b'd' => Message::DeferredPiece(Piece::parse(body)?),
             // Its error would quote the other side's text.
             _ => Message::Control(serde_json::from_slice(body).map_err(|_| invalid_data("a message is malformed"))?),
         };

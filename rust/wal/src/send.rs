@@ -58,7 +58,6 @@ struct Session {
     sent: Cell<Lsn>,
     /// How many answers the witness may still give. It could otherwise keep the primary busy.
     unanswered: Cell<u64>,
-    can_defer: Cell<bool>,
 }
 
 impl Session {
@@ -81,7 +80,6 @@ impl Session {
                 let left = self.unanswered.get().checked_sub(1);
                 self.unanswered
                     .set(left.ok_or_else(|| invalid_data("it answers more often than it is asked"))?);
-                self.can_defer.set(one.can_defer);
                 Ok(one)
             }
             other => Err(other.into_error()),
@@ -117,7 +115,7 @@ impl WitnessLink {
         match answer {
             Message::Piece(piece) => Ok(Some(LastPiece { header_text, piece })),
             Message::Control(Control::End) => Ok(None),
-            other => Err(other.into_error()),
+            other @ Message::Control(_) => Err(other.into_error()),
         }
     }
 }
@@ -198,7 +196,6 @@ impl Sender<'_> {
             secret,
             sent: Cell::new(at),
             unanswered: Cell::new(0),
-            can_defer: Cell::new(false),
         };
         loop {
             match self.stream(&session, &mut sealer, &mut link).await {
@@ -364,33 +361,23 @@ async fn forward_wal(
 ) -> io::Result<StreamEnd> {
     let mut ticks = interval(ASK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut wal, mut next_read, mut is_keep_due) = (Vec::new(), None, false);
+    let (mut wal, mut next_read) = (Vec::new(), None);
     loop {
         let is_stopping = gather_wal(server, session.sent.get(), until, &mut wal).map_err(with_subject(POSTGRES))?;
         let is_small = (1..MOST_WAL_BYTES / 8).contains(&wal.len());
         if is_small && !session.order.borrow().is_awaited {
             next_read = Some(Instant::now() + GATHER_FOR);
         }
-        let is_deferred = next_read.is_some() && session.can_defer.get();
-        let to_message = if is_deferred {
-            Message::DeferredPiece
-        } else {
-            Message::Piece
-        };
         let mut rest = &wal[..];
         while !rest.is_empty() {
             let at = session.sent.get();
             let room = session.header.segment_bytes - at % session.header.segment_bytes;
             let (part, later) = rest.split_at(rest.len().min(MOST_WAL_BYTES).min(room as usize));
             session.sent.set(at + part.len() as u64);
-            session.send(to_message(sealer.seal(at, part)), witness).await?;
+            session.send(Message::Piece(sealer.seal(at, part)), witness).await?;
             rest = later;
         }
         wal.clear();
-        if std::mem::take(&mut is_keep_due) {
-            let keep = Message::from(Control::Keep(session.order.borrow().keep_from));
-            session.send(keep, witness).await?;
-        }
         if session.sent.get() == until {
             return Ok(StreamEnd::NextTimeline);
         }
@@ -405,13 +392,8 @@ async fn forward_wal(
         tokio::select! {
             biased;
             _ = ticks.tick() => {
-                is_keep_due = true;
-                // The witness flushes for a `Keep`. So the WAL that has arrived goes first.
-                tokio::select! {
-                    biased;
-                    read = server.read_more() => read.map_err(with_subject(POSTGRES))?,
-                    () = std::future::ready(()) => (),
-                }
+                let keep = Message::from(Control::Keep(session.order.borrow().keep_from));
+                session.send(keep, witness).await?;
             }
             read = server.read_more() => read.map_err(with_subject(POSTGRES))?,
         }

@@ -20,8 +20,6 @@ const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
 const IDLE_WITHIN: Duration = Duration::from_secs(30);
 /// A flush follows after this many bytes at the latest, so that a sender that catches up sees progress.
 const FLUSH_EVERY_BYTES: u64 = 1 << 20;
-/// Deferred pieces are flushed after this silence. A busy sender's next piece comes earlier.
-const FLUSH_AFTER_SILENCE: Duration = Duration::from_millis(30);
 
 #[derive(Debug)]
 pub struct ServeOptions {
@@ -148,22 +146,17 @@ fn receive_wal(shared: &Shared, peer: &mut Peer, header: &str, keep_from: Lsn) -
     loop {
         let progress = shared.lock_store().flush(&writer)?;
         peer.send(&Control::Flushed(progress).into())?;
-        let (mut next, mut bytes, mut is_deferred) = (Some(peer.receive()?), 0, true);
+        let (mut next, mut bytes) = (Some(peer.receive()?), 0);
         while let Some(message) = next {
-            is_deferred &= matches!(message, Message::DeferredPiece(_));
             match message {
-                Message::Piece(piece) | Message::DeferredPiece(piece) => {
-                    bytes += shared.lock_store().append(&writer, piece)?;
-                }
+                Message::Piece(piece) => bytes += shared.lock_store().append(&writer, piece)?,
                 Message::Control(Control::Keep(from)) => shared.lock_store().trim(&writer, from)?,
                 other @ Message::Control(_) => return Err(other.into_error()),
             }
-            next = if bytes >= FLUSH_EVERY_BYTES {
-                None
-            } else if is_deferred {
-                peer.receive_within(FLUSH_AFTER_SILENCE)?
-            } else {
+            next = if bytes < FLUSH_EVERY_BYTES {
                 peer.receive_if_ready()?
+            } else {
+                None
             };
         }
     }
@@ -224,17 +217,6 @@ impl Peer {
         self.stream.sock.set_nonblocking(true)?;
         let received = self.receive();
         self.stream.sock.set_nonblocking(false)?;
-        Self::allow_silence(received)
-    }
-
-    fn receive_within(&mut self, limit: Duration) -> io::Result<Option<Message>> {
-        self.stream.sock.set_read_timeout(Some(limit))?;
-        let received = self.receive();
-        self.stream.sock.set_read_timeout(Some(IDLE_WITHIN))?;
-        Self::allow_silence(received)
-    }
-
-    fn allow_silence(received: io::Result<Message>) -> io::Result<Option<Message>> {
         match received {
             // The caller still flushes what a primary has sent before it died.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock || has_peer_left(&error) => Ok(None),

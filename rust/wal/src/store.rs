@@ -122,12 +122,7 @@ impl Store {
         let log = self.written_log(writer)?;
         log.flush()?;
         let (begin, end) = (log.begin(), log.end());
-        Ok(Progress {
-            begin,
-            end,
-            older_logs,
-            can_defer: true,
-        })
+        Ok(Progress { begin, end, older_logs })
     }
 
     /// Removes the WAL before `keep_from`, and the logs that the newest has made needless.

@@ -76,10 +76,9 @@ fn a_piece_opens_only_unchanged_in_its_place_and_log() {
 
 #[test]
 fn messages_arrive_byte_by_byte_and_no_damage_causes_a_panic() {
-    let messages: [Message; 5] = [
+    let messages: [Message; 4] = [
         Control::Start(Start::Begin(SEGMENT)).into(),
         Message::Piece(build_piece(SEGMENT)),
-        Message::DeferredPiece(build_piece(SEGMENT)),
         Control::Flushed(Progress::default()).into(),
         Control::Refused("full".into()).into(),
     ];
