@@ -81,9 +81,9 @@ impl ServerPool {
     /// Starts a reading for the samples, if one is due. It has its own connection, so nobody waits.
     pub fn refresh_routines(self: &Rc<Self>, shard: &Rc<ShardState>, node: NodeId, sampled: &ServerConn) {
         let (known, now_s) = (&self.routines, shard.now_s());
-        let serves = |one: CatalogRead| now_s < one.began_s + SERVES_S && one.changes == known.changes.get();
+        let is_fresh = |one: CatalogRead| now_s < one.began_s + SERVES_S && one.changes == known.changes.get();
         if now_s < known.next_refresh_s.get()
-            || known.last_read_for(sampled).is_some_and(serves)
+            || known.last_read_for(sampled).is_some_and(is_fresh)
             || !self.has_spare_room(shard, node)
         {
             return;
