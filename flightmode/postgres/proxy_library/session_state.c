@@ -17,7 +17,7 @@
 
 /* The functions whose state the library can't look at. */
 static const char *const KEEPERS[] = {"setseed", "dblink_connect", "dblink_connect_u", "pg_backup_start", "pg_start_backup",
-	"pg_replication_origin_session_setup", "pg_create_logical_replication_slot", "pg_create_physical_replication_slot"};
+	"pg_replication_origin_session_setup", "pg_create_logical_replication_slot", "pg_create_physical_replication_slot", "isn_weak"};
 static bool must_look, objects_changed, has_temporary, has_nested_listen, has_opaque_state, is_spoiled;
 static List *names; /* of the held cursors and the statements of PREPARE that may exist */
 static char *last_report;

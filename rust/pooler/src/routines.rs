@@ -30,7 +30,7 @@ const STORES: u16 = EFFECT << 2;
 const STATE: u16 = EFFECT << 3;
 const OUTLASTS: u16 = HOLDS - 1;
 
-/// What the functions, triggers, rules and views behind a name may do with rows (see `row_access`).
+/// What the functions, rules and views behind a name may do with rows (see `row_access`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowAccess {
     /// They take a lock, or open a cursor.
@@ -49,7 +49,7 @@ pub struct Routines {
 impl Routines {
     /// Reads the rows of [`QUESTION`], and follows each use to its end.
     pub fn new<'a>(rows: impl Iterator<Item = [&'a [u8]; 3]>) -> Self {
-        let mut users: HashMap<Vec<u8>, Vec<Vec<u8>>> = HashMap::new();
+        let mut users: HashMap<Vec<u8>, Vec<(Vec<u8>, u16)>> = HashMap::new();
         let (mut this, mut found) = (Self::default(), Vec::new());
         for [kind, name, text] in rows {
             let name = normalize_name(name);
@@ -58,14 +58,22 @@ impl Routines {
                     // A view or a default can call a built-in function that locks or notifies.
                     let own = row_access_flags(&[Token::Quoted(text.to_vec())]);
                     found.push((name.clone(), own | (u16::from(text == b"set_config") * STATE)));
-                    users.entry(normalize_name(text)).or_default().push(name);
+                    users.entry(normalize_name(text)).or_default().push((name, u16::MAX));
                 }
+                // Only a write fires a trigger, and that write shows by itself.
+                b"w" => users
+                    .entry(normalize_name(text))
+                    .or_default()
+                    .push((name, !(HOLDS | STORES))),
                 b"t" => found.push((name, row_access_flags(&tokenize(text, true).unwrap_or_default()))),
                 b"b" => {
                     let words = tokenize(text, true);
                     let own = words.as_deref().map_or(EFFECT, body_flags);
                     for used in words.iter().flatten().filter_map(Token::name) {
-                        users.entry(normalize_name(&used)).or_default().push(name.clone());
+                        users
+                            .entry(normalize_name(&used))
+                            .or_default()
+                            .push((name.clone(), u16::MAX));
                     }
                     this.has_any_effects |= own & EFFECT != 0;
                     this.leaves_any_state |= own & STATE != 0;
@@ -82,7 +90,7 @@ impl Routines {
         while let Some((name, more)) = found.pop() {
             if more & !this.traits.get(&name).unwrap_or(&0) != 0 {
                 let all = users.get(&name).into_iter().flatten();
-                found.extend(all.map(|user| (user.clone(), more)));
+                found.extend(all.map(|(user, mask)| (user.clone(), more & mask)));
                 *this.traits.entry(name).or_default() |= more;
             }
         }

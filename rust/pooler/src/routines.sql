@@ -4,17 +4,19 @@
 --   b  the text is the body of the function with that name
 --   t  the text has key words for what the name's view, rule, policy or SQL-standard body does with rows
 --   u  the name uses the function or table that the text names
+--   w  the text names the function of a trigger on that table
 -- The name * stands for every statement. This query takes no lock on a user's table.
 -- The planner can't estimate the lists below, and a nested loop over two of them takes minutes.
 SET LOCAL enable_nestloop = off;
 -- A body may have a character that the client's encoding lacks.
 SET LOCAL client_encoding = 'SQL_ASCII';
 WITH functions AS (
-    SELECT p.oid, proname::text AS name, provolatile = 'v' AS is_volatile, lanname, lanpltrusted,
+    SELECT p.oid, proname::text AS name, provolatile = 'v' OR p.oid < 16384 AS is_volatile, lanname, lanpltrusted,
         p.oid >= 16384 AND NOT (pronamespace = 11 AND starts_with(proname, 'flightmode_')) AS is_users,
         prosrc, prosqlbody, prorettype, proargtypes
     FROM pg_proc p JOIN pg_language l ON l.oid = prolang
-    WHERE p.oid >= 16384 OR provolatile = 'v'
+    -- These stable functions read tables that only a value names.
+    WHERE p.oid >= 16384 OR provolatile = 'v' OR proname ~ '^(table|schema|database)_to_xml'
 ), tables AS (
     SELECT oid, relname::text AS name, relkind FROM pg_class
     WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'f')
@@ -32,7 +34,6 @@ WITH functions AS (
 ), uses (owner, used) AS (
     SELECT owner, found[1]::oid FROM trees,
         regexp_matches(tree, ':(?:funcid|opfuncid|aggfnoid|winfnoid|relid) ([0-9]+)', 'g') AS found
-    UNION SELECT tgrelid, tgfoid FROM pg_trigger WHERE NOT tgisinternal
     UNION SELECT inhparent, inhrelid FROM pg_inherits
     UNION SELECT confrelid, conrelid FROM pg_constraint
         WHERE confdeltype IN ('c', 'n', 'd') OR confupdtype IN ('c', 'n', 'd')
@@ -63,6 +64,8 @@ UNION ALL SELECT 't', name, concat(CASE WHEN tree ~ ':hasForUpdate true|:command
         UNION ALL SELECT * FROM trees WHERE tree ~ ':hasForUpdate true'
         UNION ALL SELECT oid, prosqlbody::text FROM functions WHERE prosqlbody IS NOT NULL AND is_users
     ) AS queries (owner, tree) JOIN names ON oid = owner
+UNION ALL SELECT DISTINCT 'w', t.name, f.name
+    FROM pg_trigger JOIN tables t ON t.oid = tgrelid JOIN functions f ON f.oid = tgfoid WHERE NOT tgisinternal
 UNION ALL SELECT DISTINCT 'u', a.name, b.name
     FROM uses JOIN names a ON a.oid = owner JOIN names b ON b.oid = used
     WHERE a.name <> b.name AND used <> 0

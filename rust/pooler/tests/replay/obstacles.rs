@@ -22,7 +22,7 @@ const CATALOG: [[&str; 3]; 11] = [
     ["b", "list", "BEGIN OPEN c FOR SELECT 1; END"],
     ["b", "total", "SELECT sum(n) FROM totals"],
     ["b", "audit", "BEGIN INSERT INTO log VALUES (1); END"],
-    ["u", "audited", "audit"],
+    ["w", "audited", "audit"],
     ["b", "copy_all", "SELECT audit(total())"],
 ];
 
@@ -124,6 +124,6 @@ fn an_answered_write_is_an_obstacle_wherever_it_hides() {
 
 #[test]
 fn a_plain_read_is_no_obstacle_but_a_cursor_is() {
-    assert_eq!(judge_answered("SELECT total(), 'FOR UPDATE' FROM t"), None);
+    assert_eq!(judge_answered("SELECT total(), 'FOR UPDATE' FROM audited"), None);
     assert_eq!(judge_answered("DECLARE c CURSOR FOR SELECT 1"), SNAPSHOT);
 }

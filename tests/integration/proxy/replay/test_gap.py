@@ -142,3 +142,19 @@ def test_a_holder_and_a_waiter_commit_in_the_order_of_their_answers(rig: Rig) ->
         assert say(holder, "COMMIT") == REFUSED
         assert words(waiter.until_ready())[0] in ("UPDATE 1", "08007")
     assert rig.value("SELECT n FROM mutex WHERE id = 1") == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("read", "end"), [("TABLE orders", "COMMIT"), ("SELECT table_to_xml('locking', true, true, '')", "40001")]
+)
+def test_a_read_fires_no_trigger_but_may_reach_a_view_by_a_value(rig: Rig, read: str, end: str) -> None:
+    rig.create(
+        "CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN DELETE FROM closed; RETURN NEW; END$$",
+        "CREATE TRIGGER audit AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION audit()",
+        "CREATE VIEW locking AS SELECT pg_try_advisory_xact_lock(1)",
+    )
+    with rig.wire() as wire:
+        say(wire, "BEGIN", read)
+        rig.link.cut()
+        assert say(wire, "COMMIT") == [end, "I"]
