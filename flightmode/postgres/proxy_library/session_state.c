@@ -133,6 +133,7 @@ void report_state(void) {
 	bool has_lock = false, has_cursor = !ThereAreNoReadyPortals(), has_statement = false, listens = is_listening();
 	Oid schema, toast_schema;
 	ListCell *cell;
+	AtEOXact_HashTables(false); /* The search for portals leaves its scan open, and the next commit would warn. */
 	appendBinaryStringInfo(report, "flightmode.state", sizeof "flightmode.state");
 	int start = report->len;
 #if PG_VERSION_NUM >= 160000

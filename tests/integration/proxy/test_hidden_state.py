@@ -80,6 +80,13 @@ def plain() -> Iterator[Stage]:
         yield made
 
 
+def answer(wire: Wire, request: bytes) -> tuple[list[str], list[bytes]]:
+    """Return the answer and its notices."""
+    wire.send(request)
+    told = wire.until_ready()
+    return words(told), [body for tag, body in told if tag == "N"]
+
+
 class Clients:
     """A client, its twin on a direct connection, and a neighbour, who gets the server that was freed last."""
 
@@ -95,12 +102,12 @@ class Clients:
 
     def run(self, *statements: str) -> None:
         for statement in statements:
-            assert self.own.ask(query(statement)) == self.twin.ask(query(statement)), statement
+            assert answer(self.own, query(statement)) == answer(self.twin, query(statement)), statement
         assert self.other.ask(LOOK) == self.untouched, statements
 
     def compare(self, *statements: str) -> None:
         self.run(*statements)
-        assert self.own.ask(LOOK) == self.twin.ask(LOOK), statements
+        assert answer(self.own, LOOK) == answer(self.twin, LOOK), statements
 
     def is_pinned(self) -> bool:
         return bool(self.console.one("SHOW POOLS", user="app")["sv_active"])
