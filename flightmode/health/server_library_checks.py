@@ -65,7 +65,7 @@ def _describe_node_fault(facts: HealthFacts, node: str) -> str | None:
 
 
 def _has_file(facts: HealthFacts, node: str) -> bool | None:
-    """None: the node is silent, has not checked, or runs an older release."""
+    """Whether the node has the file.  None: it is silent, has not checked, or runs an older release."""
     readiness = next((each.readiness for each in facts.reporting_databases() if each.name == node), None)
     return None if readiness is None else readiness.has_server_library
 

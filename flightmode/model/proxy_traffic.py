@@ -161,4 +161,4 @@ class ProxyTraffic:
     app: AppReport | None = None
     """The machine's release and workers.  None: an older Flightmode, or no application."""
     server_library: ServerLibraryUse | None = None
-    """None: an older release, which marks its commits with replication origins."""
+    """Where it lacks the library.  None: an older release, which needs replication origins."""

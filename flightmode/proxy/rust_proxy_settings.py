@@ -60,6 +60,7 @@ def build_data_path_settings(
             "salt_file": None if salt_file is None else str(salt_file),
         },
         "replay": proxy.replay,
+        "server_library": proxy.server_library,
         "max_prepared": proxy.max_prepared,
         "proxy_protocol": proxy.proxy_protocol,
         "admin": {

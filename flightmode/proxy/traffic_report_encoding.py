@@ -12,12 +12,14 @@ from flightmode.model.proxy_traffic import (
     SLOW_S,
     SLOW_WAIT_S,
     ErrorCount,
+    LibraryLoadFailure,
     PoolCounts,
     PoolQueue,
     PoolTraffic,
     ProxySample,
     ProxyTraffic,
     RecentErrors,
+    ServerLibraryUse,
 )
 
 MOST_BYTES: Final = 60_000
@@ -62,6 +64,13 @@ def sample_from_stats(stats: Mapping[str, Any], now_s: float) -> ProxySample:
     of_customers = (each for each in stats["pools"] if each["database"] not in ours)
     pools = tuple(_parse_pool_counts(each, stats["bounds_s"]) for each in of_customers)
     return ProxySample(now_s, pools, _parse_error_counts(stats["logins"]["failed"]))
+
+
+def library_use_from_stats(stats: Mapping[str, Any]) -> ServerLibraryUse:
+    """Read `LibraryStats` of rust/proxy/src/library_health.rs."""
+    library = stats["server_library"]
+    failures = tuple(LibraryLoadFailure(node, why[:_LONGEST]) for node, why in library["failures"].items())
+    return ServerLibraryUse(library["is_off"], tuple(library["crashed_on"]), failures)
 
 
 def _parse_pool_counts(pool: Mapping[str, Any], bounds_s: Sequence[float]) -> PoolCounts:

@@ -22,7 +22,7 @@ from flightmode.model.traffic_totals import TrafficTotals
 from flightmode.node_client import NodeApiClient
 from flightmode.pki.tls_contexts import ReloadingClientTls
 from flightmode.proxy.cumulative_stats import TotalsAccumulator
-from flightmode.proxy.traffic_report_encoding import encode_report, sample_from_stats
+from flightmode.proxy.traffic_report_encoding import encode_report, library_use_from_stats, sample_from_stats
 
 _log = structlog.get_logger("proxy.reporter")
 
@@ -109,7 +109,9 @@ class TrafficReporter:
         sample = sample_from_stats(stats, self._now_s())
         self._window = add_sample(self._window, sample)
         self._totals = self._tally.add_stats(stats)
-        traffic = replace(self._build_report(), probed=self._probed(sample))
+        traffic = replace(
+            self._build_report(), probed=self._probed(sample), server_library=library_use_from_stats(stats)
+        )
         await self._nodes.post_to_all(encode_report(traffic), _WITHIN_S)
 
     async def send_final_report(self) -> None:

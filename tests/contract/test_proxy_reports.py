@@ -176,3 +176,4 @@ async def test_the_sums_of_only_some_threads_are_not_reported(here: InProcess, u
         await nodes.close()
     (report,) = await reports(url, tls)
     assert report["probed"] == {"failing_s": 20.0, "why": "timed out"}
+    assert report["server_library"] == {"is_off": False, "crashed_on": [], "failures": []}

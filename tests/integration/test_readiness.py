@@ -10,6 +10,7 @@ import pytest
 from flightmode.operations.checks.extensions_before_switchover import UNLOADABLE
 from flightmode.postgres.health.promotion_readiness import ReadinessChecker
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
+from tests.integration.faulty_library import own_postgres
 from tests.integration.postgres_server import HOST, Machine
 
 pytestmark = pytest.mark.integration
@@ -44,6 +45,16 @@ async def test_a_standby_tells_what_it_lacks_and_what_it_has_otherwise(machine: 
     assert differs.startswith("work_mem=")
     assert (ours.connections, ours.clients) == (1, (HOST,))
     assert (theirs.connections, theirs.clients, theirs.connections_max) == (0, (), 27)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("machine", ["15"], indirect=True)
+async def test_a_node_tells_whether_it_has_the_server_library(machine: Machine) -> None:
+    with own_postgres() as postgres:
+        check = ReadinessChecker((await machine.primary(bin_dir=postgres.bin_dir)).config)
+        assert (await check.readiness(())).has_server_library is True
+        postgres.library.unlink()
+        assert (await check.readiness(())).has_server_library is False
 
 
 async def test_it_names_the_indexes_that_depend_on_this_machine(machine: Machine) -> None:

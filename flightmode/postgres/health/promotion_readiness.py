@@ -16,6 +16,7 @@ from flightmode.model.failover_readiness_results import CHOSEN_PER_MACHINE, Node
 from flightmode.model.postgres_tuning import BUFFERS, FITTED
 from flightmode.postgres.health import collation_dependent_indexes, reindex_advisories
 from flightmode.postgres.memory_settings import settings_for_memory
+from flightmode.postgres.proxy_library.installation import LIBRARY_NAME
 from flightmode.postgres.settings import LOG_LINE_PREFIX, PostgresConfig, managed_setting_names
 from flightmode.postgres.sql import queries
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
@@ -93,6 +94,7 @@ class ReadinessChecker:
             fold_case=collation_dependent_indexes.format_index_names(self._fold_case),
             newer_extensions=collation_dependent_indexes.format_index_names(self._newer_extensions),
             outdated_indexes=collation_dependent_indexes.format_index_names(self._outdated_indexes),
+            has_server_library=_library_exists(str(place.own / "plugins" / LIBRARY_NAME), place),
         )
 
     async def _inspect_databases(self, databases: list[str]) -> None:

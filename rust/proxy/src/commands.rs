@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use crate::client_counts::ClientCounts;
 use crate::config::TopologyUpdate;
+use crate::library_health::SharedLibraryHealth;
 use crate::pending_logins::PendingLogins;
 
 /// A shard that does not answer in this time is considered stuck.
@@ -89,6 +90,7 @@ pub struct Shards<H> {
     sockets: Arc<Mutex<Vec<OwnedFd>>>,
     pub census: Arc<ClientCounts>,
     pub pending_logins: Arc<PendingLogins>,
+    pub library: Arc<SharedLibraryHealth>,
     /// The shard that owns this copy.
     number: usize,
 }
@@ -101,6 +103,7 @@ impl<H> Clone for Shards<H> {
             sockets: Arc::clone(&self.sockets),
             census: Arc::clone(&self.census),
             pending_logins: Arc::clone(&self.pending_logins),
+            library: Arc::clone(&self.library),
             number: self.number,
         }
     }
@@ -113,6 +116,7 @@ impl<H: 'static> Shards<H> {
             sockets: Arc::default(),
             census: Arc::default(),
             pending_logins: Arc::default(),
+            library: Arc::default(),
             number: 0,
         }
     }

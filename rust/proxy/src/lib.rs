@@ -41,6 +41,7 @@ mod console;
 mod error_counts;
 pub mod events;
 mod inbox;
+mod library_health;
 mod listen_sockets;
 mod liveness;
 mod loaded_config;

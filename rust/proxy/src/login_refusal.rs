@@ -70,6 +70,12 @@ impl ConnectError {
         }
     }
 
+    /// Whether the server has closed the connection without an error.
+    pub fn is_hangup(&self) -> bool {
+        use io::ErrorKind::{ConnectionReset, UnexpectedEof};
+        matches!(self, Self::Unreachable(wrong) if matches!(wrong.kind(), UnexpectedEof | ConnectionReset))
+    }
+
     /// Whether a library is missing, or does not fit the server (`dfmgr.c`).
     pub fn is_load_failure(&self) -> bool {
         const LOADERS: [&str; 5] = [

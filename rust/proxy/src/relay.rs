@@ -426,7 +426,11 @@ impl Relay {
         }
         self.pool.counts.on_waited(waited_s);
         self.shard.record_hold(waited_s, true);
-        if !server.is_usable() || self.pool.node_of(id).is_none() {
+        let is_usable = server.is_usable();
+        if !is_usable && server.may_have_crashed() {
+            self.pool.suspect_crash(&self.shard);
+        }
+        if !is_usable || self.pool.node_of(id).is_none() {
             // The server closed while idle, or a new term began since the grant. Nothing was sent,
             // so the client gets no error.
             self.pool.remove_lost(&self.shard, id);

@@ -107,7 +107,7 @@ pub async fn connect(
 ///
 /// If the role's defaults turn warnings off, it logs in again with them (see
 /// `pooler::keep_warnings`). Only a setting of the login outlasts RESET and DISCARD.
-async fn connect_for_pool(
+pub async fn connect_for_pool(
     target: &Endpoint,
     identity: &LoginIdentity,
     usual: Duration,

@@ -4,11 +4,13 @@
 //! lives on one thread, and needs no locks.
 
 mod admin;
+mod crash_watch;
 mod credentials;
 mod invalidate;
 mod outage_stats;
 mod pools;
 pub mod routines;
+mod server_library;
 mod server_limits;
 #[cfg(test)]
 pub mod testing;
@@ -69,6 +71,8 @@ pub struct PoolKey {
 struct ServerSlot {
     node: NodeId,
     since_s: f64,
+    /// Set once it has logged in.
+    has_library: Option<bool>,
     /// The connection, while no client has it.
     idle: Option<Box<ServerConn>>,
 }
@@ -150,6 +154,7 @@ pub struct ShardState {
     pub told_in_recovery: Cell<Option<(u64, NodeId)>>,
     /// The nodes that have recently refused a login because they were full.
     full: RefCell<BTreeMap<NodeId, server_limits::LearnedLimit>>,
+    watches: RefCell<crash_watch::CrashWatches>,
     next_client: Cell<u64>,
     pub clock: Clock,
 }
@@ -281,6 +286,7 @@ impl ShardState {
             no_primary_until_s: Cell::new(0.0),
             told_in_recovery: Cell::new(None),
             full: RefCell::default(),
+            watches: RefCell::default(),
             next_client: Cell::new(1 + first),
             clock: Clock::new(),
         })

@@ -11,6 +11,7 @@ use serde::Serialize;
 pub use crate::client_holds::Pauses;
 use crate::config::PoolMode;
 pub use crate::error_counts::{ErrorCount, ErrorCounts};
+use crate::library_health::LibraryStats;
 pub use crate::replay_state::OutcomeCounts;
 use crate::stats_periods::Totals;
 
@@ -352,6 +353,7 @@ pub struct Stats {
     pub topology: TopologyStats,
     pub logins: LoginStats,
     pub holds: HoldStats,
+    pub server_library: LibraryStats,
     pub pools: Vec<PoolStats>,
 }
 

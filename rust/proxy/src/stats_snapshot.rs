@@ -77,6 +77,7 @@ pub fn shard_stats(shard: &Rc<ShardState>) -> Stats {
         topology: topology_stats(shard),
         logins: shard.logins.borrow().clone(),
         holds,
+        server_library: (shard.shards.library).with(|health| health.stats(shard.config().server_library)),
         pools: pools.into_values().collect(),
     }
 }

@@ -50,8 +50,12 @@ enum TerminationCause {
     Server,
 }
 
+fn is_panic(report: &ErrorFields) -> bool {
+    report.field(b'V') == Some(b"PANIC")
+}
+
 fn classify_cause(report: &ErrorFields) -> TerminationCause {
-    let is_panic = report.field(b'V') == Some(b"PANIC");
+    let is_panic = is_panic(report);
     match report.sqlstate() {
         Some("25P03") if !is_panic => TerminationCause::IdleTimeout,
         Some("25P04") if !is_panic => TerminationCause::TransactionTimeout,
@@ -63,6 +67,9 @@ fn classify_cause(report: &ErrorFields) -> TerminationCause {
 impl Relay {
     /// Handles a FATAL error from the server.
     pub(super) fn on_fatal_error(&mut self, report: &ErrorFields) {
+        if is_panic(report) {
+            self.pool.suspect_crash(&self.shard);
+        }
         let cause = classify_cause(report);
         let is_calm = self.phase.is_in_setup() || self.session.replies().can_release_server();
         let node = self.phase.server().and_then(|held| self.pool.node_of(held.id));

@@ -1,33 +1,16 @@
-//! Logs in with the proxy's library, or without it if the server can't load it.
+//! Asks for the proxy's library in a login, and reads its reports.
 
 use flightmode_pooler::replay::receipt::{LibrarySession, WalReport, PREFIX, SESSION, WAL};
 
-use super::{connect_for_pool, Endpoint, LoginIdentity, ServerConn};
-use crate::config::{Config, ReplayMode};
-use crate::login_refusal::ConnectError;
+use super::{LoginIdentity, ServerConn};
+use crate::config::ReplayMode;
 
 /// The number is the version of the library's protocol.
 const NAME: &[u8] = b"flightmode_1";
 const SETTING: &[u8] = b"local_preload_libraries";
 
-/// Logs in for a pool with this replay `mode`.
-pub async fn connect_with_library(
-    target: &Endpoint,
-    identity: &LoginIdentity,
-    config: &Config,
-    mode: ReplayMode,
-) -> Result<ServerConn, ConnectError> {
-    let (within, most) = (config.times.connect_timeout(), config.max_prepared);
-    if config.server_library {
-        match connect_for_pool(target, &add_library(identity, mode), within, most).await {
-            Err(failure) if failure.is_load_failure() => tracing::warn!("logging in without the library: {failure}"),
-            outcome => return outcome,
-        }
-    }
-    connect_for_pool(target, identity, within, most).await
-}
-
-fn add_library(identity: &LoginIdentity, mode: ReplayMode) -> LoginIdentity {
+/// The same login with the library, for a pool with this replay `mode`.
+pub fn add_library(identity: &LoginIdentity, mode: ReplayMode) -> LoginIdentity {
     let others = identity
         .startup
         .iter()
@@ -41,6 +24,11 @@ fn add_library(identity: &LoginIdentity, mode: ReplayMode) -> LoginIdentity {
 }
 
 impl ServerConn {
+    /// Whether a crash of the library could have ended this lost server. An error gives another reason.
+    pub fn may_have_crashed(&self) -> bool {
+        self.library.is_some() && self.unread.first() != Some(&b'E')
+    }
+
     /// Takes a `ParameterStatus` if it is a report of the library. Returns whether it is.
     pub fn take_report(&mut self, name: &[u8], value: &[u8]) -> bool {
         match (name, &mut self.library) {

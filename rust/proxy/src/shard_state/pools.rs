@@ -8,7 +8,6 @@ use crate::client_event::GrantedServer;
 use crate::config::ReplayMode;
 use crate::login_refusal::ConnectError;
 use crate::recorder::Recorder;
-use crate::server::library::connect_with_library;
 
 impl ServerPool {
     /// Updates the credential, database and settings for new servers. Returns whether the database
@@ -85,6 +84,7 @@ impl ServerPool {
                     let opened = ServerSlot {
                         node,
                         since_s: shard.now_s(),
+                        has_library: None,
                         idle: None,
                     };
                     self.servers.borrow_mut().insert(server, opened);
@@ -262,10 +262,9 @@ async fn open_server(shard: Rc<ShardState>, pool: Rc<ServerPool>, id: ServerId, 
         return pool.remove_lost(&shard, id);
     };
     let identity = pool.identity.borrow().clone();
-    let config = shard.config();
     let login = async {
         let (mode, life) = (pool.replay.mode.get(), shard.topology.borrow().life);
-        let mut server = connect_with_library(&target, &identity, &config, mode).await?;
+        let mut server = pool.log_in(&shard, node, &target, &identity).await?;
         server.recorder = (mode != ReplayMode::Off).then(|| Recorder::new(Rc::clone(&shard.taped), life));
         Ok::<_, ConnectError>(server)
     };
@@ -276,6 +275,7 @@ async fn open_server(shard: Rc<ShardState>, pool: Rc<ServerPool>, id: ServerId, 
             pool.outdated_since_s.set(None);
             let mut servers = pool.servers.borrow_mut();
             if let Some(opened) = servers.get_mut(&id) {
+                opened.has_library = Some(server.library.is_some());
                 // A server that is still in recovery is checked again before a writer's first
                 // statement.
                 opened.idle = Some(Box::new(server));
@@ -351,6 +351,9 @@ pub(super) async fn run_timers(shard: Rc<ShardState>, pool: Rc<ServerPool>) {
         if shard.now_s() >= sweep_s {
             pool.remove_dead_idle(&shard);
             pool.retire_oldest(&shard);
+            pool.retire_mismatched_servers(&shard);
+            pool.retry_library(&shard);
+            pool.watch_nodes(&shard);
             pool.adjust_reserve(&shard);
             let totals = || pool.counts.snapshot().totals();
             pool.periods.rotate(shard.now_s(), totals);
@@ -395,6 +398,12 @@ impl ServerPool {
             .collect();
         drop(servers);
         for id in gone {
+            if self
+                .take_idle_server(id)
+                .is_some_and(|server| server.may_have_crashed())
+            {
+                self.suspect_crash(shard);
+            }
             self.remove_lost(shard, id);
         }
     }

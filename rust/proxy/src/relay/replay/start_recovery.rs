@@ -27,6 +27,9 @@ pub fn on_socket_error(relay: &mut Relay) {
         server.recorder.is_some() && read_now(&mut server.stream, &mut server.unread).is_ok_and(|length| length > 0)
     };
     if !(relay.phase.server_mut()).is_some_and(|held| has_words(&mut held.server)) {
+        if relay.phase.server().is_some_and(|held| held.server.may_have_crashed()) {
+            relay.pool.suspect_crash(&relay.shard);
+        }
         on_server_died(relay, true);
     }
 }
