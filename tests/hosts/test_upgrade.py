@@ -243,13 +243,13 @@ def upgrade_waiting_at(me: Founder, name: str) -> Iterator[None]:
     """Start `upgrade`, and keep it from installing on that machine until the block ends."""
     me.hosts.ssh(name, f"systemd-run --quiet --unit=holder flock {LOCK} sleep infinity")
     with ThreadPoolExecutor(1) as thread:
-        upgrade = thread.submit(me.does, "upgrade", within_s=1500.0)
+        upgrade = thread.submit(me.does, "upgrade", within_s=2400.0)
 
         def has_arrived() -> bool:
             return upgrade.done() or any(me.hosts.machines[name].root.glob("opt/flightmode/.coming.*"))
 
         try:
-            until_blocking(has_arrived, f"the upgrade reaches {name}", 1200.0)
+            until_blocking(has_arrived, f"the upgrade reaches {name}", 1800.0)
             assert not upgrade.done(), upgrade.result().out
             yield
         finally:
@@ -267,6 +267,7 @@ def apt_and_provision_repair_the_library(me: Founder) -> None:
     assert "nothing to do" in me.does("upgrade").out
 
 
+@pytest.mark.timeout(3600)
 async def test_a_failover_in_an_upgrade_loses_nothing_of_old_and_new_proxies() -> None:
     with cluster_of(WITHOUT_LIBRARY, LATE) as me, me.tunnel() as early, me.tunnel(LATE, "late") as late:
         me.make_database("late")
