@@ -15,8 +15,8 @@ from psycopg.pq.abc import PGresult
 
 PATIENCE_S = 60.0
 _WAITING = """SELECT count(*) FROM pg_stat_get_activity(NULL)
-WHERE application_name <> 'slot' AND (wait_event = 'SyncRep'
-  OR CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) <> '{}' END)"""
+WHERE wait_event = 'SyncRep'
+  OR CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) <> '{}' END"""
 
 
 class Connection:
@@ -81,8 +81,8 @@ class Connection:
         self._owner.close()
 
 
-def connect(port: int, user: str = "app", name: str = "") -> Connection:
-    where = f"host={HOST} port={port} user={user} dbname=postgres application_name='{name}'"
+def connect(port: int, user: str = "app") -> Connection:
+    where = f"host={HOST} port={port} user={user} dbname=postgres"
     return Connection(psycopg.connect(f"{where} sslmode=disable gssencmode=disable"))
 
 

@@ -5,6 +5,7 @@ stands for the scenario's number.  `@` stands for the step's label, which every 
 """
 
 import random
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -87,6 +88,13 @@ class Step:
     @property
     def connection(self) -> str:
         return self.client + "'" * self.is_aside
+
+    @property
+    def only_reads(self) -> bool:
+        """Whether it writes nothing, asks for no lock, and keeps no snapshot."""
+        if self.sql.startswith("SELECT"):
+            return not re.search(r" FOR |advisory|hold#|bump#|nextval", self.sql)
+        return self.sql in ("BEGIN", "SAVEPOINT s", "RELEASE s", "ROLLBACK TO s")
 
 
 Scenario = dict[str, list[Step]]
@@ -230,6 +238,9 @@ SUBJECTS: dict[str, Sequence[_Rule]] = {
     "ordered keys": (_join(_change_row, _add_event), _join(_lock_advisory, _add_event)),
     "snapshots": (_read, _read, _change_row, _add_event),
     "late reads": (_join(_read, _read_balance), _join(_read, _pay, _read_balance), _pay),
+    "readers": (_join(_read, _read), _join(_read, _read, _change_row), _change_row, _pay),
+    "overtaken readers": (_join(_read, _read), _join(_read, _read), _join(_lock_table, _change_row), _alter),
+    "lone writes": (_change_row, _add_event, _add_log, _pay),
     "triggers": (_fire_trigger, _fire_trigger, _fire_rule, _add_log),
     "ddl": (_alter, _create_and_drop, _fire_rule, _change_row, _add_event),
 }

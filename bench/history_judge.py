@@ -2,7 +2,8 @@
 
 The judge sends the history's requests to a plain server, in each order that agrees with the
 clients' own: an answer that had arrived before a request was sent also comes first here.  One order
-with the same answers and the same stored rows is the proof.
+with the same answers and the same stored rows is the proof.  A block that had only read at the
+crash may count as one that began after it.
 """
 
 import heapq
@@ -13,7 +14,18 @@ from pathlib import Path
 
 from history_connection import PATIENCE_S, Connection, Memory, connect, settle, wait_readable
 from history_grammar import RESET, SCHEMA, STORED, number_sql
-from history_rules import Answer, Fault, History, Move, compare_values, format_stored, is_alike, list_ready, plan_moves
+from history_rules import (
+    Answer,
+    Fault,
+    History,
+    Move,
+    compare_values,
+    format_stored,
+    is_alike,
+    list_readings,
+    list_ready,
+    plan_moves,
+)
 from postgres_servers import Server, room
 
 SCENARIOS = 5
@@ -84,19 +96,19 @@ class Judge:
 
     def find_fault(self, history: History, number: int = 0) -> Fault | None:
         """Return None if the history is possible.  Otherwise, say where the best order failed."""
-        moves = plan_moves(history)
-        starts: list[tuple[int, int, list[_Choice]]] = [(0, 0, [])]
+        readings = [(each, plan_moves(each)) for each in list_readings(history)]
+        starts: list[tuple[int, int, int, list[_Choice]]] = [(0, 0, at, []) for at in range(len(readings))]
         best: _Trial | None = None
-        for _ in range(MOST_ORDERS):
-            detours, _, start = heapq.heappop(starts)
-            trial = _Trial(history, moves, Memory(number))
+        for _ in range(MOST_ORDERS * len(readings)):
+            detours, _, reading, start = heapq.heappop(starts)
+            trial = _Trial(*readings[reading], Memory(number))
             self._run_order(trial, start, number)
             if trial.fault is None:
                 return None
             if best is None or len(trial.ended) > len(best.ended):
                 best = trial
             for fork in trial.forks:
-                heapq.heappush(starts, (detours + 1, -len(fork), fork))
+                heapq.heappush(starts, (detours + 1, -len(fork), reading, fork))
             if not starts:
                 return best.fault
         return Fault("undecided", f"none of {MOST_ORDERS} orders fits: {best and best.fault}")

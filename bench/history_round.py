@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 from history_connection import PATIENCE_S, Connection, Memory, connect, settle, wait_readable
 from history_grammar import RESET, STORED, Role, Scenario, Step, generate_scenario, number_sql
 from history_judge import SCENARIOS
-from history_rules import GIVES_UP, LOST, Answer, Event, Fault, History
+from history_rules import GIVES_UP, LOST, Answer, Event, History
 from proxy_peers import Flightmode
 from replay_pair import Kind, Pair, count_replays
 
@@ -32,9 +32,6 @@ KINDS = (
 _CRASH_TICK = 12
 _TICK_S = 0.1
 """How long a tick waits for a request that a proxy holds back."""
-_SLOT = "SELECT pg_create_logical_replication_slot('consumer', 'test_decoding')"
-_CHANGES = """SELECT count(*) FROM pg_logical_slot_peek_changes('consumer', NULL, NULL,
-  'only-local', '{}') WHERE starts_with(data, 'table ')"""
 
 
 class _Play:
@@ -90,35 +87,24 @@ class Outcome:
     histories: list[History]
     """The position of each is the number of its scenario."""
     kind: str
-    faults: list[Fault]
-    """What is wrong besides the histories."""
 
 
+@dataclass
 class Stage:
     """A pair of servers with two proxies."""
 
-    def __init__(self, pair: Pair, second: Flightmode, has_slots: bool) -> None:
-        self.pair, self.second, self.has_slots = pair, second, has_slots
-        self._earlier: Counter[str] = Counter()
+    pair: Pair
+    second: Flightmode
 
     def count_replays(self) -> Counter[str]:
-        return self._earlier + count_replays(self.pair.proxy) + count_replays(self.second)
-
-    def drop_slot(self, monitor: Connection) -> None:
-        """Start the proxies again too.  They would use no origins for a while."""
-        self._earlier = self.count_replays()
-        monitor.run("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
-        for proxy in (self.pair.proxy, self.second):
-            proxy.stop()
-            proxy.front = replace(proxy.front, primary=self.pair.primary.name)
-            proxy.start()
+        return count_replays(self.pair.proxy) + count_replays(self.second)
 
 
 class Round:
     """Plays once."""
 
     def __init__(self, stage: Stage, dice: random.Random, stack: ExitStack, subject: str | None) -> None:
-        self._stage, self._pair, self._dice, self._stack = stage, stage.pair, dice, stack
+        self._stage, self._pair, self._dice = stage, stage.pair, dice
         self._clock = itertools.count()
         self._plays: list[_Play] = []
         for number in range(SCENARIOS):
@@ -129,28 +115,14 @@ class Round:
         for play in self._plays:
             play.connect([stage.pair.proxy.port, stage.second.port], stack)
         self._ticks = 0
-        self._slot_tick: int | None = None
-        self._slot: Connection | None = None
 
     def play_calmly(self) -> Outcome:
-        if self._dice.random() < 0.3 and self._stage.has_slots:
-            self._slot_tick = self._dice.randrange(1, 8)
         self._play_to_end()
-        faults = []
-        if self._slot:
-            if (answer := self._slot.await_answer()).sqlstate:
-                raise RuntimeError(f"the slot was not created: {answer}")
-            every, local = (self._monitor.count(_CHANGES.format(each)) for each in ("off", "on"))
-            if local != every:
-                detail = f"a slot that filters by origin gets {local} of {every} changes"
-                faults.append(Fault("a consumer skips a transaction", detail))
-        return self._collect("no crash", math.inf, faults)
+        return self._collect("no crash", math.inf)
 
     def play_with_crash(self) -> Outcome:
         dice, pair, second = self._dice, self._pair, self._stage.second
         (kind,) = dice.choices(KINDS, [each.weight for each in KINDS])
-        if dice.random() < 0.03 and self._stage.has_slots:
-            self._slot_tick = dice.randrange(4, _CRASH_TICK)
         for play in self._plays:
             play.first_tick = _CRASH_TICK - dice.randint(2, max(2, min(play.size - 1, _CRASH_TICK)))
         unsent_from = dice.choice([0, 0, _CRASH_TICK - 4, _CRASH_TICK - 2])
@@ -170,15 +142,9 @@ class Round:
         second.term = pair.proxy.term
         second.news(pair.primary.name)
         self._play_to_end()
-        return self._collect(kind.name, crash, [])
+        return self._collect(kind.name, crash)
 
     def _tick(self, *, settles: bool = True, within_s: float = _TICK_S) -> None:
-        if self._ticks == self._slot_tick:
-            self._slot = connect(self._pair.primary.port, "postgres", "slot")
-            self._stack.callback(self._slot.close)
-            self._slot.send(_SLOT)
-            # It is answered at once, or it waits for the transactions that have written.
-            wait_readable([self._slot], 0.05)
         for play in self._plays:
             if self._ticks >= play.first_tick:
                 play.send_next()
@@ -202,11 +168,9 @@ class Round:
                     raise TimeoutError(f"no answer to {[step.sql for step in waiting.values()]}")
             self._tick()
 
-    def _collect(self, kind: str, crash: float, faults: list[Fault]) -> Outcome:
+    def _collect(self, kind: str, crash: float) -> Outcome:
         histories = []
         for play in self._plays:
             stored = self._monitor.run(number_sql(STORED, play.number))
             histories.append(History(sorted(play.events, key=lambda x: x.sent), stored, crash))
-        if self._slot:
-            self._stage.drop_slot(self._monitor)
-        return Outcome(histories, kind + ", a slot appears" * bool(self._slot), faults)
+        return Outcome(histories, kind)

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from itertools import permutations
+from itertools import pairwise, permutations, product
 
 from history_grammar import Role, Step
 
@@ -117,6 +117,45 @@ class Fault:
     detail: str
 
 
+def find_replayed_write(history: History) -> Fault | None:
+    """A block that had written at the crash must not go on, even where one server could have done that."""
+    for unit in history.list_interrupted():
+        events = history.list_unit(unit)
+        before = [result.tag for each in events if each.answered < history.crash for result in each.answer.results]
+        after = [result.tag for each in events if each.sent > history.crash for result in each.answer.results]
+        if any(tag.startswith(("INSERT", "UPDATE", "DELETE")) for tag in before) and set(after) - {"ROLLBACK"}:
+            return Fault("a block that had written went on", f"it began with {unit}")
+    return None
+
+
+def list_readings(history: History) -> Iterator[History]:
+    """Yield the history itself, and then each way in which blocks that had only read can have begun again.
+
+    Such a block rolls back with the crash, and gets all of its answers a second time before its next one.
+    """
+    for restarts in product(*([(), *_list_restarts(history, unit)] for unit in history.list_interrupted())):
+        events = list(history.events)
+        for *reads, following in filter(None, restarts):
+            end = replace(reads[0].step, sql="ROLLBACK", role=Role.ROLLBACK)
+            again = [(end, Answer((Result("ROLLBACK"),))), *((each.step, each.answer) for each in reads)]
+            at = events.index(following)
+            events[at:at] = [Event(step, history.crash, following.answered, answer) for step, answer in again]
+        yield replace(history, events=events)
+
+
+def _list_restarts(history: History, unit: str) -> Iterator[Sequence[Event]]:
+    """Yield what the lost server may have answered, with the request after it.
+
+    Either server may have answered a request that was under way at the crash.
+    """
+    events = history.list_unit(unit)
+    for at, (last, following) in enumerate(pairwise(events)):
+        if not last.step.only_reads or last.sent > history.crash or following.answer.sqlstate == RETRY:
+            return
+        if following.answered > history.crash:
+            yield events[: at + 2]
+
+
 def plan_moves(history: History) -> list[Move]:
     """Return what the plain server must do.  The moves of one connection stay in their order."""
     has_probes = any(each.step.role is Role.PROBE for each in history.events)
@@ -202,20 +241,17 @@ class _Value:
     told: float
     plain: float
     text: str
-    seen: float
-    """When a client received it."""
 
 
 def compare_values(history: History, pairs: Sequence[tuple[Move, Answer]], stored: Answer) -> Fault | None:
     """Compare keys and times by equality and order, given that all answers are alike."""
-    values = list(_pair_values(history.stored, stored, math.inf))
+    values = list(_pair_values(history.stored, stored))
     for move, plain in pairs:
         if move.expected is not None:
             # Any failover can give out a key again whose transaction did not commit.
             counts = not history.has_crash or history.is_committed(move.step.unit)
-            found = _pair_values(move.expected, plain, move.answered)
+            found = _pair_values(move.expected, plain)
             values += [each for each in found if counts or each.source == "clock"]
-    seen_early = {(each.source, each.told) for each in values if each.seen < history.crash}
     for one, other in permutations(values, 2):
         if one.source != other.source:
             continue
@@ -226,8 +262,7 @@ def compare_values(history: History, pairs: Sequence[tuple[Move, Answer]], store
             if one.told != other.told:
                 kind = f"different {what} that must be equal"
         elif one.plain < other.plain and one.told > other.told:
-            may_be_late = (one.source, one.told) not in seen_early
-            if not is_own and _may_follow(history, one, other, may_be_late):
+            if not is_own and _may_follow(history, one, other):
                 continue
             kind = f"{what} in the wrong order"
         else:
@@ -236,35 +271,28 @@ def compare_values(history: History, pairs: Sequence[tuple[Move, Answer]], store
     return None
 
 
-def _may_follow(history: History, one: _Value, other: _Value, may_be_late: bool) -> bool:
+def _may_follow(history: History, one: _Value, other: _Value) -> bool:
     """Whether `one` can have been drawn after `other`, which belongs to another client.
 
-    Requests that overlap draw in any order.  And a replay draws a value again that nobody has seen.
+    Requests that overlap draw in any order.
     """
     events = {each.step.label: each for each in history.events}
-    drawn_by = events[one.who].answered
-    # The lost server may have answered a request that was under way at the crash.
-    was_under_way = events[one.who].sent < history.crash and one.seen > drawn_by
-    if may_be_late and (drawn_by < history.crash or was_under_way):
-        after = max(history.crash, drawn_by)
-        later = (each.answered for each in history.list_unit(events[one.who].step.unit))
-        drawn_by = next((moment for moment in later if moment > after), drawn_by)
     start = events[other.who]
     if other.source == "clock":
         start = events[start.step.unit]
-    return start.sent < drawn_by
+    return start.sent < events[one.who].answered
 
 
-def _pair_values(told: Answer, plain: Answer, seen: float) -> Iterator[_Value]:
+def _pair_values(told: Answer, plain: Answer) -> Iterator[_Value]:
     """A row with generated values has the column `who` first."""
     for ours, theirs in zip(told.results, plain.results, strict=True):
         for row, twin in zip(ours.rows, theirs.rows, strict=True):
             for (name, kind), cell, other in zip(ours.columns, row, twin, strict=True):
                 if cell and other and kind == KEY:
-                    yield _Value(name, str(row[0]), int(cell), int(other), cell, seen)
+                    yield _Value(name, str(row[0]), int(cell), int(other), cell)
                 elif cell and other and kind == CLOCK:
                     first, second = (datetime.fromisoformat(x).timestamp() for x in (cell, other))
-                    yield _Value("clock", str(row[0]), first, second, cell, seen)
+                    yield _Value("clock", str(row[0]), first, second, cell)
 
 
 def format_history(history: History) -> list[str]:

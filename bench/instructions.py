@@ -1,6 +1,6 @@
 """Counts the proxy's instructions per transaction with valgrind.
 
-    ./dev bench instructions [--replay off,full] [--modes simple,…]
+    ./dev bench instructions [--replay off,strict] [--modes simple,…]
 
 FLIGHTMODE_SERVE names another build.
 
@@ -34,7 +34,7 @@ COUNTED = re.compile(r"Collected : (\d+)")
 
 
 def main(
-    replay: Annotated[str, typer.Option(help="Comma-separated.")] = "off,full",
+    replay: Annotated[str, typer.Option(help="Comma-separated.")] = "off,strict",
     modes: Annotated[str, typer.Option(help="Comma-separated.")] = ",".join(MODES),
 ) -> None:
     """Instructions per transaction.  A percentage compares with the first value of --replay."""

@@ -26,7 +26,7 @@ MOST_SHOWN = 20
 def main(
     crashes: Annotated[int, typer.Option(min=1)] = 1000,
     postgres: Annotated[int, typer.Option(min=15, max=18)] = 15,
-    replay: Annotated[str, typer.Option(help="`strict` or `full`.")] = "strict",
+    replay: Annotated[str, typer.Option(help="`strict`, `outcome` or `off`.")] = "strict",
     seed: Annotated[int | None, typer.Option(help="Random by default.")] = None,
 ) -> None:
     """What clients notice of crashes, and whether they are told the truth."""

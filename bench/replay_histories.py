@@ -3,8 +3,9 @@
     ./dev bench replay_histories [--crashes 1000] [--calm 200] [--postgres 15|18] [--seed N]
 
 What the clients were told, and what is stored, must be a history that one server without a failure
-could have produced.  After a crash, 40001 is allowed.  In a calm round, every answer must be that
-of a direct connection.  It fails on any fault, or if no transaction was replayed.
+could have produced.  After a crash, 40001 is allowed.  A block that had only read may count as one that
+began later, and one that had written must not go on.  In a calm round, every answer must be that of
+a direct connection.  It fails on any fault, or if no transaction was replayed.
 """
 
 import random
@@ -20,7 +21,7 @@ import typer
 from history_grammar import SUBJECTS
 from history_judge import SETTINGS, Judge, build_schema, start_judge
 from history_round import Outcome, Round, Stage
-from history_rules import format_history
+from history_rules import find_replayed_write, format_history
 from proxy_peers import Flightmode
 from replay_pair import find_programs, running_pair
 from replay_run import print_counts
@@ -40,14 +41,14 @@ class Tally:
 
     def judge_round(self, judge: Judge, outcome: Outcome, command: str) -> None:
         self.rounds[outcome.kind] += 1
-        found = [(fault, []) for fault in outcome.faults]
+        found = []
         for number, history in enumerate(outcome.histories):
             self.histories += 1
             interrupted = history.list_interrupted() if history.has_crash else []
             self.interrupted += len(interrupted)
             self.survived += sum(map(history.is_committed, interrupted))
             self.pinned += sum(each.answer.was_pinned for each in history.events)
-            if fault := judge.find_fault(history, number):
+            if fault := find_replayed_write(history) or judge.find_fault(history, number):
                 found.append((fault, format_history(history)))
         for fault, lines in found:
             kind = f"{'crash' if outcome.histories[0].has_crash else 'calm'}: {fault.kind}"
@@ -58,14 +59,13 @@ class Tally:
 
 
 @contextmanager
-def start_stage(postgres: int, replay: str, has_slots: bool) -> Iterator[Stage]:
-    """Where slots are possible, no commit carries a token.  So odd seeds play without them."""
-    settings = SETTINGS + "wal_level = logical\n" * has_slots
+def start_stage(postgres: int, replay: str, *, is_logical: bool) -> Iterator[Stage]:
+    settings = SETTINGS + "wal_level = logical\n" * is_logical
     with running_pair(postgres, replay, ["app"], build_schema(), settings) as pair:
         second = Flightmode(pair.proxy.front, replay=replay)
         try:
             second.start()
-            yield Stage(pair, second, has_slots)
+            yield Stage(pair, second)
         finally:
             second.stop()
 
@@ -79,7 +79,6 @@ def main(
     first: Annotated[int, typer.Option(min=0, help="The number of the first round.")] = 0,
     subject: Annotated[str | None, typer.Option(help=f"Only one of {list(SUBJECTS)}.")] = None,
     show: Annotated[int, typer.Option(help="How many faults of each kind to print.")] = 2,
-    mode: Annotated[str, typer.Option(help="`full` replays most, so it is the harder test.")] = ("full"),
     replays: Annotated[bool, typer.Option(help="Without replays, any fault is likely the checker's own.")] = True,
 ) -> None:
     """Whether clients are told a history that one server could have produced."""
@@ -91,15 +90,14 @@ def main(
     began_s, tally = time.monotonic(), Tally(show)
     command = f"./dev bench replay_histories --postgres {postgres} --seed {seed}"
     command += f" --subject '{subject}'" * bool(subject) + " --no-replays" * (not replays)
-    command += f" --mode {mode}"
     reasons: Counter[str] = Counter()
     kinds = (
-        (calm, Round.play_calmly, "--crashes 0 --calm 1", seed % 2 == 0),
-        (crashes, Round.play_with_crash, "--crashes 1", seed % 2 == 0),
+        (calm, Round.play_calmly, "--crashes 0 --calm 1"),
+        (crashes, Round.play_with_crash, "--crashes 1"),
     )
     with start_judge(find_programs(postgres)) as judge:
-        for count, play, options, has_slots in (kind for kind in kinds if kind[0]):
-            with start_stage(postgres, mode if replays else "outcome", has_slots) as stage:
+        for count, play, options in (kind for kind in kinds if kind[0]):
+            with start_stage(postgres, "strict" if replays else "outcome", is_logical=seed % 2 == 0) as stage:
                 for number in range(first, first + count):
                     again = f"{command} {options} --first {number}"
                     with ExitStack() as stack:

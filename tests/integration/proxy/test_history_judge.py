@@ -12,7 +12,7 @@ import pytest
 import replay_histories
 from history_grammar import Role, Step
 from history_judge import Judge, start_judge
-from history_rules import CLOCK, KEY, Answer, Event, History, Result
+from history_rules import CLOCK, KEY, Answer, Event, History, Result, find_replayed_write
 from postgres_servers import BIN
 
 pytestmark = pytest.mark.integration
@@ -178,13 +178,11 @@ def test_a_transaction_has_one_time(judge: Judge, now: str, kind: str | None) ->
     [
         (True, 1, None),
         (True, 9, "keys in the wrong order"),
-        (False, 9, None),
+        (False, 9, "keys in the wrong order"),
         (False, 5, "equal keys that must differ"),
     ],
 )
-def test_only_a_key_that_nobody_has_seen_may_be_drawn_later(
-    judge: Judge, is_seen: bool, key: int, kind: str | None
-) -> None:
+def test_a_key_is_drawn_before_its_answer(judge: Judge, is_seen: bool, key: int, kind: str | None) -> None:
     end = f"RETURNING who, event -> INSERT 0 1 (who event) a2,{key}" if is_seen else "-> INSERT 0 1"
     history = f"""
         a1 BEGIN -> BEGIN
@@ -195,8 +193,45 @@ def test_only_a_key_that_nobody_has_seen_may_be_drawn_later(
     assert find_kind(judge, history, events=f"a2,{key},null b1,5,null") == kind
 
 
+@pytest.mark.parametrize(
+    ("level", "lock", "changed", "is_possible"),
+    [
+        ("", "", 2, True),
+        ("", "", 1, False),
+        ("", " FOR SHARE", 2, False),
+        (" ISOLATION LEVEL REPEATABLE READ", "", 2, False),
+    ],
+    ids=["equal_answer", "another_answer", "lock", "snapshot"],
+)
+def test_only_a_plain_reader_with_equal_answers_may_begin_later(
+    judge: Judge, level: str, lock: str, changed: int, is_possible: bool
+) -> None:
+    history = f"""
+        a1 BEGIN{level} -> BEGIN
+        a2 SELECT amount FROM items# WHERE item = 1{lock} -> SELECT 1 (amount) 0
+        crash
+        b1 BEGIN -> BEGIN
+        b2 LOCK items# -> LOCK TABLE
+        b3 UPDATE items# SET amount = 7 WHERE item = {changed} -> UPDATE 1
+        b4 COMMIT -> COMMIT
+        a3 COMMIT -> COMMIT"""
+    items = "1,7 2,0" if changed == 1 else "1,0 2,7"
+    assert (find_kind(judge, history, items=items) is None) == is_possible
+    assert find_kind(judge, history.replace("crash\n", ""), items=items) == "a lock with two holders"
+
+
+@pytest.mark.parametrize(("told", "is_fault"), [("COMMIT", True), ("40001", False)])
+def test_a_block_that_has_written_must_not_go_on(told: str, is_fault: bool) -> None:
+    history = f"""
+        a1 BEGIN -> BEGIN
+        a2 UPDATE outside# SET balance = 1 -> UPDATE 1
+        crash
+        a3 COMMIT -> {told}"""
+    assert bool(find_replayed_write(parse_history(history))) == is_fault
+
+
 @pytest.mark.slow
 def test_a_few_generated_rounds_leave_no_fault(capsys: pytest.CaptureFixture[str]) -> None:
     """The bench exits with an error on a fault, and if nothing was replayed."""
-    replay_histories.main(crashes=3, calm=3, seed=1)
+    replay_histories.main(crashes=8, calm=3, seed=1)
     assert "faults: 0" in capsys.readouterr().out
