@@ -1,156 +1,117 @@
-"""Runs the test suite of psycopg or asyncpg directly and through the proxy, and compares them.
+"""Runs a foreign test suite on a real cluster, directly and through its proxy, and compares the runs.
 
-    .venv/bin/python tests/parity/drivers.py psycopg CHECKOUT --python VENV/bin/python
-    .venv/bin/python tests/parity/drivers.py asyncpg CHECKOUT --python VENV/bin/python
+    ./dev run python -m tests.parity.drivers SUITE SOURCE --python VENV/bin/python --keep DIRECTORY
 
-CHECKOUT is a clone of the driver, whose code is not kept in this repository.  VENV has that driver,
-pytest and pytest-timeout.  psycopg's suite also needs anyio, dnspython and pproxy, and asyncpg's
-needs uvloop.  Prints each test whose outcome differs through the proxy.
+docs/development/driver-suites.md says where the suites come from, and what VENV needs.  Prints each
+test whose outcome differs through the proxy.
 """
 
-import os
+import asyncio
+import json
 import shutil
-import subprocess
 import sys
-import tempfile
-import xml.etree.ElementTree as ElementTree
 from collections import Counter
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Annotated
 
+import psycopg
 import typer
+from psycopg.conninfo import make_conninfo
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "bench"))
 
-from postgres_servers import HOST, Server, room
-from proxy_peers import Flightmode, Front, Peer, PgBouncer
+import clean_exit
+from ports import free_port
+from postgres_servers import HOST, give
 
-SETTINGS = "max_prepared_transactions = 10\nlog_connections = on\njit = off\n"
-SECRETS = {"postgres": "any", "admin": "any"}
-Outcomes = dict[str, str]
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from tests.integration.live_cluster import BIN, SLOW_DETECTION
+from tests.parity.foreign_suites import SUITES, Outcomes, SuiteRun
 
-
-@dataclass(frozen=True)
-class Suite:
-    """The arguments and environment that point a driver's test suite at a server.
-
-    `apart`: run the tests in a copy, because the checkout has an unbuilt package beside them.
-    """
-
-    arguments: Callable[[int], Sequence[str]]
-    environment: Callable[[int], dict[str, str]]
-    apart: bool = False
-
-
-def _psycopg(port: int) -> Sequence[str]:
-    dsn = f"host={HOST} port={port} user=postgres dbname=postgres sslmode=disable"
-    return ["tests", "--test-dsn", dsn, "--ignore=tests/test_module.py", "-m", "not slow"]
-
-
-def _of_libpq(port: int) -> dict[str, str]:
-    return {
-        "PGHOST": HOST,
-        "PGPORT": str(port),
-        "PGUSER": "postgres",
-        "PGDATABASE": "postgres",
-        "PGSSLMODE": "disable",
-    }
-
-
-SUITES = {
-    "psycopg": Suite(_psycopg, lambda _: {"PSYCOPG_IMPL": "python"}),
-    "asyncpg": Suite(lambda _: ["tests"], _of_libpq, apart=True),
-}
+PARAMETERS = {"max_prepared_transactions": "10", "max_connections": "100", "jit": "off"}
 
 
 def main(
-    driver: Annotated[str, typer.Argument(help="psycopg or asyncpg")],
-    checkout: Path,
-    python: Annotated[Path, typer.Option(help="Of an environment that has the driver.")],
-    through: Annotated[str, typer.Option(help="session, transaction, pgbouncer")] = ("session,transaction"),
-    pgbouncer: Annotated[Path, typer.Option()] = Path("/usr/sbin/pgbouncer"),
-    keep: Annotated[Path | None, typer.Option(help="For each run's own output.")] = None,
-    select: Annotated[str, typer.Option(help="pytest -k")] = "",
+    suite: Annotated[str, typer.Argument(help=", ".join(SUITES))],
+    source: Path,
+    *,
+    keep: Annotated[Path, typer.Option(help="For each run's output. The server's user must be able to reach it.")],
+    python: Annotated[Path, typer.Option(help="Of an environment that has the driver.")] = Path(sys.executable),
+    ways: Annotated[str, typer.Option(help="direct, and the proxy's pool modes.")] = "direct,transaction",
+    only: Annotated[str, typer.Option(help="The tests to run, as the suite's own runner names them.")] = "",
 ) -> None:
-    """Run a driver's suite direct and through, and list what differs."""
-    with room("fm-drivers-") as base:
-        server = Server(base, "ams", settings=SETTINGS)
-        server.create()
-        try:
-            server.start()
-            run = _Run(SUITES[driver], checkout.resolve(), python, select, keep)
-            direct = run.outcomes("direct", server.port)
-            for way in through.split(","):
-                peer = _peer(way, Front(base, {"ams": server.port}, "ams", secrets=SECRETS), pgbouncer)
-                try:
-                    peer.start()
-                    _tell(way, direct, run.outcomes(way, peer.port))
-                finally:
-                    peer.stop()
-        finally:
-            server.kill()
+    """Run a suite in each way, and compare all its runs in --keep with the direct one."""
+    if suite not in SUITES:
+        raise typer.BadParameter(f"the suites are {', '.join(SUITES)}")
+    source, python = source.resolve(), python.absolute()
+
+    async def run_on_cluster(way: str, home: Path) -> Outcomes:
+        async with _start_cluster(way, home) as conninfo:
+            return SUITES[suite](SuiteRun(source, python, conninfo, only.split(), home))
+
+    for way in ways.split(","):
+        home = keep.resolve() / f"{suite}-{way}"
+        if home.exists():
+            shutil.rmtree(home)
+        home.mkdir(parents=True)
+        give(home)
+        print(f"{way}: the suite writes to {home / 'log'}", flush=True)
+        found = asyncio.run(run_on_cluster(way, home))
+        if "passed" not in found.values():
+            raise SystemExit(f"{way}: no test has passed, so the suite did not run")
+        (home / "outcomes.json").write_text(json.dumps(found))
+        print(f"{way}: {dict(Counter(outcome.split()[0] for outcome in found.values()))}", flush=True)
+    files = keep.glob(f"{suite}-*/outcomes.json")
+    runs = {file.parent.name.partition("-")[2]: json.loads(file.read_text()) for file in files}
+    direct = runs.pop("direct", None)
+    if direct is None or not runs:
+        print(f"nothing is compared: {keep} needs a direct run and one through the proxy")
+        return
+    for way, found in runs.items():
+        _print_differences(way, direct, found)
 
 
-def _peer(way: str, front: Front, pgbouncer: Path) -> Peer:
-    if way.startswith("pgbouncer"):
-        mode = way.partition("-")[2] or "transaction"
-        return PgBouncer(front, program=pgbouncer, tuned=f"pool_mode = {mode}\n")
-    databases = {"*": {"pool_mode": way, "pool_size": 50}}
-    return Flightmode(front, databases=databases)
+@asynccontextmanager
+async def _start_cluster(way: str, logs: Path) -> AsyncIterator[str]:
+    """Start the demo's cluster, and yield the address for the suite.  The suites need a superuser."""
+    async with (
+        LoopbackLab(NODES if way == "direct" else (*NODES, APP)) as lab,
+        DemoCluster(lab, BIN, timing=SLOW_DETECTION, parameters=PARAMETERS) as cluster,
+    ):
+        port = free_port()
+        if way != "direct":
+            # The file ends with its table [proxy].
+            with (cluster.directory / "app.toml").open("a") as toml:
+                toml.write(f'port = {port}\npool_mode = "{way}"\n')
+        await cluster.start()
+        await cluster.make_database()
+        leader = (await cluster.wait_until(lambda state: state.is_healthy, "a healthy cluster")).state.leader
+        await cluster.run_sql_as_superuser(leader, "ALTER ROLE app SUPERUSER")
+        if way == "direct":
+            yield cluster.conninfo(leader)
+            return
+        conninfo = make_conninfo(cluster.proxy_conninfo(), host=HOST, port=port)
+        _require_library(conninfo)
+        yield conninfo
+        shutil.copy(cluster.directory / APP / "proxy.log", logs)
 
 
-@dataclass(frozen=True)
-class _Run:
-    suite: Suite
-    checkout: Path
-    python: Path
-    select: str
-    keep: Path | None
-
-    def outcomes(self, way: str, port: int) -> Outcomes:
-        """Run the suite, and return each test's outcome: passed, failure, error or skipped."""
-        with tempfile.TemporaryDirectory() as scratch:
-            report = Path(scratch) / "report.xml"
-            where = self.checkout
-            if self.suite.apart:
-                where = Path(scratch) / "apart"
-                shutil.copytree(self.checkout / "tests", where / "tests")
-            argv = [str(self.python), "-m", "pytest", "-q", "--timeout=60", f"--junitxml={report}"]
-            argv += ["-p", "no:randomly", *self.suite.arguments(port)]
-            argv += ["-k", self.select] if self.select else []
-            path = f"{self.python.parent}:{os.environ['PATH']}"
-            environment = os.environ | self.suite.environment(port) | {"PATH": path}
-            done = subprocess.run(argv, cwd=where, env=environment, capture_output=True, text=True)
-            if self.keep is not None:
-                self.keep.mkdir(parents=True, exist_ok=True)
-                (self.keep / f"{way}.log").write_text(done.stdout + done.stderr)
-            if not report.exists():
-                raise SystemExit(f"the suite did not run: {done.stdout[-2000:]}{done.stderr}")
-            found = _read(report)
-        print(f"{way}: {dict(sorted(Counter(found.values()).items()))}", flush=True)
-        return found
+def _require_library(conninfo: str) -> None:
+    with psycopg.connect(conninfo) as connection:
+        if connection.execute("SHOW local_preload_libraries").fetchone() == ("",):
+            raise SystemExit("the proxy's sessions lack the server library, so this is not the path that ships")
 
 
-def _read(report: Path) -> Outcomes:
-    outcomes: Outcomes = {}
-    for case in ElementTree.parse(report).iter("testcase"):
-        name = f"{case.get('classname')}::{case.get('name')}"
-        kinds = {child.tag for child in case}
-        bad = next((kind for kind in ("failure", "error", "skipped") if kind in kinds), "passed")
-        outcomes[name] = bad
-    return outcomes
-
-
-def _tell(way: str, direct: Outcomes, found: Outcomes) -> None:
-    differing = [name for name in direct if found.get(name) != direct[name]]
+def _print_differences(way: str, direct: Outcomes, found: Outcomes) -> None:
+    differing = [name for name in direct | found if found.get(name) != direct.get(name)]
     print(f"{way}: {len(differing)} of {len(direct)} differ from direct")
-    if len(found) < len(direct) / 2:
-        raise SystemExit(f"the suite did not run through {way}: --keep DIR keeps its own words")
     for name in differing:
-        print(f"  {name}: {direct[name]} direct, {found.get(name, 'not run')} through {way}")
+        print(f"  {name}: {direct.get(name, 'not run')} direct, {found.get(name, 'not run')} through the proxy")
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    clean_exit.run(main)
