@@ -57,5 +57,11 @@ def test_a_missing_answer_is_found(made: Scene):
     assert "client 0 waits for ever" in str(parted)
 
 
+def test_a_request_that_is_pipelined_behind_a_resets_end_has_the_startup_settings(made: Scene):
+    texts = ("BEGIN", "RESET ALL", "COMMIT", "SHOW app.x")
+    said = tuple(Said(0, text, query(text), waits=text != "COMMIT") for text in texts)
+    assert made.play(Session((Client((("app.x", "mine"),)),), 1, said)) is None
+
+
 def test_a_seed_is_always_the_same_session():
     assert str(session(7)) == str(session(7)) != str(session(8))

@@ -32,7 +32,11 @@ impl Relay {
         if self.session.replies().is_in_group() {
             return (is_about_names || tag == b'E') && self.session.is_deallocating();
         }
-        (is_about_names && self.statements.has_pending()) || self.session.has_reset_in_flight()
+        // Any `ReadyForQuery` may end the transaction of a RESET. The startup settings come back then.
+        let may_reapply = self.session.settings().needs_reapply() && self.session.replies().pending_ready_count() > 0;
+        (is_about_names && self.statements.has_pending())
+            || (may_reapply && !matches!(tag, b'S' | b'H'))
+            || self.session.has_reset_in_flight()
     }
 
     /// Whether the server's unnamed statement may be another client's.
