@@ -11,7 +11,7 @@ from tests.integration.proxy.alike.chance import session
 from tests.integration.proxy.alike.playing import Scene, scene
 from tests.integration.proxy.alike.shrinking import describe_fault
 from tests.integration.proxy.alike.spoken import Client, Said, Session
-from tests.integration.proxy.frames import query
+from tests.integration.proxy.frames import SYNC, bind, execute, parse, query
 
 pytestmark = pytest.mark.integration
 
@@ -61,6 +61,13 @@ def test_a_request_that_is_pipelined_behind_a_resets_end_has_the_startup_setting
     texts = ("BEGIN", "RESET ALL", "COMMIT", "SHOW app.x")
     said = tuple(Said(0, text, query(text), waits=text != "COMMIT") for text in texts)
     assert made.play(Session((Client((("app.x", "mine"),)),), 1, said)) is None
+
+
+def test_a_setting_that_a_procedure_commits_before_an_error_stays_with_its_client(made: Scene):
+    texts = ("SET search_path = other", "CALL public.commit_twice(0)", "SELECT 1/0")
+    group = b"".join(parse(text) + bind() + execute() for text in texts) + SYNC
+    said = (Said(0, str(texts), group, waits=True, is_crowded=True), *queries("SHOW search_path").said)
+    assert made.play(Session((Client(),), 1, said)) is None
 
 
 def test_a_seed_is_always_the_same_session():

@@ -29,6 +29,7 @@ CREATE PROCEDURE commit_twice(int) LANGUAGE plpgsql AS $$ BEGIN
   COMMIT;
   INSERT INTO public.events VALUES ($1, 1, 'second');
 END $$;
+CREATE FUNCTION run(text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE $1; END $$;
 CREATE ROLE limited;
 GRANT ALL ON notes, other.notes, events TO limited;
 GRANT USAGE ON SCHEMA other TO limited
@@ -140,6 +141,10 @@ SETTINGS = (
     "SET LOCAL DateStyle = 'SQL, DMY'",
     "SET LOCAL app.x = 'transaction'",
     "SET LOCAL search_path = other",
+    "SELECT public.run('SET app.x = hidden')",
+    "SELECT public.run('SET search_path = other')",
+    "SELECT public.run('SET ROLE limited')",
+    "SELECT set_config('app.x', CAST('cast' AS text), false)",
     "DEALLOCATE ALL",
     "DISCARD PLANS",
 )
@@ -170,6 +175,8 @@ PINS = (
     "INSERT INTO own VALUES (1)",
     "SELECT count(*) FROM own",
     "DROP TABLE own",
+    "SELECT public.run('CREATE TEMP TABLE own (n int)')",
+    "SELECT public.run('PREPARE q AS SELECT 1')",
     "DISCARD TEMP",
     "DECLARE h CURSOR WITH HOLD FOR SELECT generate_series(1, 4)",
     "FETCH 1 FROM h",
