@@ -70,5 +70,9 @@ def test_a_setting_that_a_procedure_commits_before_an_error_stays_with_its_clien
     assert made.play(Session((Client(),), 1, said)) is None
 
 
+def test_a_held_cursor_causes_no_warning(made: Scene):
+    assert made.play(queries("DECLARE h CURSOR WITH HOLD FOR SELECT 1", "FETCH 1 FROM h")) is None
+
+
 def test_a_seed_is_always_the_same_session():
     assert str(session(7)) == str(session(7)) != str(session(8))
