@@ -11,7 +11,7 @@ from tests.integration.proxy.alike.chance import session
 from tests.integration.proxy.alike.playing import Scene, scene
 from tests.integration.proxy.alike.shrinking import describe_fault
 from tests.integration.proxy.alike.spoken import Client, Said, Session
-from tests.integration.proxy.frames import SYNC, bind, execute, parse, query
+from tests.integration.proxy.frames import SYNC, bind, client, execute, extended, parse, query, words
 
 pytestmark = pytest.mark.integration
 
@@ -72,6 +72,14 @@ def test_a_setting_that_a_procedure_commits_before_an_error_stays_with_its_clien
 
 def test_a_held_cursor_causes_no_warning(made: Scene):
     assert made.play(queries("DECLARE h CURSOR WITH HOLD FOR SELECT 1", "FETCH 1 FROM h")) is None
+
+
+def test_a_bind_between_two_errors_does_not_run_a_skipped_statement(made: Scene):
+    fails_late = parse("SELECT 1 / length(pg_sleep(0.3)::text)") + bind() + execute()
+    with client(made.stage.proxy.port, database="servers_1") as wire:
+        assert wire.ask(extended("SELECT 1/0"), fails_late, parse("SELECT 'skipped'"), SYNC) == ["1", "22012", "I"]
+        assert wire.ask(bind(), execute(), SYNC) == ["1", "2", "22012", "I"]
+        assert words(wire.until_ready()) == ["2", "22012", "I"]
 
 
 def test_a_seed_is_always_the_same_session():

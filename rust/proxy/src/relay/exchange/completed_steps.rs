@@ -30,6 +30,7 @@ impl Relay {
     }
 
     fn on_steps_skipped(&mut self, failed: &SkippedSteps) {
+        let may_lack_unnamed = self.statements.has_pending() || !failed.dropped_ours.is_empty();
         for (behind, step) in failed.dropped.iter().enumerate() {
             if matches!(step, RequestKind::Parse | RequestKind::Close) {
                 let failed = self.statements.on_parse_or_close_failed(behind == 0, &self.shard);
@@ -51,7 +52,8 @@ impl Relay {
         }
         if let Some(held) = self.phase.server_mut() {
             // The unnamed statement may be another client's: its replacement was skipped.
-            held.has_unnamed = false;
+            // Otherwise only the server knows it, while a later group may still skip its Parse.
+            held.has_unnamed &= !may_lack_unnamed;
             if held.server.prepared.may_keep_placeholder(failed) {
                 self.pool.machine.borrow_mut().close_at_checkin(held.id);
             }

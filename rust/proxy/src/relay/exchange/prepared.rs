@@ -28,9 +28,9 @@ impl Relay {
         if matches!(tag, b'd' | b'c' | b'f' | b'X') {
             return false;
         }
-        let is_about_names = matches!(tag, b'P' | b'B' | b'D' | b'C' | b'Q');
+        let is_about_names = matches!(tag, b'P' | b'B' | b'D' | b'C' | b'Q' | b'E');
         if self.session.replies().is_in_group() {
-            return (is_about_names || tag == b'E') && self.session.is_deallocating();
+            return is_about_names && self.session.is_deallocating();
         }
         // Any `ReadyForQuery` may end the transaction of a RESET. The startup settings come back then.
         let may_reapply = self.session.settings().needs_reapply() && self.session.replies().pending_ready_count() > 0;
