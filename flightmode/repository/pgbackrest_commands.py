@@ -145,6 +145,8 @@ def restore_argv(config: ArchiveConfig, into: Path, backup: str, *, over: bool =
     words.append(f"--tablespace-map-all={into}.spaces")
     # From 2.56 on, a restore locks its stanza.  A rehearsal must not lock out a person's restore.
     words.append(f"--lock-path={config.home / 'lock' / into.relative_to(into.anchor)}")
+    # A restore clears pgBackRest's spool, which we don't use.  Only `postgres` may enter the default one.
+    words.append(f"--spool-path={config.home / 'unused-spool'}")
     if over:
         # With `--force` it compares sizes and times, as the incremental backup has done.
         words += ["--delta", "--force"]
