@@ -52,10 +52,13 @@ static bool on_seed(double *value, void **extra, GucSource source) {
 
 void note_utility(Node *node, bool is_nested) {
 	MemoryContext before = MemoryContextSwitchTo(TopMemoryContext);
-	if (IsA(node, PrepareStmt))
-		names = lappend(names, pstrdup(((PrepareStmt *) node)->name));
-	else if (IsA(node, DeclareCursorStmt) && (((DeclareCursorStmt *) node)->options & CURSOR_OPT_HOLD))
-		names = lappend(names, pstrdup(((DeclareCursorStmt *) node)->portalname));
+	char *name = IsA(node, PrepareStmt) ? ((PrepareStmt *) node)->name : NULL;
+	if (IsA(node, DeclareCursorStmt) && (((DeclareCursorStmt *) node)->options & CURSOR_OPT_HOLD))
+		name = ((DeclareCursorStmt *) node)->portalname;
+	for (int i = 0; name && i < list_length(names); i++)
+		name = strcmp(name, list_nth(names, i)) == 0 ? NULL : name;
+	if (name)
+		names = lappend(names, pstrdup(name));
 	else if (IsA(node, DiscardStmt) && ((DiscardStmt *) node)->target == DISCARD_ALL && !is_nested && !IsTransactionBlock()) {
 		is_spoiled |= has_opaque_state; /* The client gives that state up, but the server keeps it. */
 		has_opaque_state = false;

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use flightmode_pooler::guc::SettingValues;
-use flightmode_pooler::replay::commit::{scan_answer, CommitKind, HeldAnswer, MOST_HELD, SERVER_BUFFER};
+use flightmode_pooler::replay::commit::CommitKind;
 use flightmode_pooler::replay::receipt::WalReport;
 use flightmode_pooler::replay::recording::{Recording, SharedByteCount};
 
@@ -25,10 +25,6 @@ pub struct Recorder {
     pub commit: Option<CommitInFlight>,
     /// What a lost server had sent of the commit's answer, and the session has not seen.
     pub held: BytesMut,
-    /// The answers of this exchange are not held: a Flush has asked for them early.
-    is_streaming: bool,
-    /// The last message has ended a request, so a Flush changes nothing.
-    pub is_synced: bool,
 }
 
 impl Recorder {
@@ -39,8 +35,6 @@ impl Recorder {
             settings: Rc::default(),
             commit: None,
             held: BytesMut::new(),
-            is_streaming: false,
-            is_synced: false,
         })
     }
 
@@ -48,33 +42,8 @@ impl Recorder {
         if self.recording.is_empty() && !Rc::ptr_eq(&self.settings, settings) {
             self.settings = Rc::clone(settings);
         }
-        if bytes == b"H\0\0\0\x04" {
-            self.is_streaming |= !self.is_synced;
-        } else {
-            (self.commit, self.is_synced) = (None, false);
-        }
+        // Only a Flush may follow a commit.
+        self.commit.take_if(|_| bytes != b"H\0\0\0\x04");
         self.recording.on_sent(bytes);
-    }
-
-    /// How many bytes at the end of `unread` must stay there. See `scan_answer` for the arguments.
-    pub fn hold_answer(&mut self, unread: &mut BytesMut, from: usize, requests: usize) -> usize {
-        if self.is_streaming || from >= unread.len() {
-            return 0;
-        }
-        match scan_answer(unread, from, requests, self.commit.map_or(SERVER_BUFFER, |_| MOST_HELD)) {
-            HeldAnswer::From(at) => unread.len() - at,
-            HeldAnswer::Void(range) => {
-                let error = unread.split_off(range.end);
-                self.held = unread.split_off(range.start);
-                unread.extend_from_slice(&error);
-                0
-            }
-        }
-    }
-
-    /// Ends the exchange in flight, because no reply is outstanding.
-    pub fn end_exchange(&mut self) {
-        self.recording.end_exchange();
-        (self.commit, self.is_streaming) = (None, false);
     }
 }

@@ -103,7 +103,6 @@ impl ReplayState {
     pub fn track_commit(&self, server: &mut ServerConn, kind: Option<CommitKind>) {
         if let (Some(library), Some(recorder)) = (&server.library, &mut server.recorder) {
             let since = library.wal;
-            recorder.is_synced = true;
             recorder.commit = kind
                 .filter(|_| since.flushed > 0)
                 .map(|kind| CommitInFlight { kind, since });

@@ -49,6 +49,8 @@ pub fn scan_answer(output: &[u8], mut from: usize, mut requests: usize, most: us
             // The server closes the connection next.
             b'N' if says(|one| one.is_immediate_shutdown() || one.is_unconfirmed_commit()) => (),
             b'E' if says(|one| one.is_fatal()) => return HeldAnswer::Void(from..at),
+            // A COPY makes the server ignore a Sync.
+            b'G' => requests = 0,
             _ => from = at + message.len(),
         }
         requests = requests.saturating_sub(usize::from(message[0] == b'Z'));

@@ -2,7 +2,7 @@
 
 mod completed_steps;
 mod fast_path;
-mod held_preamble;
+mod held_answer;
 mod large_messages;
 mod no_server;
 mod prepared;
@@ -17,7 +17,6 @@ use flightmode_pooler::pending_replies::{RequestKind, Requester, SendAction};
 use flightmode_pooler::pool::ServerId;
 use flightmode_pooler::session::{Deallocated, Session};
 use flightmode_wire::client::{FromClient, StatementOrPortal};
-use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::frame::{ConnectionStage, Frame, FrameRules, Peer, HEADER};
 use flightmode_wire::server::{FromServer, TxStatus};
 
@@ -26,7 +25,6 @@ use crate::client_reader::{needs_server, NextMessage};
 use crate::config::PoolMode;
 use crate::net::buffers::{acquire_buffer, release_buffer};
 pub use fast_path::PendingRound;
-use held_preamble::{is_preamble, PreambleAction};
 use large_messages::placeholder_message;
 use stale_plan::is_stale_plan;
 
@@ -125,8 +123,11 @@ impl Relay {
             return false;
         }
         self.take_message(length, raw);
-        if let Some(held) = self.phase.server_mut().filter(|_| self.session.replies().is_idle()) {
-            self.pool.replay.share_position(&mut held.server);
+        if let (Some(held), replies) = (self.phase.server_mut(), self.session.replies()) {
+            held.is_streaming |= tag == b'H' && replies.is_in_group() && replies.is_running();
+            if replies.is_idle() {
+                self.pool.replay.share_position(&mut held.server);
+            }
         }
         self.on_client_message(raw);
         if matches!(tag, b'S' | b'Q') && !is_dropped {
@@ -268,7 +269,7 @@ impl Relay {
 
     /// Processes as much of the server's output as possible.
     pub fn process_server_output(&mut self) {
-        let kept = replay::hold_answer(self);
+        let kept = self.hold_answer();
         let keeps_all = kept > 0 && self.phase.server().is_some_and(|held| held.server.unread.len() == kept);
         if keeps_all || self.end_round() {
             return;
@@ -283,6 +284,7 @@ impl Relay {
         self.to_client.reserve(unread.len());
         let taken = self.process_replies(id, &unread[..unread.len() - kept]);
         if let Some(held) = self.phase.server_mut().filter(|held| held.id == id) {
+            held.is_streaming &= self.session.replies().is_running();
             unread.advance(taken);
             held.server.unread = unread;
         }
@@ -291,7 +293,7 @@ impl Relay {
     /// Returns the bytes consumed. The count is meaningless once the server is no longer ours.
     fn process_replies(&mut self, id: ServerId, unread: &[u8]) -> usize {
         let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
-        let (mut at, mut cleared) = (0, 0);
+        let mut at = 0;
         while let Some(held) = self.phase.server_mut().filter(|held| held.id == id) {
             let rest = &unread[at..];
             if let Some((left, forward)) = held.passing {
@@ -318,16 +320,6 @@ impl Relay {
                 }
             };
             if rest.len() >= frame.len {
-                if at >= cleared && is_preamble(frame.tag) {
-                    match self.preamble_action(rules, rest, frame) {
-                        PreambleAction::GoesOn(length) => cleared = at + length,
-                        PreambleAction::Waits => break,
-                        PreambleAction::Void(length) => {
-                            self.on_early_fatal(&rest[length..]);
-                            break;
-                        }
-                    }
-                }
                 if matches!(frame.tag, b't' | b'T' | b'n') && self.session.replies().is_describing() {
                     self.on_description(frame.tag, &rest[HEADER..frame.len]);
                 }
@@ -362,17 +354,6 @@ impl Relay {
             }
         }
         at
-    }
-
-    /// The server ends the session, with the error in `bytes`, before it has answered.
-    fn on_early_fatal(&mut self, bytes: &[u8]) {
-        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
-        let frame = rules.peek_header(bytes).ok().flatten();
-        let body = frame.and_then(|frame| bytes.get(HEADER..frame.len));
-        match body.map(ErrorFields::read) {
-            Some(Ok(report)) => self.on_fatal_error(&report),
-            _ => replay::on_server_died(self, true),
-        }
     }
 
     /// Handles one message, or a run of rows that starts with `frame`. All rows are treated alike.

@@ -51,12 +51,15 @@ pub struct ServerWait {
 }
 
 /// The server that a client has.
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct HeldServer {
     pub id: ServerId,
     pub server: Box<ServerConn>,
     pub work: ServerWork,
     /// A server message that is partly processed: the bytes left, and whether the client gets them.
     pub passing: Option<(usize, bool)>,
+    /// A Flush has asked for the answers in flight, so none is held.
+    pub is_streaming: bool,
     /// The server's unnamed statement is this client's.
     pub has_unnamed: bool,
     /// The server is a standby with old data, and the client was told so.
@@ -124,6 +127,7 @@ impl HeldServer {
             server,
             work: ServerWork::Open,
             passing: None,
+            is_streaming: false,
             has_unnamed: false,
             is_stale: terms.is_stale,
             undoes: false,

@@ -55,21 +55,6 @@ pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
     server.send(said);
 }
 
-/// How many bytes at the end of the server's output the session must not see yet (see `pooler::replay::commit`).
-pub fn hold_answer(relay: &mut Relay) -> usize {
-    let is_round = relay.phase.has_round();
-    let Some(held) = relay.phase.server_mut() else {
-        return 0;
-    };
-    let server = &mut *held.server;
-    let is_over = matches!(server.unread[..], [] | [.., b'Z', 0, 0, 0, 5, _]);
-    let (Some(recorder), Some(_), false) = (&mut server.recorder, &server.library, is_over) else {
-        return 0;
-    };
-    let requests = relay.session.replies().pending_ready_count() + usize::from(is_round);
-    recorder.hold_answer(&mut server.unread, held.passing.map_or(0, |(left, _)| left), requests)
-}
-
 /// Ends the exchange, or the whole unit, if no reply is outstanding.
 pub fn end_exchange_if_idle(relay: &mut Relay) {
     let replies = relay.session.replies();
@@ -80,8 +65,8 @@ pub fn end_exchange_if_idle(relay: &mut Relay) {
     let Some(one) = active_recorder(&mut relay.phase).filter(|one| !one.recording.is_empty()) else {
         return;
     };
-    let was_tracked = one.commit.is_some();
-    one.end_exchange();
+    let was_tracked = one.commit.take().is_some();
+    one.recording.end_exchange();
     if !is_over {
         return;
     }

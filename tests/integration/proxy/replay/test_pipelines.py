@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.integration.proxy.frames import SYNC, bind, execute, extended, parse, query, words
+from tests.integration.proxy.frames import FLUSH, SYNC, bind, execute, extended, parse, query, words
 from tests.integration.proxy.replay.link import Loss, all_but_ready
 from tests.integration.proxy.replay.rig import COMMITTED, ORDER, READ_ORDERS, Rig, say
 from tests.integration.proxy.replay.standby_wait import await_waiter, has_answer, standby_away
@@ -14,6 +14,8 @@ pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
 
 RETURNING = extended(f"{ORDER} RETURNING id")
+UNHELD = parse("") + FLUSH
+"""After this, the proxy forwards each part of an answer."""
 AROUND = {
     "read_behind": RETURNING + extended("SELECT 1"),
     "setting_before": parse("SET work_mem = '5MB'") + bind() + execute() + RETURNING,
@@ -66,11 +68,10 @@ def test_a_long_executemany_gets_its_outcome(rig: Rig) -> None:
 
 @slow
 def test_a_begin_that_has_its_tag_does_not_end_in_autocommit(rig: Rig) -> None:
-    rig.start(server_library=False)
     with rig.wire() as wire:
         say(wire, "SELECT 1")
         rig.link.lose(Loss(b"BEGIN\0", "answered", passes=all_but_ready))
-        assert say(wire, "BEGIN") == ["BEGIN", "40001", "E"]
+        assert wire.ask(UNHELD, query("BEGIN")) == ["1", "BEGIN", "40001", "E"]
         assert (say(wire, ORDER), rig.orders()) == (["25P02", "E"], 0)
 
 
@@ -78,11 +79,10 @@ def test_a_begin_that_has_its_tag_does_not_end_in_autocommit(rig: Rig) -> None:
 def test_a_hidden_write_before_a_begin_is_not_called_rolled_back(rig: Rig) -> None:
     rig.create(f"CREATE FUNCTION place() RETURNS int LANGUAGE sql AS $${ORDER} RETURNING 1$$")
     rig.create("CREATE VIEW placed AS SELECT place()")
-    rig.start(server_library=False)
     with rig.wire() as wire:
         say(wire, "SELECT 1")
         rig.link.lose(Loss(b"TABLE placed", "answered", passes=lambda answer: answer[: answer.index(b"C\0\0\0")]))
-        assert wire.ask(query("TABLE placed"), query("BEGIN")) == ["T", "1", "08007", "E"]
+        assert wire.ask(UNHELD, query("TABLE placed"), query("BEGIN")) == ["1", "T", "1", "08007", "E"]
     assert rig.orders() == 1
 
 
