@@ -24,9 +24,9 @@ pub fn stores_values(words: &[Token]) -> bool {
 
 /// Whether it may have DDL.
 pub fn changes_schema(words: &[Token]) -> bool {
-    let comments = |two: &[Token]| two[0].is_keyword("comment") && two[1].is_keyword("on");
     const WORDS: [&str; 9] = [
         "alter", "analyze", "cluster", "create", "drop", "grant", "refresh", "reindex", "revoke",
     ];
+    let comments = |two: &[Token]| two[0].is_keyword("comment") && two[1].is_keyword("on");
     words.iter().any(|word| word.is_any_keyword(&WORDS)) || words.windows(2).any(comments)
 }

@@ -274,7 +274,8 @@ impl Session {
             _ => false,
         });
         let is_away = self.settings.needs_reapply() || self.settings.has_unknown_locals();
-        let is_known = !changes && !is_away && !self.pins.iter().any(is_unknown);
+        // The server reports what a function has set only after the transaction.
+        let is_known = !changes && !is_away && !self.has_unchecked_calls() && !self.pins.iter().any(is_unknown);
         is_known.then(|| self.settings.parser_settings())
     }
 
@@ -405,6 +406,12 @@ impl Session {
             FromServer::ParameterStatus { name, value } => {
                 if *name == ENCODING {
                     self.on_encoding(value);
+                }
+                let followed = self.settings.effective_value(&name.to_ascii_lowercase());
+                let is_in_block = self.opened.unwrap_or(self.replies.tx_status() == TxStatus::Open);
+                if is_in_block && !followed.is_some_and(|known| known.eq_ignore_ascii_case(value)) {
+                    // A trigger may have changed it, and with it the meaning of constants.
+                    self.settings.set_unknown_local();
                 }
                 Rc::make_mut(&mut self.reported).insert(name.to_vec(), value.to_vec());
                 self.reading = LexerSettings::from_reported(&self.reported);

@@ -275,9 +275,7 @@ impl ServerTask {
         };
         unit.prepared.retain(|name| parsed.contains_key(name));
         move_recording(server, unit);
-        self.pool
-            .replay
-            .track_commit(server, unit.recorder.commit.map(|commit| commit.kind));
+        server.track_commit(unit.recorder.commit.map(|commit| commit.kind));
         Ok(Ok(ReplayOutcome::Replayed))
     }
 

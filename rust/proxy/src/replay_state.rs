@@ -3,13 +3,11 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use flightmode_pooler::replay::commit::CommitKind;
 use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::replay::receipt::SharedPosition;
 use serde::{Serialize, Serializer};
 
 use crate::config::{Config, DatabaseConfig, ReplayMode};
-use crate::recorder::CommitInFlight;
 use crate::server::ServerConn;
 
 /// Each of a pool's first units is judged. After them, one in `EVERY` is. A prime number does not
@@ -96,16 +94,6 @@ impl ReplayState {
     pub fn share_position(&self, server: &mut ServerConn) {
         if let Some(library) = &mut server.library {
             self.position.borrow_mut().exchange(library);
-        }
-    }
-
-    /// Notes how a server's request commits. Call it before the end of that request is sent.
-    pub fn track_commit(&self, server: &mut ServerConn, kind: Option<CommitKind>) {
-        if let (Some(library), Some(recorder)) = (&server.library, &mut server.recorder) {
-            let since = library.wal;
-            recorder.commit = kind
-                .filter(|_| since.flushed > 0)
-                .map(|kind| CommitInFlight { kind, since });
         }
     }
 

@@ -15,9 +15,9 @@ use super::recording::is_answer;
 use super::split_messages;
 use crate::pending_replies::RequestKind;
 
-/// So much is held of a write that may run again.
+/// The most bytes that are held of a write that may run again.
 pub const MOST_HELD: usize = 256 << 10;
-/// So much is held of any other answer. A plain server keeps as much in its own buffer.
+/// The limit for any other answer. A plain server keeps as much in its own buffer.
 pub const SERVER_BUFFER: usize = (8 << 10) - 1;
 
 /// The kind of request that commits.
@@ -43,12 +43,12 @@ pub enum HeldAnswer {
 pub fn scan_answer(output: &[u8], mut from: usize, mut requests: usize, most: usize) -> HeldAnswer {
     let (mut at, mut last_tag) = (from, 0);
     for message in split_messages(Peer::Server, &output[from..]) {
-        let says = |test: fn(&ErrorFields) -> bool| ErrorFields::read(&message[HEADER..]).is_ok_and(|one| test(&one));
+        let report = || ErrorFields::read(&message[HEADER..]);
         match message[0] {
             b'1' | b'2' | b'3' | b'n' | b't' | b'T' | b'D' | b'C' | b's' | b'S' => (),
             // The server closes the connection next.
-            b'N' if says(|one| one.is_immediate_shutdown() || one.is_unconfirmed_commit()) => (),
-            b'E' if says(|one| one.is_fatal()) => return HeldAnswer::Void(from..at),
+            b'N' if report().is_ok_and(|one| one.is_immediate_shutdown() || one.is_unconfirmed_commit()) => (),
+            b'E' if report().is_ok_and(|one| one.is_fatal()) => return HeldAnswer::Void(from..at),
             // A COPY makes the server ignore a Sync.
             b'G' => requests = 0,
             _ => from = at + message.len(),

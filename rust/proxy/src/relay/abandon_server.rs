@@ -94,7 +94,7 @@ impl Relay {
             let cancel = async || {
                 let sent = server::send_cancel(&target, &key, MOMENT).await;
                 sent.unwrap_or_else(|wrong| {
-                    tracing::debug!("could not cancel the statement of a lost client: {wrong}")
+                    tracing::debug!("could not cancel the statement of a lost client: {wrong}");
                 });
             };
             cancel().await;

@@ -130,8 +130,8 @@ impl Relay {
             }
         }
         self.on_client_message(raw);
-        if matches!(tag, b'S' | b'Q') && !is_dropped {
-            replay::track_commit(self, self.session.commit_kind());
+        if let (b'S' | b'Q', false, Some(held)) = (tag, is_dropped, self.phase.server_mut()) {
+            held.server.track_commit(self.session.commit_kind());
         }
         true
     }

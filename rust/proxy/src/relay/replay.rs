@@ -12,7 +12,6 @@ mod sample_coverage;
 mod server_task;
 mod start_recovery;
 
-use flightmode_pooler::replay::commit::CommitKind;
 use flightmode_pooler::session::FastRequest;
 
 use super::{Phase, Relay};
@@ -32,13 +31,6 @@ pub fn holds_requests(relay: &Relay) -> bool {
     catalog_lookup::is_looking_up(relay) && relay.source.has_whole_message()
 }
 
-/// Notes how the request commits whose end is about to go to the server.
-pub fn track_commit(relay: &mut Relay, kind: Option<CommitKind>) {
-    if let Some(held) = relay.phase.server_mut() {
-        relay.pool.replay.track_commit(&mut held.server, kind);
-    }
-}
-
 /// Records and sends a request on the fast path.
 pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
     let Some(server) = relay.phase.server_mut().map(|held| &mut *held.server) else {
@@ -47,10 +39,7 @@ pub fn send_round(relay: &mut Relay, said: &[u8], plain: &FastRequest) {
     if let Some(recorder) = &mut server.recorder {
         recorder.on_sent(said, relay.session.settings().shared_values());
         relay.pool.replay.share_position(server);
-        relay
-            .pool
-            .replay
-            .track_commit(server, relay.session.round_commit_kind(plain));
+        server.track_commit(relay.session.round_commit_kind(plain));
     }
     server.send(said);
 }

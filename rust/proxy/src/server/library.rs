@@ -1,9 +1,11 @@
 //! Asks for the proxy's library in a login, and reads its reports.
 
+use flightmode_pooler::replay::commit::CommitKind;
 use flightmode_pooler::replay::receipt::{LibrarySession, WalReport, PREFIX, SESSION, WAL};
 
 use super::{LoginIdentity, ServerConn};
 use crate::config::ReplayMode;
+use crate::recorder::CommitInFlight;
 
 /// The number is the version of the library's protocol.
 const NAME: &[u8] = b"flightmode_1";
@@ -27,6 +29,14 @@ impl ServerConn {
     /// Whether a crash of the library could have ended this lost server. An error gives another reason.
     pub fn may_have_crashed(&self) -> bool {
         self.library.is_some() && self.unread.first() != Some(&b'E')
+    }
+
+    /// Notes how its request commits. Call it before the end of that request is sent.
+    pub fn track_commit(&mut self, kind: Option<CommitKind>) {
+        if let (Some(LibrarySession { wal: since, .. }), Some(recorder)) = (self.library, &mut self.recorder) {
+            let kind = kind.filter(|_| since.flushed > 0);
+            recorder.commit = kind.map(|kind| CommitInFlight { kind, since });
+        }
     }
 
     /// Takes a `ParameterStatus` if it is a report of the library. Returns whether it is.

@@ -169,7 +169,7 @@ def test_the_isolation_level_and_the_access_mode_stay(rig: Rig, level: str, begi
 def test_a_partial_result_is_not_completed_from_another_snapshot(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN")
-        rig.link.lose(Loss(b"(1, 3000)", "answered", passes=lambda answer: answer[:1000]))
+        rig.link.lose(Loss(b"(1, 3000)", "answered", passes=lambda answer: answer[:20000]))
         answer = say(wire, "SELECT 7 FROM generate_series(1, 3000)")
         assert (len(set(answer[1:-2])), answer[-2:]) == (1, RETRY)
 

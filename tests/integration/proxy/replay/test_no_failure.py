@@ -174,3 +174,19 @@ def test_while_the_standby_is_behind_reads_answer_and_writes_wait(rig: Rig) -> N
             assert reader.execute("EXPLAIN TABLE orders").fetchall()
             rig.until_backends(f"{WAITING} AND now() - query_start > '4 s'")
         assert (words(writer.until_ready())[-2:], rig.orders()) == (INSERTED, 3)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("change", ["SELECT zone('{}')", "INSERT INTO zones VALUES ('{}')"])
+def test_no_statement_is_shared_that_was_parsed_under_a_hidden_setting(rig: Rig, change: str) -> None:
+    rig.create(
+        "CREATE FUNCTION zone(text) RETURNS text LANGUAGE sql AS $$SELECT set_config('timezone', $1, true)$$",
+        "CREATE TABLE zones (name text CHECK (zone(name) <> ''))",
+    )
+    rig.start(pool_size=1)
+    with rig.connect() as one, rig.connect() as other:
+        for client, zone, epoch in [(one, "Asia/Tokyo", 54000), (other, "Europe/Berlin", 82800)]:
+            with client.transaction():
+                client.execute(change.format(zone).encode())
+                found = client.execute("SELECT extract(epoch FROM timestamptz '1970-01-02')", prepare=True)
+                assert found.fetchone() == (epoch,)

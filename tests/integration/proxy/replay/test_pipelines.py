@@ -78,11 +78,11 @@ def test_a_begin_that_has_its_tag_does_not_end_in_autocommit(rig: Rig) -> None:
 @slow
 def test_a_hidden_write_before_a_begin_is_not_called_rolled_back(rig: Rig) -> None:
     rig.create(f"CREATE FUNCTION place() RETURNS int LANGUAGE sql AS $${ORDER} RETURNING 1$$")
-    rig.create("CREATE VIEW placed AS SELECT place()")
+    rig.create("CREATE VIEW placed AS SELECT place(), rpad('', 9000)")
     with rig.wire() as wire:
         say(wire, "SELECT 1")
         rig.link.lose(Loss(b"TABLE placed", "answered", passes=lambda answer: answer[: answer.index(b"C\0\0\0")]))
-        assert wire.ask(UNHELD, query("TABLE placed"), query("BEGIN")) == ["1", "T", "1", "08007", "E"]
+        assert wire.ask(query("TABLE placed"), query("BEGIN"))[-2:] == ["08007", "E"]
     assert rig.orders() == 1
 
 
