@@ -79,8 +79,9 @@ def _pair(base: Path, stack: ExitStack, tables: tuple[str, ...]) -> dict[str, Se
         stack.callback(server.kill)
     servers["ams"].create()
     servers["ams"].start()
-    servers["ams"].sql(*tables, "ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
+    servers["ams"].sql(*tables)
     servers["fra"].copy(servers["ams"])
+    servers["ams"].sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
     servers["fra"].start()
     return servers
 

@@ -22,7 +22,7 @@ TABLES = (
     "ANALYZE big",
 )
 LONG_READ = "SELECT count(*) FROM big a, big b WHERE a.n <> b.n"
-LONG_WRITE = f"INSERT INTO hold {LONG_READ.replace('big b', 'big b, big c')}"
+LONG_WRITE = f"INSERT INTO hold {LONG_READ}"
 
 Connection = psycopg.AsyncConnection[tuple[Any, ...]]
 

@@ -1,13 +1,15 @@
 """Measures our proxy's cost beside PgBouncer's, taking turns in one run on one machine.
 
-    ./dev bench proxy [--rounds 5] [--seconds 3] [--pgbouncer PATH] [--only tps,writes,…] [--quick]
+    ./dev bench proxy [--rounds 4] [--seconds 2] [--pgbouncer PATH] [--only reads,writes,blocks] [--quick]
 
 Every figure of every contestant is taken once in each round, in an order that changes from
 round to round.  A cell shows the median and, in brackets, the least and the most of the
-rounds; a ratio is the median of the ratios within a round.  `--pgbouncer` names a second
-PgBouncer, built from its newest source (the one of Debian has no prepared statements).
+rounds; a ratio is the median of the ratios within a round.  The PgBouncer is Debian 13's, unless
+`--pgbouncer` names another.
 
-Flightmode takes part twice: with replay "full", and with replay off.  The goals are for the first.
+The groups `reads`, `writes` and `blocks` take eight minutes together.  They use TLS on both sides
+of the pooler, and each commit waits for a standby.  No server calls fsync, because that wait would
+hide the pooler's cost.  "All CPU" is that of the pooler, the primary and the standby.
 """
 
 import datetime
@@ -19,30 +21,39 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
+from itertools import product
 from pathlib import Path
 from typing import Annotated
 
 import clean_exit
-import origins
 import proxy_load as load
+import psycopg
 import typer
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from postgres_servers import BIN, Server, give, room
-from proxy_peers import PGBOUNCER, Flightmode, Front, Peer, PgBouncer
+from postgres_servers import BIN, HOST, Server, eventually, give, room
+from proxy_peers import Flightmode, Front, Peer, PgBouncer
 from rich.console import Console
 from rich.table import Table
 
+from hosts.pgbouncer import PROGRAM
+
 MODES = ("simple", "extended", "prepared")
-GROUPS = ("latency", "tps", "blocks", "writes", "fairness", "syscalls", "logins", "idle")
+GROUPS = ("latency", "reads", "writes", "blocks", "fairness", "syscalls", "logins", "idle")
 BLOCK = Path(__file__).with_name("block.sql")
 WRITES = {
     "a lone write": BLOCK.with_name("write.sql"),
     "writing BEGIN to COMMIT": BLOCK.with_name("write_block.sql"),
 }
-OURS, OFF = "Flightmode", "replay off"
-OLD, NEW, DIRECT = "PgBouncer 1.18", "PgBouncer HEAD", "direct"
+LOADS: dict[str, dict[str, Path | None]] = {
+    "reads": {"a lone read": None},
+    "writes": {"a lone write": WRITES["a lone write"]},
+    "blocks": {"a reading block": BLOCK, "a writing block": WRITES["writing BEGIN to COMMIT"]},
+}
+OURS, THEIRS, DIRECT = "Flightmode", "PgBouncer", "direct"
+PREPARES_FROM = (1, 24)
+"""The first PgBouncer that has prepared statements by default."""
 
 
 @dataclass(frozen=True)
@@ -88,10 +99,13 @@ class Bed:
     server: Server
     front: Front
     makers: dict[str, Callable[[Front], Peer]]
+    postmasters: list[int]
+    version: tuple[int, ...]
+    """PgBouncer's."""
 
     @contextmanager
     def running(self, name: str, *, tls: bool = False) -> Iterator[Peer]:
-        peer = self.makers[name](replace(self.front, tls=tls))
+        peer = self.makers[name](replace(self.front, tls=tls, server_tls=tls))
         try:
             peer.start()
             yield peer
@@ -100,9 +114,9 @@ class Bed:
 
 
 def main(
-    rounds: Annotated[int, typer.Option(min=1, max=50)] = 5,
-    seconds: Annotated[float, typer.Option(min=1, max=60)] = 3,
-    pgbouncer: Annotated[Path | None, typer.Option(help="A newer one.")] = None,
+    rounds: Annotated[int, typer.Option(min=1, max=50)] = 4,
+    seconds: Annotated[float, typer.Option(min=1, max=60)] = 2,
+    pgbouncer: Annotated[Path, typer.Option(exists=True, help="Another one.")] = PROGRAM,
     only: Annotated[str, typer.Option(help="Comma-separated.")] = ",".join(GROUPS),
     ours: Annotated[bool, typer.Option(help="With Flightmode.")] = True,
     quick: Annotated[bool, typer.Option(help="Small numbers: does it work at all?")] = False,
@@ -112,36 +126,54 @@ def main(
     if quick:
         rounds, plan = 1, Plan(1, clients=100, idle=200, transactions=300)
     groups = [name.strip() for name in only.split(",")]
+    if not set(groups) <= set(GROUPS):
+        raise typer.BadParameter(f"choose from {GROUPS}", param_hint="--only")
     with _bed(pgbouncer, ours) as bed:
         _measure(bed, plan, groups, rounds)
-    Console(width=None if sys.stdout.isatty() else 260).print(_table(plan))
+    Console(width=None if sys.stdout.isatty() else 260).print(_table(plan, bed.version))
 
 
 @contextmanager
-def _bed(newer: Path | None, ours: bool) -> Iterator[Bed]:
-    makers: dict[str, Callable[[Front], Peer]] = {OLD: lambda front: PgBouncer(front, name=OLD)}
-    if newer is not None:
-        makers[NEW] = lambda front: PgBouncer(front, program=newer, name=NEW)
+def _bed(pgbouncer: Path, ours: bool) -> Iterator[Bed]:
+    makers: dict[str, Callable[[Front], Peer]] = {THEIRS: lambda front: PgBouncer(front, program=pgbouncer)}
     if ours:
-        makers[OFF] = lambda front: Flightmode(front, replay="off")
-        makers[OURS] = lambda front: Flightmode(front, replay="full")
-    if not PGBOUNCER.exists():
-        raise SystemExit("PgBouncer is not installed: ./dev bench proxy installs it")
-    with stage() as (server, front):
-        yield Bed(front.home, server, front, makers)
+        makers[OURS] = Flightmode
+    named = subprocess.check_output([pgbouncer, "--version"], text=True).split()[1]
+    with stage() as (server, front), _synchronous_standby(server) as standby:
+        postmasters = [int((each.data / "postmaster.pid").read_text().split()[0]) for each in (server, standby)]
+        yield Bed(front.home, server, front, makers, postmasters, tuple(map(int, named.split(".")[:2])))
+
+
+@contextmanager
+def _synchronous_standby(primary: Server) -> Iterator[Server]:
+    standby = Server(primary.data.parent, "fra")
+    try:
+        standby.copy(primary)
+        standby.start()
+        primary.sql(
+            "ALTER SYSTEM SET synchronous_standby_names = '*'",
+            "ALTER SYSTEM SET synchronous_commit = on",
+            "SELECT pg_reload_conf()",
+        )
+        with primary.connect() as direct:
+            follows = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'"
+            eventually("the standby is synchronous", lambda: any(direct.execute(follows)))
+        yield standby
+    finally:
+        standby.kill()
 
 
 @contextmanager
 def stage() -> Iterator[tuple[Server, Front]]:
-    """A server with pgbench's tables and origins, and what a contestant is to do with it."""
+    """A server with pgbench's tables, and what a contestant is to do with it."""
     with room("fm-bench-") as base, ExitStack() as stack:
         make_certificate(base)
-        server = Server(base, "ams", settings=origins.settings())
+        tls = f"ssl = on\nssl_cert_file = '{base}/server.crt'\nssl_key_file = '{base}/server.key'\n"
+        server = Server(base, "ams", settings=tls)
         server.create()
         stack.callback(server.kill)
         server.start()
         _fill(server)
-        origins.create(server)
         secrets = {"postgres": load.Keys.of(load.PASSWORD).secret(), "admin": "admin"}
         yield server, Front(base, {"ams": server.port}, "ams", secrets=secrets)
 
@@ -180,15 +212,29 @@ def _measure(bed: Bed, plan: Plan, groups: list[str], rounds: int) -> None:
     names = list(bed.makers)
     with ExitStack() as stack:
         plain = {name: stack.enter_context(bed.running(name)) for name in names}
-        for name, peer in plain.items():
-            if origins.marks_commits(peer.port) != (name == OURS):
-                raise SystemExit(f"{name}: commits must carry tokens with replay, and only then")
+        secure = {name: stack.enter_context(bed.running(name, tls=True)) for name in names}
+        for peer in secure.values():
+            _warm_up(peer)
         for turn in range(rounds):
             print(f"round {turn + 1} of {rounds}", file=sys.stderr)
             order = names[turn % len(names) :] + names[: turn % len(names)]
-            peers = {name: plain[name] for name in order}
             for group in groups:
-                STEPS[group](bed, plan, peers)
+                if group in LOADS:
+                    _costs(bed, plan, {name: secure[name] for name in order}, LOADS[group])
+                else:
+                    STEPS[group](bed, plan, {name: plain[name] for name in order})
+
+
+def _warm_up(peer: Peer) -> None:
+    """Fill the pool, and refuse to measure sessions that are cheaper than a cluster's."""
+    load.pgbench(peer.port, [], mode="simple", clients=64, transactions=20, script=BLOCK, tls=True)
+    with psycopg.connect(host=HOST, port=peer.port, user="postgres", password=load.PASSWORD.decode()) as link:
+        found = link.execute(
+            "SELECT ssl, current_setting('synchronous_commit'), current_setting('flightmode.receipts', true)"
+            " FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
+        ).fetchone()
+    if found != (wanted := (True, "on", "on" if peer.name == OURS else None)):
+        raise SystemExit(f"{peer.name}: TLS, synchronous commits and receipts are {found}, and must be {wanted}")
 
 
 def _latency(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
@@ -197,7 +243,7 @@ def _latency(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
         name = f"added p50, 1 client, {mode} (us)"
         direct = _p50(bed, plan, bed.server.port, [], mode)
         plan.note(f"p50, 1 client, {mode} (us)", None, DIRECT, direct)
-        for peer in _able(peers, mode):
+        for peer in _able(bed, peers, mode):
             there = peers[peer]
             added = _p50(bed, plan, there.port, there.pids, mode) - direct
             plan.note(name, LESS, peer, added)
@@ -208,47 +254,27 @@ def _p50(bed: Bed, plan: Plan, port: int, pids: list[int], mode: str) -> float:
     return statistics.median(run.latencies_us)
 
 
-def _able(peers: dict[str, Peer], mode: str) -> list[str]:
-    return [name for name in peers if not (mode == "prepared" and name == OLD)]
+def _able(bed: Bed, peers: dict[str, Peer], mode: str) -> list[str]:
+    return [name for name in peers if not (mode == "prepared" and name == THEIRS and bed.version < PREPARES_FROM)]
 
 
-def _tps(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
-    for mode in MODES:
-        for clients in (8, 64):
-            direct = load.pgbench(bed.server.port, [], mode=mode, clients=clients, seconds=plan.seconds)
-            plan.note(f"tps, {clients} clients, {mode}", MORE, DIRECT, direct.tps)
-            for name in _able(peers, mode):
-                _cost(plan, name, peers[name], mode, clients)
-
-
-def _blocks(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
-    """Five statements in one transaction: here a proxy has more to carry and less to decide."""
-    for mode in MODES:
-        for name in _able(peers, mode):
-            _cost(plan, name, peers[name], mode, 8, BLOCK, "BEGIN to COMMIT, ")
-
-
-def _writes(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
-    """With replay, each of these commits carries a token."""
-    for kind, script in WRITES.items():
-        for mode in MODES:
-            for name in _able(peers, mode):
-                _cost(plan, name, peers[name], mode, 8, script, f"{kind}, ")
-
-
-def _cost(
-    plan: Plan,
-    name: str,
-    there: Peer,
-    mode: str,
-    clients: int,
-    script: Path | None = None,
-    kind: str = "",
-) -> None:
-    run = load.pgbench(there.port, there.pids, mode=mode, clients=clients, seconds=plan.seconds, script=script)
-    what = f"{clients} clients, {kind}{mode}"
-    plan.note(f"tps, {what}", MORE, name, run.tps)
-    plan.note(f"CPU per transaction, {what} (us)", LESS, name, run.cpu_us)
+def _costs(bed: Bed, plan: Plan, peers: dict[str, Peer], scripts: dict[str, Path | None]) -> None:
+    for kind, mode, clients in product(scripts, MODES, (8, 64)):
+        for name in _able(bed, peers, mode):
+            run = load.pgbench(
+                peers[name].port,
+                peers[name].pids,
+                mode=mode,
+                clients=clients,
+                seconds=plan.seconds,
+                script=scripts[kind],
+                tls=True,
+                postmasters=bed.postmasters,
+            )
+            what = f"{kind}, {mode}, {clients} clients"
+            plan.note(f"{what}: tps", MORE, name, run.tps)
+            plan.note(f"{what}: all CPU (us)", LESS, name, run.cpu_us + run.server_cpu_us)
+            plan.note(f"{what}: the pooler's CPU (us)", None, name, run.cpu_us)
 
 
 def _fairness(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
@@ -268,7 +294,7 @@ def _fairness(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
 
 def _syscalls(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
     for clients, goal in ((1, 6.5), (64, 5.5)):
-        for name in _able(peers, "prepared"):
+        for name in _able(bed, peers, "prepared"):
             there = peers[name]
             total = plan.transactions * (1 if clients == 1 else 4)
             count = load.syscalls_per_transaction(there.port, there.pids[0], transactions=total, clients=clients)
@@ -309,9 +335,6 @@ def trusting() -> ssl.SSLContext:
 
 STEPS = {
     "latency": _latency,
-    "tps": _tps,
-    "blocks": _blocks,
-    "writes": _writes,
     "fairness": _fairness,
     "syscalls": _syscalls,
     "logins": _logins,
@@ -322,20 +345,17 @@ STEPS = {
 # ------------------------------------------------------------------ what is printed
 
 
-def _table(plan: Plan) -> Table:
-    table = Table(title="the proxy beside PgBouncer", title_justify="left")
+def _table(plan: Plan, version: tuple[int, ...]) -> Table:
+    table = Table(title=f"the proxy beside PgBouncer {version[0]}.{version[1]}", title_justify="left")
     table.add_column("figure")
-    everybody = (DIRECT, OLD, NEW, OFF, OURS)
+    everybody = (DIRECT, THEIRS, OURS)
     shown = [name for name in everybody if any(name in f for f in _rows(plan))]
-    for heading in ("goal", *shown, "ratio to 1.18", "ratio to HEAD", "met", "on / off"):
+    for heading in ("goal", *shown, "ratio", "met"):
         table.add_column(heading, justify="right")
     for figure, numbers in plan.found.items():
         goal = plan.goals.get(figure)
         cells = [_cell(numbers.get(name, [])) for name in shown]
-        ratios = [_ratios(numbers, other) for other in (OLD, NEW)]
-        met = _met(goal, numbers, ratios)
-        of_replay = _cell(_ratios(numbers, OFF))
-        table.add_row(figure, str(goal or ""), *cells, *map(_cell, ratios), met, of_replay)
+        table.add_row(figure, str(goal or ""), *cells, _cell(_ratios(numbers)), _met(goal, numbers))
     return table
 
 
@@ -343,8 +363,8 @@ def _rows(plan: Plan) -> list[list[str]]:
     return [list(numbers) for numbers in plan.found.values()]
 
 
-def _ratios(numbers: dict[str, list[float]], other: str) -> list[float]:
-    ours, theirs = numbers.get(OURS, []), numbers.get(other, [])
+def _ratios(numbers: dict[str, list[float]]) -> list[float]:
+    ours, theirs = numbers.get(OURS, []), numbers.get(THEIRS, [])
     return [a / b for a, b in zip(ours, theirs, strict=False) if b > 0]
 
 
@@ -358,15 +378,12 @@ def _cell(figures: list[float]) -> str:
     return f"{middle:.{digits}f} ({min(figures):.{digits}f}-{max(figures):.{digits}f})"
 
 
-def _met(goal: Goal | None, numbers: dict[str, list[float]], ratios: list[list[float]]) -> str:
-    """A ratio has to be met against each PgBouncer that took part."""
-    held = [numbers.get(OURS, [])] if goal and goal.absolute else ratios
-    reached = [statistics.median(figures) for figures in held if figures]
-    if goal is None or not reached:
+def _met(goal: Goal | None, numbers: dict[str, list[float]]) -> str:
+    held = numbers.get(OURS, []) if goal and goal.absolute else _ratios(numbers)
+    if goal is None or not held:
         return ""
-    if goal.least:
-        return "yes" if min(reached) >= goal.limit else "no"
-    return "yes" if max(reached) <= goal.limit else "no"
+    reached = statistics.median(held)
+    return "yes" if (reached >= goal.limit if goal.least else reached <= goal.limit) else "no"
 
 
 if __name__ == "__main__":

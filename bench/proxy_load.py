@@ -12,7 +12,7 @@ import time
 from base64 import b64decode, b64encode
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 from postgres_servers import BIN, HOST
@@ -33,6 +33,8 @@ class Run:
     latencies_us: Sequence[int]
     cpu_us: float
     """CPU time of the contestant per transaction."""
+    server_cpu_us: float
+    """CPU time of the servers per transaction."""
 
 
 def cpu_ns(pids: Sequence[int]) -> int:
@@ -42,6 +44,19 @@ def cpu_ns(pids: Sequence[int]) -> int:
         for task in Path(f"/proc/{pid}/task").iterdir():
             total += int((task / "schedstat").read_text().split()[0])
     return total
+
+
+def family_cpu_ns(parent: int) -> int:
+    """CPU time of a process and its children so far, including those that have ended."""
+    listed = Path(f"/proc/{parent}/task/{parent}/children")
+    while True:
+        children = listed.read_text()
+        ticks = Path(f"/proc/{parent}/stat").read_text().rpartition(")")[2].split()[13:15]
+        try:
+            living = cpu_ns([parent, *map(int, children.split())])
+        except (FileNotFoundError, ProcessLookupError):
+            continue  # A child has just ended, so its time has moved to the parent.
+        return living + sum(map(int, ticks)) * 10**9 // os.sysconf("SC_CLK_TCK")
 
 
 def pgbench(
@@ -54,29 +69,33 @@ def pgbench(
     transactions: int = 0,
     log_in: Path | None = None,
     script: Path | None = None,
+    tls: bool = False,
+    postmasters: Sequence[int] = (),
 ) -> Run:
     """One SELECT each, or a `script`; every latency as well if there is a place to log them."""
     how = ["-T", str(max(1, round(seconds)))] if not transactions else ["-t", str(transactions)]
     what = ["-f", str(script)] if script else ["-S"]
     log = ["-l", f"--log-prefix={log_in / 'txn'}"] if log_in else []
-    run = _pgbench(port, pids, [*what, "-M", mode, "-c", str(clients), "-j", "1", *how, *log])
-    return replace(run, latencies_us=_latencies(log_in)) if log_in else run
-
-
-def _pgbench(port: int, pids: Sequence[int], argv: Sequence[str]) -> Run:
-    before = cpu_ns(pids)
-    done = subprocess.run(
+    argv = [*what, "-M", mode, "-c", str(clients), "-j", "1", *how, *log]
+    with subprocess.Popen(
         [BIN / "pgbench", "-n", *argv, "-h", HOST, "-p", str(port), "-U", "postgres", "postgres"],
-        env=os.environ | {"PGSSLMODE": "disable"},
-        capture_output=True,
+        env=os.environ | {"PGSSLMODE": "require" if tls else "disable", "PGPASSWORD": PASSWORD.decode()},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
         text=True,
-    )
-    spent = cpu_ns(pids) - before
-    if done.returncode != 0 or "aborted" in done.stderr:
-        raise RuntimeError(f"pgbench: {done.stderr[-500:]}")
-    count = int(_find(r"actually processed: (\d+)", done.stdout))
-    tps = float(_find(r"tps = ([\d.]+)", done.stdout))
-    return Run(tps, count, (), spent / 1e3 / max(count, 1))
+    ) as process:
+        # pgbench opens all connections before its first transaction.  Logins must not count as the cost of those.
+        files = Path(f"/proc/{process.pid}/fd")
+        while tls and process.poll() is None and len(list(files.iterdir())) < 3 + clients:
+            time.sleep(0.002)
+        before = cpu_ns(pids), sum(map(family_cpu_ns, postmasters))
+        printed, wrong = process.communicate()
+    own, servers = cpu_ns(pids) - before[0], sum(map(family_cpu_ns, postmasters)) - before[1]
+    if process.returncode != 0 or "aborted" in wrong:
+        raise RuntimeError(f"pgbench: {wrong[-500:]}")
+    count = int(_find(r"actually processed: (\d+)", printed))
+    tps = float(_find(r"tps = ([\d.]+)", printed))
+    return Run(tps, count, _latencies(log_in) if log_in else (), own / 1e3 / count, servers / 1e3 / count)
 
 
 def _find(pattern: str, text: str) -> str:

@@ -36,6 +36,11 @@ class Front:
     """Offer TLS to clients with the certificate `home`/server.{crt,key}, and ask for SCRAM."""
     secrets: dict[str, str] = field(default_factory=dict)
     """What the list of users holds: a password or a SCRAM secret each."""
+    server_tls: bool = False
+
+    @property
+    def server_tls_mode(self) -> str:
+        return "require" if self.server_tls else "disable"
 
 
 class Peer(Protocol):
@@ -152,6 +157,7 @@ class PgBouncer(_Process):
             f"pool_mode = transaction\ndefault_pool_size = {front.pool_size}\n"
             f"max_client_conn = {front.clients_max}\nlog_connections = 0\n"
             "log_disconnections = 0\nignore_startup_parameters = extra_float_digits\n"
+            f"server_tls_sslmode = {front.server_tls_mode}\n"
             f"{tls if front.tls else ''}{self.tuned}"
         )
 
@@ -227,7 +233,7 @@ class Flightmode(_Process):
         config: dict[str, object] = {
             "listen": [{"host": HOST, "port": self.port}],
             "client_tls": tls,
-            "server_tls": {"mode": "disable"},
+            "server_tls": {"mode": front.server_tls_mode},
             "nodes": {name: {"host": HOST, "port": port} for name, port in front.nodes.items()},
             "databases": {"*": {"pool_mode": "transaction", "pool_size": front.pool_size}},
             "auth": {

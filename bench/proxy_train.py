@@ -29,7 +29,8 @@ def main(counts: Path) -> None:
         os.environ["LLVM_PROFILE_FILE"] = f"{front.home}/%p.profraw"
         with _running(front) as peer:
             _transactions(peer)
-        with _running(replace(front, tls=True)) as peer:
+        with _running(replace(front, tls=True, server_tls=True)) as peer:
+            _transactions(peer)
             # A new connection for each transaction, by libpq: that is who mostly comes.
             _pgbench(peer, "-n", "-S", "-C", "-c", "16", "-t", "150")
         for found in front.home.glob("*.profraw"):
@@ -39,7 +40,7 @@ def main(counts: Path) -> None:
 @contextmanager
 def _running(front: Front) -> Iterator[Flightmode]:
     """It writes its counts as it ends by itself."""
-    peer = Flightmode(front, program=SHIPPED, replay="full")
+    peer = Flightmode(front, program=SHIPPED)
     try:
         peer.start()
         yield peer

@@ -37,7 +37,7 @@ def bench(name: str, *arguments: str, **environment: str) -> str:
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        env=os.environ | environment,
+        env=os.environ | {"PYTHONPATH": str(ROOT)} | environment,
     )
     try:
         printed, wrong = process.communicate(timeout=WITHIN_S)
@@ -52,16 +52,15 @@ def bench(name: str, *arguments: str, **environment: str) -> str:
 
 def test_the_bench_of_costs_measures_both_sides_in_one_run():
     printed = bench("proxy", "--only", "latency,writes,syscalls,logins,idle")
-    assert "CPU per transaction, 8 clients, a lone write, simple" in printed
-    assert ("replay off" in printed) == OURS
+    assert "a lone write, prepared, 64 clients: all CPU" in printed
     assert "added p50, 1 client, simple" in printed
     assert ("Flightmode" in printed) == OURS
-    assert "PgBouncer 1.18" in printed
+    assert "PgBouncer 1.24" in printed
 
 
 def test_the_proxy_as_it_is_installed_takes_the_place_of_the_data_path():
     shipped = str(ROOT / "bench/installed_proxy.py")
-    printed = bench("proxy", "--only", "latency", FLIGHTMODE_SERVE=shipped, PYTHONPATH=str(ROOT))
+    printed = bench("proxy", "--only", "latency", FLIGHTMODE_SERVE=shipped)
     assert "Flightmode" in printed
 
 
