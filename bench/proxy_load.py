@@ -76,7 +76,9 @@ def pgbench(
     how = ["-T", str(max(1, round(seconds)))] if not transactions else ["-t", str(transactions)]
     what = ["-f", str(script)] if script else ["-S"]
     log = ["-l", f"--log-prefix={log_in / 'txn'}"] if log_in else []
-    argv = [*what, "-M", mode, "-c", str(clients), "-j", "1", *how, *log]
+    # A thread blocks while it prepares.  Its other clients may hold all servers in open blocks.
+    threads = clients if mode == "prepared" and script and "BEGIN" in script.read_text() else 1
+    argv = [*what, "-M", mode, "-c", str(clients), "-j", str(threads), *how, *log]
     with subprocess.Popen(
         [BIN / "pgbench", "-n", *argv, "-h", HOST, "-p", str(port), "-U", "postgres", "postgres"],
         env=os.environ | {"PGSSLMODE": "require" if tls else "disable", "PGPASSWORD": PASSWORD.decode()},
