@@ -7,7 +7,7 @@ round to round.  A cell shows the median and, in brackets, the least and the mos
 rounds; a ratio is the median of the ratios within a round.  The PgBouncer is Debian 13's, unless
 `--pgbouncer` names another.
 
-The groups `reads`, `writes` and `blocks` take eight minutes together.  They use TLS on both sides
+The groups `reads`, `writes` and `blocks` take ten minutes together.  They use TLS on both sides
 of the pooler, and each commit waits for a standby.  No server calls fsync, because that wait would
 hide the pooler's cost.  "All CPU" is that of the pooler, the primary and the standby.
 """
@@ -266,7 +266,8 @@ def _costs(bed: Bed, plan: Plan, peers: dict[str, Peer], scripts: dict[str, Path
                 peers[name].pids,
                 mode=mode,
                 clients=clients,
-                seconds=plan.seconds,
+                # pgbench's time includes its logins.
+                seconds=plan.seconds + 2 * (clients > 8),
                 script=scripts[kind],
                 tls=True,
                 postmasters=bed.postmasters,

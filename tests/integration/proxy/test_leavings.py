@@ -202,6 +202,8 @@ def test_who_is_sent_away_in_the_middle_of_a_row_gets_no_error_as_a_part_of_it(s
     with client(stage.proxy.port) as wire:
         wire.send(query(rows))
         wire.next()
+        # The proxy holds the first kilobytes of an answer, so the row may not have begun yet.
+        wire.unread += wire.socket.recv(1)
         with stage.console(user="ops") as console:
             console("KILL postgres")
         rest = _everything(wire)

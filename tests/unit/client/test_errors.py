@@ -141,6 +141,7 @@ def test_the_proxy_still_says_the_words_that_the_client_looks_for():
 
 
 def test_the_package_imports_only_the_standard_library():
+    of_middleware = {"django.py": {"django", "asgiref"}, "commits.py": {"django", "psycopg"}}
     for path in Path(flightmode_client.__file__).parent.glob("*.py"):
         names = set()
         for node in ast.walk(ast.parse(path.read_text())):
@@ -149,5 +150,5 @@ def test_the_package_imports_only_the_standard_library():
             elif isinstance(node, ast.ImportFrom):
                 names.add(node.module)
         foreign = {name.partition(".")[0] for name in names} - sys.stdlib_module_names
-        allowed = {"django", "asgiref"} if path.name == "django.py" else set()
+        allowed = of_middleware.get(path.name, set())
         assert foreign - {"flightmode_client"} == allowed, path
