@@ -121,7 +121,8 @@ proptest! {
         }
         let lost = client.loses();
         if matches!(lost, LossAction::Tell(_)) {
-            let has_only_begun = !was_ahead && !was_open && queries[answered..sent] == ["begin"];
+            // A client that has the tag of its BEGIN believes that it is in a block.
+            let has_only_begun = !was_ahead && !was_open && !tag_seen && queries[answered..sent] == ["begin"];
             let is_open = unheard.open && !has_only_begun;
             prop_assert_eq!(is_open, client.session.is_aborted(), "{:?}", queries);
         }
