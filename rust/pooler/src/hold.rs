@@ -1,4 +1,4 @@
-//! What a client is told when its server is lost, and how long it is held.
+//! What a client is told when its server is lost, or when it was held too long.
 //!
 //! Most clients lose nothing when a server dies, they only have to wait.  The others
 //! get an accurate error that their driver can act on, and keep their connection.
@@ -169,7 +169,7 @@ pub fn hold_timeout_error(asked: bool, held_s: f64) -> ProxyError {
     }
 }
 
-fn rollback_error(after: TxStatus) -> ProxyError {
+pub(crate) fn rollback_error(after: TxStatus) -> ProxyError {
     ProxyError {
         sqlstate: "40001",
         message: "rolled back by a failover".into(),
@@ -187,42 +187,12 @@ fn partial_result_error() -> ProxyError {
     }
 }
 
-fn unknown_outcome_error(what: &str) -> ProxyError {
+pub(crate) fn unknown_outcome_error(what: &str) -> ProxyError {
     ProxyError {
         sqlstate: "08007",
         message: format!("the server was lost before it answered {what}: it may or may not have committed").into(),
         hint: "Check if the change was applied before you retry.",
         after: TxStatus::Idle,
-    }
-}
-
-/// How long a client is held: from when, and for how many seconds.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct HoldBudget {
-    since_s: f64,
-    hold_for_s: f64,
-}
-
-impl HoldBudget {
-    /// The budget starts when the client first has to wait. A second fault during the wait does not
-    /// renew it, so a flapping cluster can't hold a client forever.
-    pub fn new(now_s: f64, hold_for_s: f64) -> Self {
-        Self {
-            since_s: now_s,
-            hold_for_s,
-        }
-    }
-
-    pub fn deadline_s(&self) -> f64 {
-        self.since_s + self.hold_for_s
-    }
-
-    pub fn is_expired(&self, now_s: f64) -> bool {
-        now_s >= self.deadline_s()
-    }
-
-    pub fn held_s(&self, now_s: f64) -> f64 {
-        now_s - self.since_s
     }
 }
 
@@ -305,13 +275,5 @@ mod tests {
         assert_eq!(report.sqlstate(), Some("57P03"));
         let message = report.field(b'M').unwrap();
         assert_eq!(message, b"no primary has accepted writes for 30 s");
-    }
-
-    #[test]
-    fn a_budget_is_over_at_its_deadline_and_not_renewed() {
-        let budget = HoldBudget::new(100.0, 30.0);
-        assert!(!budget.is_expired(129.9));
-        assert!(budget.is_expired(130.0));
-        assert!((budget.held_s(112.5) - 12.5).abs() < 1e-9);
     }
 }

@@ -10,9 +10,10 @@
 //! whole buffer alive.
 
 use bytes::Bytes;
-use flightmode_wire::frame::{self, FrameRules, Peer};
+use flightmode_wire::frame::Peer;
 
 use crate::hold::ClientActivity;
+use crate::replay;
 
 /// What a statement can do to the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -76,21 +77,6 @@ impl RerunBudget {
     fn has_room(&self, unit: usize, more: usize) -> bool {
         unit + more <= self.per_unit && self.used + more <= self.in_all
     }
-}
-
-/// Why a unit can't run again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum NoRerunReason {
-    /// The unit's limit or the shard's limit was reached.
-    TooLarge,
-}
-
-/// What is known about a unit when its server is lost. `sent` has all the client's messages, in
-/// order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnitAtLoss {
-    pub moment: ClientActivity,
-    pub sent: Result<Vec<Bytes>, NoRerunReason>,
 }
 
 /// One transaction, or one query or group outside a transaction.
@@ -230,7 +216,7 @@ impl WorkUnit {
     /// Whether every message of the unit has one of these tags.
     pub fn has_only_tags(&self, tags: &[u8]) -> bool {
         let is_one = |message: &[u8]| message.first().is_some_and(|tag| tags.contains(tag));
-        !self.too_large && iter_messages(&self.sent).all(is_one)
+        !self.too_large && replay::split_messages(Peer::Client, &self.sent).all(is_one)
     }
 
     /// Drops the kept messages, so that the unit is never rerun.
@@ -256,16 +242,11 @@ impl WorkUnit {
         }
     }
 
-    /// Ends the unit because its server is lost, and returns what is known about it.
-    pub fn on_server_lost(mut self, budget: &mut RerunBudget) -> UnitAtLoss {
-        let moment = self.activity();
+    /// Ends the unit because its server is lost, and returns all the client's messages, in order.
+    /// `None` if they were not all kept.
+    pub fn on_server_lost(mut self, budget: &mut RerunBudget) -> Option<Vec<Bytes>> {
         let kept = self.take_messages(budget);
-        let sent = if self.too_large {
-            Err(NoRerunReason::TooLarge)
-        } else {
-            Ok(split_messages(kept))
-        };
-        UnitAtLoss { moment, sent }
+        (!self.too_large).then(|| split_messages(kept))
     }
 
     fn take_messages(&mut self, budget: &mut RerunBudget) -> Vec<u8> {
@@ -274,21 +255,12 @@ impl WorkUnit {
     }
 }
 
-/// Iterates over concatenated messages.
-fn iter_messages(mut sent: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let rules = FrameRules::new(Peer::Client, frame::ConnectionStage::Session);
-    std::iter::from_fn(move || {
-        let frame = rules.peek_header(sent).ok()??;
-        let (message, rest) = sent.split_at_checked(frame.len)?;
-        sent = rest;
-        Some(message)
-    })
-}
-
 /// Splits concatenated messages into separate buffers.
 fn split_messages(sent: Vec<u8>) -> Vec<Bytes> {
     let sent = Bytes::from(sent);
-    iter_messages(&sent).map(|one| sent.slice_ref(one)).collect()
+    replay::split_messages(Peer::Client, &sent)
+        .map(|one| sent.slice_ref(one))
+        .collect()
 }
 
 impl Default for WorkUnit {
@@ -327,7 +299,7 @@ mod tests {
     fn one_statement_that_may_write_makes_the_whole_unit_one_that_may() {
         let mut budget = budget();
         let unit = unit(&[Effect::LooksRead, Effect::MayWrite, Effect::ReadOnly], &mut budget);
-        assert_eq!(unit.on_server_lost(&mut budget).moment, ClientActivity::Write);
+        assert_eq!(unit.activity(), ClientActivity::Write);
     }
 
     #[test]
@@ -339,9 +311,8 @@ mod tests {
         }
         unit.on_transaction_open();
         assert_eq!(budget.used_bytes(), 16);
-        let loss = unit.on_server_lost(&mut budget);
-        assert_eq!(loss.moment, ClientActivity::Transaction);
-        assert_eq!(loss.sent.unwrap(), [message(0), message(6)]);
+        assert_eq!(unit.activity(), ClientActivity::Transaction);
+        assert_eq!(unit.on_server_lost(&mut budget).unwrap(), [message(0), message(6)]);
         assert_eq!(budget.used_bytes(), 0);
     }
 
@@ -356,7 +327,7 @@ mod tests {
             let mut unit = unit(&[effect], &mut budget);
             unit.on_transaction_open();
             unit.on_commit_sent();
-            assert_eq!(unit.on_server_lost(&mut budget).moment, moment);
+            assert_eq!(unit.activity(), moment);
         }
     }
 
@@ -367,7 +338,7 @@ mod tests {
         unit.on_transaction_open();
         unit.on_commit_sent();
         unit.on_transaction_open();
-        assert_eq!(unit.on_server_lost(&mut budget).moment, ClientActivity::Transaction);
+        assert_eq!(unit.activity(), ClientActivity::Transaction);
     }
 
     #[test]
@@ -376,12 +347,12 @@ mod tests {
         let mut last = unit(&[Effect::MayWrite], &mut budget);
         last.on_transaction_open();
         last.on_rollback_sent();
-        assert_eq!(last.on_server_lost(&mut budget).moment, ClientActivity::HarmlessEnd);
+        assert_eq!(last.activity(), ClientActivity::HarmlessEnd);
         let mut more = unit(&[Effect::MayWrite], &mut budget);
         more.on_transaction_open();
         more.on_rollback_sent();
         more.on_sent(&message(6), Effect::MayWrite, &mut budget);
-        assert_eq!(more.on_server_lost(&mut budget).moment, ClientActivity::Commit);
+        assert_eq!(more.activity(), ClientActivity::Commit);
     }
 
     #[test]
@@ -389,10 +360,7 @@ mod tests {
         let mut budget = budget();
         let mut unit = unit(&[Effect::LooksRead], &mut budget);
         unit.on_answer_forwarded();
-        assert_eq!(
-            unit.on_server_lost(&mut budget).moment,
-            ClientActivity::Read { seen: true }
-        );
+        assert_eq!(unit.activity(), ClientActivity::Read { seen: true });
     }
 
     #[test]
@@ -405,9 +373,12 @@ mod tests {
         assert_eq!(budget.used_bytes(), 90, "the shard's cap");
         large.on_sent(&message(6), Effect::LooksRead, &mut budget);
         assert_eq!(budget.used_bytes(), 0, "the unit's cap");
-        let loss = large.on_server_lost(&mut budget);
-        assert_eq!(loss.sent, Err(NoRerunReason::TooLarge));
-        assert_eq!(loss.moment, ClientActivity::Read { seen: true }, "it can't run again");
+        assert_eq!(
+            large.activity(),
+            ClientActivity::Read { seen: true },
+            "it can't run again"
+        );
+        assert_eq!(large.on_server_lost(&mut budget), None);
         other.end(&mut budget);
         assert_eq!(budget.used_bytes(), 0);
     }

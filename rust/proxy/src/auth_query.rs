@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use flightmode_pooler::topology::NodeId;
 use flightmode_wire::client::{Bind, FromClient, Parse};
 use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer};
+use flightmode_wire::row::parse_data_row;
 use flightmode_wire::scram::Credential;
 use flightmode_wire::server::FromServer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -401,14 +402,7 @@ async fn run_query(server: &mut ServerConn, sql: &str, user: &str) -> Result<Aut
 
 /// The last column of a row. The query returns either the secret, or the name and the secret.
 fn last_column(body: &[u8]) -> Option<String> {
-    let mut rest = body.get(2..)?;
-    let mut last = None;
-    while let Some((length, more)) = rest.split_first_chunk::<4>() {
-        let length = usize::try_from(i32::from_be_bytes(*length)).ok();
-        let value = length.map_or(Some(&[][..]), |length| more.get(..length))?;
-        last = length.map(|_| value);
-        rest = &more[value.len()..];
-    }
+    let last = parse_data_row(body)?.pop()?;
     last.map(|value| String::from_utf8_lossy(value).into_owned())
 }
 

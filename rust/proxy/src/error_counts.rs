@@ -83,10 +83,6 @@ impl ErrorCounts {
         }
     }
 
-    pub fn kinds(&self) -> &[ErrorCount] {
-        &self.0
-    }
-
     fn find(&mut self, sqlstate: &str, by_hand: bool) -> Option<&mut ErrorCount> {
         let mut all = self.0.iter_mut();
         all.find(|one| one.sqlstate == sqlstate && one.by_hand == by_hand)
@@ -117,7 +113,7 @@ mod tests {
     use super::*;
 
     fn told(counts: &ErrorCounts) -> Vec<(&str, bool, u64, &str)> {
-        let all = counts.kinds().iter();
+        let all = counts.0.iter();
         all.map(|one| (&*one.sqlstate, one.by_hand, one.count, &*one.message))
             .collect()
     }

@@ -165,12 +165,6 @@ impl Bind<'_> {
     }
 }
 
-/// Reads the portal and statement names of a `Bind` whose values may be incomplete.
-pub fn read_bind_names(body: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
-    let mut at = Cursor::new(body, message_name(b'B'));
-    Ok((at.read_cstring()?, at.read_cstring()?))
-}
-
 fn read_parse<'a>(at: &mut Cursor<'a>) -> Result<Parse<'a>, Malformed> {
     let (name, sql) = (at.read_cstring()?, at.read_cstring()?);
     let count = at.read_count()?;

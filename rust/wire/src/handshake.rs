@@ -95,11 +95,6 @@ impl Handshake {
         }
     }
 
-    /// Whether the connection is encrypted.
-    pub fn is_encrypted(&self) -> bool {
-        self.in_tls
-    }
-
     /// Handles a packet. `more` is the number of buffered bytes after it.
     pub fn on_packet<'a>(
         &mut self,

@@ -34,4 +34,4 @@ pub mod server;
 pub mod startup;
 
 pub use cursor::Malformed;
-pub use frame::{ConnectionStage, Frame, FrameError, FrameRules, FrameScanner, Peer, ScanResult};
+pub use frame::{ConnectionStage, Frame, FrameError, FrameRules, Peer};

@@ -54,11 +54,6 @@ impl CancelKey {
         &self.secret
     }
 
-    /// The secret's length in bytes.
-    pub fn secret_len(&self) -> usize {
-        self.secret.len()
-    }
-
     pub(crate) fn read(body: &[u8]) -> Result<Self, Malformed> {
         let mut at = Cursor::new(body, "cancel key");
         let pid = at.read_u32()?;

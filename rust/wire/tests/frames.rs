@@ -1,8 +1,7 @@
-//! Tests of framing: the limits of each type, long messages in parts, and streams that are cut
-//! anywhere.
+//! Tests of framing: the limits of each type, and streams that are cut anywhere.
 
 use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::{ConnectionStage, Frame, FrameError, FrameRules, FrameScanner, Peer, ScanResult};
+use flightmode_wire::frame::{ConnectionStage, Frame, FrameError, FrameRules, Peer};
 use proptest::prelude::*;
 
 fn session(talker: Peer) -> FrameRules {
@@ -13,38 +12,15 @@ fn header(tag: u8, len: u32) -> Vec<u8> {
     [&[tag][..], &len.to_be_bytes()].concat()
 }
 
-/// The frames of a stream that arrives in `pieces`. A long message is listed once, with its parts'
-/// lengths checked.
-fn frames(pieces: &[&[u8]], whole_up_to: usize) -> Result<Vec<Frame>, FrameError> {
-    let mut scanner = FrameScanner::new(session(Peer::Client), whole_up_to);
+/// The frames of a stream that arrives in `pieces`.
+fn frames(pieces: &[&[u8]]) -> Result<Vec<Frame>, FrameError> {
+    let rules = session(Peer::Client);
     let (mut buffer, mut found) = (Vec::new(), Vec::new());
     for piece in pieces {
         buffer.extend_from_slice(piece);
-        loop {
-            let step = match scanner.scan(&buffer)? {
-                ScanResult::Need(count) => {
-                    assert!(count > 0);
-                    break;
-                }
-                ScanResult::Whole(frame) => {
-                    found.push(frame);
-                    frame.len
-                }
-                ScanResult::Part {
-                    frame,
-                    ready,
-                    left,
-                    first,
-                } => {
-                    if first {
-                        assert!(ready >= whole_up_to.min(frame.len));
-                        found.push(frame);
-                    }
-                    assert_eq!(scanner.is_mid_message(), left > 0);
-                    ready
-                }
-            };
-            buffer.drain(..step);
+        while let Some(frame) = rules.peek_header(&buffer)?.filter(|frame| frame.len <= buffer.len()) {
+            found.push(frame);
+            buffer.drain(..frame.len);
         }
     }
     Ok(found)
@@ -136,30 +112,6 @@ fn pitfall_38_a_server_can_say_nothing_but_its_own_messages() {
     }
 }
 
-#[test]
-fn pitfall_47_a_long_message_goes_on_in_parts_without_being_kept() {
-    let mut scanner = FrameScanner::new(session(Peer::Client), 16);
-    let mut stream = header(b'd', 4 + 100);
-    stream.extend_from_slice(&[7; 100]);
-    assert_eq!(scanner.scan(&stream[..10]), Ok(ScanResult::Need(6)));
-    let frame = Frame { tag: b'd', len: 105 };
-    let first = ScanResult::Part {
-        frame,
-        ready: 40,
-        left: 65,
-        first: true,
-    };
-    assert_eq!(scanner.scan(&stream[..40]), Ok(first));
-    let last = ScanResult::Part {
-        frame,
-        ready: 65,
-        left: 0,
-        first: false,
-    };
-    assert_eq!(scanner.scan(&stream[40..]), Ok(last));
-    assert!(!scanner.is_mid_message());
-}
-
 fn any_message() -> impl Strategy<Value = Vec<u8>> {
     let body = proptest::collection::vec(1..=u8::MAX, 0..80);
     (0..6, body).prop_map(|(kind, body)| {
@@ -185,7 +137,6 @@ proptest! {
     fn a_stream_has_the_same_frames_wherever_it_is_cut(
         messages in proptest::collection::vec(any_message(), 1..12),
         cuts in proptest::collection::vec(0.0..1.0f64, 0..8),
-        whole_up_to in 5usize..64,
     ) {
         let stream = messages.concat();
         let mut at: Vec<usize> =
@@ -193,7 +144,7 @@ proptest! {
         at.extend([0, stream.len()]);
         at.sort_unstable();
         let pieces: Vec<&[u8]> = at.windows(2).map(|pair| &stream[pair[0]..pair[1]]).collect();
-        let found = frames(&pieces, whole_up_to).unwrap();
+        let found = frames(&pieces).unwrap();
         let expected: Vec<usize> = messages.iter().map(Vec::len).collect();
         let lengths: Vec<usize> = found.iter().map(|frame| frame.len).collect();
         prop_assert_eq!(lengths, expected);
@@ -201,8 +152,8 @@ proptest! {
 
     #[test]
     fn any_bytes_are_frames_or_the_one_error(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
-        let at_once = frames(&[&bytes], 64);
+        let at_once = frames(&[&bytes]);
         let singly: Vec<&[u8]> = bytes.chunks(1).collect();
-        prop_assert_eq!(at_once.is_err(), frames(&singly, 64).is_err());
+        prop_assert_eq!(at_once.is_err(), frames(&singly).is_err());
     }
 }

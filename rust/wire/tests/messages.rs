@@ -1,7 +1,7 @@
 //! Tests that messages of both sides are read back as written, and that invalid ones are refused.
 
-use flightmode_wire::client::{read_bind_names, Bind, FromClient, FunctionCall, Parse, StatementOrPortal};
 use flightmode_wire::client::{write_sasl_response, SaslInitialResponse};
+use flightmode_wire::client::{Bind, FromClient, FunctionCall, Parse, StatementOrPortal};
 use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};
 use flightmode_wire::startup::CancelKey;
@@ -172,7 +172,6 @@ fn pitfall_09_a_bind_is_renamed_without_touching_its_values() {
     FromClient::Bind(bind).write(&mut whole);
     bind.write_head(&mut head);
     assert_eq!([&head[..], VALUES].concat(), whole);
-    assert_eq!(read_bind_names(&whole[5..16]), Ok((&b"p"[..], &b"renamed"[..])));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use flightmode_wire::client::{Bind, FromClient, Parse, StatementOrPortal};
 use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};
 use flightmode_wire::startup::{CancelKey, StartupMessage, StartupPacket, V3_2};
-use flightmode_wire::{ConnectionStage, FrameRules, FrameScanner, Peer, ScanResult};
+use flightmode_wire::{ConnectionStage, FrameRules, Peer};
 
 /// xorshift64*: good enough to corrupt bytes, and the same on every machine.
 struct Dice(u64);
@@ -132,24 +132,18 @@ fn spoil(talk: &[u8], dice: &mut Dice) -> Vec<u8> {
 
 /// Walks a stream to its end or first error, and reads every whole message.
 fn walk(bytes: &[u8], rules: FrameRules) -> usize {
-    let mut scanner = FrameScanner::new(rules, 48);
     let (mut rest, mut read) = (bytes, 0);
-    while let Ok(scan) = scanner.scan(rest) {
-        let step = match scan {
-            ScanResult::Need(_) => break,
-            ScanResult::Whole(frame) => {
-                let body = frame.body(rest).unwrap();
-                let is_message = match rules.talker {
-                    Peer::Client => FromClient::read(frame.tag, body).is_ok(),
-                    Peer::Server => FromServer::read(frame.tag, body).is_ok(),
-                };
-                read += usize::from(is_message);
-                frame.len
-            }
-            ScanResult::Part { ready, .. } => ready,
+    while let Ok(Some(frame)) = rules.peek_header(rest) {
+        assert!(frame.len > 0);
+        let Some(body) = frame.body(rest) else {
+            break;
         };
-        assert!(step > 0 && step <= rest.len());
-        rest = &rest[step..];
+        let is_message = match rules.talker {
+            Peer::Client => FromClient::read(frame.tag, body).is_ok(),
+            Peer::Server => FromServer::read(frame.tag, body).is_ok(),
+        };
+        read += usize::from(is_message);
+        rest = &rest[frame.len..];
     }
     read
 }
@@ -166,7 +160,7 @@ fn walk_openings(mut rest: &[u8]) {
 #[test]
 fn unspoiled_conversations_are_read_to_their_end() {
     let client = FrameRules::new(Peer::Client, ConnectionStage::Session);
-    assert_eq!(walk(&client_talk(), client), 10, "one of eleven comes in parts");
+    assert_eq!(walk(&client_talk(), client), 11);
     assert_eq!(
         walk(&server_talk(), FrameRules::new(Peer::Server, ConnectionStage::Session)),
         9

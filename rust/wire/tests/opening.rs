@@ -138,9 +138,9 @@ fn pitfall_31_direct_tls_needs_its_protocol_name() {
     assert_eq!(greeting.is_direct_tls(0x00), Ok(false));
     assert_eq!(greeting.on_direct_tls_done(None), Err(HandshakeError::NoAlpn));
     assert_eq!(greeting.on_direct_tls_done(Some(b"h2")), Err(HandshakeError::NoAlpn));
-    assert!(!greeting.is_encrypted());
+    assert_eq!(greeting.is_direct_tls(0x16), Ok(true), "TLS has not begun");
     assert_eq!(greeting.on_direct_tls_done(Some(b"postgresql")), Ok(()));
-    assert!(greeting.is_encrypted());
+    assert_eq!(greeting.is_direct_tls(0x16), Ok(false), "TLS has begun");
     let bare = Handshake::new(EncryptionOffer { tls: false, ..OFFER });
     assert_eq!(bare.is_direct_tls(0x16), Err(HandshakeError::NoTls));
 }

@@ -127,7 +127,7 @@ fn pitfall_33_the_keys_that_a_proof_reveals_log_in_to_the_server() {
         ChannelBinding::Impossible,
     )
     .unwrap();
-    assert!(secret().matches_keys(&keys));
+    assert_eq!(keys, KeyPair::from_password(b"pencil", b"saltsaltsaltsalt", 4096));
     let again = Credential::Keys(keys.clone());
     assert_eq!(run(PLUS, again, end_point(), end_point()), Ok(keys));
 }
@@ -149,11 +149,10 @@ fn a_secret_with_a_second_password_accepts_both_and_no_other() {
 
 #[test]
 fn pitfall_33_keys_of_an_old_password_no_longer_fit() {
-    let old = KeyPair::from_password(b"pencil", b"saltsaltsaltsalt", 4096);
-    let new = ScramVerifier::from_password(b"crayon", b"saltsaltsaltsalt", 4096);
-    assert!(!new.matches_keys(&old));
-    let salted_anew = ScramVerifier::from_password(b"pencil", b"anothersaltanoth", 4096);
-    assert!(!salted_anew.matches_keys(&old));
+    for (word, salt) in [(b"crayon", b"saltsaltsaltsalt"), (b"pencil", b"anothersaltanoth")] {
+        let old = Credential::Keys(KeyPair::from_password(word, salt, 4096));
+        assert_eq!(run(PLUS, old, end_point(), end_point()), Err(ScramError::Proof));
+    }
     let seen = run(
         PLAIN,
         password(b"crayon"),

@@ -4,6 +4,8 @@
 
 use std::rc::Rc;
 
+use flightmode_wire::row::parse_data_row;
+
 use super::Session;
 use crate::statement::set_config::{BindValue, SetConfigCalls};
 use crate::statement::{Pin, StatementKind};
@@ -72,7 +74,7 @@ impl Session {
         if row.is_none() && calls.is_resumed {
             return;
         }
-        let columns = row.as_deref().and_then(read_values);
+        let columns = row.as_deref().and_then(parse_data_row);
         let settings = columns.and_then(|columns| calls.settings_from_row(&columns));
         for said in settings.unwrap_or_else(|| vec![StatementKind::Pins(Pin::Setting)]) {
             self.on_set(said);
@@ -89,19 +91,6 @@ fn read_bind_parameters(bind: &[u8]) -> Option<Vec<BindValue<'_>>> {
         bytes,
         is_binary: formats.next().is_some_and(|format| format != [0, 0]),
     };
-    Some(read_values(rest)?.into_iter().map(parameter).collect())
-}
-
-/// Reads a count, then each value after its length, as in Bind and `DataRow`. `None` is NULL.
-fn read_values(bytes: &[u8]) -> Option<Vec<Option<&[u8]>>> {
-    let (count, mut rest) = bytes.split_first_chunk()?;
-    let mut all = Vec::new();
-    for _ in 0..u16::from_be_bytes(*count) {
-        let (length, after) = rest.split_first_chunk()?;
-        let length = usize::try_from(i32::from_be_bytes(*length)).ok();
-        let (value, after) = after.split_at_checked(length.unwrap_or(0))?;
-        all.push(length.map(|_| value));
-        rest = after;
-    }
-    Some(all)
+    // The values have the layout of a row.
+    Some(parse_data_row(rest)?.into_iter().map(parameter).collect())
 }

@@ -8,7 +8,8 @@ use super::lost_read::RerunMode;
 use super::{LossAction, Session};
 use crate::aborted_transaction::AbortedTransaction;
 use crate::hold::{
-    on_idle_terminated, on_rerun_wrote, on_server_lost, on_write_refused, ClientActivity, LossVerdict, ProxyError,
+    on_idle_terminated, on_rerun_wrote, on_server_lost, on_write_refused, rollback_error, unknown_outcome_error,
+    ClientActivity, LossVerdict, ProxyError,
 };
 use crate::pending_replies::{PendingReplies, SubstituteReply};
 use crate::statement::{Pin, Statement, StatementKind};
@@ -97,7 +98,7 @@ impl Session {
         // An earlier request of a pipeline may have committed before the block began.
         let is_in_block = is_left_open && self.replies.pending_ready_count() <= 1;
         let leaves_no_trace = again && (is_in_block || !self.may_have_written());
-        let loss = std::mem::take(&mut self.unit).on_server_lost(budget);
+        let sent = std::mem::take(&mut self.unit).on_server_lost(budget);
         if is_over {
             self.on_committed();
         }
@@ -112,20 +113,20 @@ impl Session {
             self.replies = PendingReplies::new();
             return LossAction::Tell(out);
         }
-        let mut failure = match (table(moment), loss.sent) {
+        let mut failure = match (table(moment), sent) {
             (LossVerdict::Hold, _) => return LossAction::Nothing,
-            (LossVerdict::RunAgain, Ok(sent)) if again && how != RerunMode::Never => {
+            (LossVerdict::RunAgain, Some(sent)) if again && how != RerunMode::Never => {
                 self.replies = PendingReplies::new();
                 return match how {
                     RerunMode::Reading => LossAction::ReadAgain(sent),
                     _ => LossAction::RunAgain(sent),
                 };
             }
-            (LossVerdict::RunAgain, Ok(_)) if again => unknown_outcome_error(),
+            (LossVerdict::RunAgain, Some(_)) if again => unknown_outcome_error("the statement"),
             (LossVerdict::Tell(_), _) if moment == ClientActivity::Read { seen: true } && leaves_no_trace => {
-                rollback_error()
+                rollback_error(TxStatus::Idle)
             }
-            (LossVerdict::RunAgain, _) => rollback_error(),
+            (LossVerdict::RunAgain, _) => rollback_error(TxStatus::Idle),
             (LossVerdict::Tell(failure), _) => failure,
         };
         if is_left_open {
@@ -235,18 +236,4 @@ pub(super) fn leaves_transaction_open<'a>(is_open: bool, all: impl Iterator<Item
         StatementKind::Commit | StatementKind::Rollback | StatementKind::PrepareTransaction => is_open && one.chains,
         _ => is_open,
     })
-}
-
-fn unknown_outcome_error() -> ProxyError {
-    match on_server_lost(ClientActivity::Write) {
-        LossVerdict::Tell(failure) => failure,
-        LossVerdict::Hold | LossVerdict::RunAgain => unreachable!("the table tells a write"),
-    }
-}
-
-fn rollback_error() -> ProxyError {
-    match on_server_lost(ClientActivity::HarmlessEnd) {
-        LossVerdict::Tell(failure) => failure,
-        LossVerdict::Hold | LossVerdict::RunAgain => unreachable!("the table tells a harmless end"),
-    }
 }

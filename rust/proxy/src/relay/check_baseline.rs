@@ -1,8 +1,6 @@
 //! Keeps a new client off servers that logged in before a change of the default settings, and
 //! notices changed tables (see `session_baseline`).
 
-use std::rc::Rc;
-
 use super::Relay;
 use crate::session_baseline::{build_query, parse_row, Baseline, ASKED_FOR_S};
 
@@ -47,9 +45,7 @@ impl Relay {
             }
         }
         if is_old {
-            let pool = Rc::clone(&self.pool);
-            let acts = pool.machine.borrow_mut().reconnect(self.shard.now_s());
-            pool.apply_actions(&self.shard, acts);
+            self.pool.renew_servers(&self.shard);
         }
         is_old
     }

@@ -1,7 +1,8 @@
 //! Counts what a client got other than a success: an error, or no answer at all.
 
+use flightmode_pooler::replay::split_messages;
 use flightmode_wire::error_fields::ErrorFields;
-use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
+use flightmode_wire::frame::{Peer, HEADER};
 
 use super::{Phase, Relay};
 use crate::activity::ClientState;
@@ -25,17 +26,10 @@ impl Relay {
     /// Sends whole messages that the proxy has made, and counts the errors among them.
     pub(super) fn send_own_answer(&mut self, bytes: &[u8]) {
         self.to_client.extend_from_slice(bytes);
-        let (rules, mut rest) = (FrameRules::new(Peer::Server, ConnectionStage::Session), bytes);
-        while let Ok(Some(frame)) = rules.peek_header(rest) {
-            let Some((message, after)) = rest.split_at_checked(frame.len) else {
-                return;
-            };
-            if frame.tag == b'E' {
-                if let Ok(report) = ErrorFields::read(&message[HEADER..]) {
-                    self.count_error(&report);
-                }
+        for message in split_messages(Peer::Server, bytes).filter(|message| message[0] == b'E') {
+            if let Ok(report) = ErrorFields::read(&message[HEADER..]) {
+                self.count_error(&report);
             }
-            rest = after;
         }
     }
 

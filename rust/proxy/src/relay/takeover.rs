@@ -426,8 +426,7 @@ impl ShardState {
         for pool in self.all_pools() {
             if !pool.machine.borrow().is_empty() {
                 pool.machine.borrow_mut().pause();
-                let acts = pool.machine.borrow_mut().reconnect(self.now_s());
-                pool.apply_actions(self, acts);
+                pool.renew_servers(self);
             }
         }
         self.moving.bound.get() == 0

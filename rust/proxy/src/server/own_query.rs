@@ -69,7 +69,8 @@ impl ServerConn {
         }
     }
 
-    async fn next_message(&mut self) -> io::Result<Bytes> {
+    /// Sends what is queued, and returns the next message. It is safe to cancel.
+    pub async fn next_message(&mut self) -> io::Result<Bytes> {
         let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
         poll_fn(|cx| loop {
             write(&mut self.stream, &mut self.unsent, cx)?;
@@ -89,16 +90,6 @@ impl ServerConn {
     /// Runs a simple query.
     pub async fn query(&mut self, sql: impl AsRef<[u8]>) -> io::Result<QueryResult> {
         self.queue_message(&FromClient::Query(sql.as_ref()));
-        self.read_until(b"Z").await
-    }
-
-    /// Like `query`, whatever role and settings the server has.
-    pub async fn query_as_login_user(&mut self, sql: &str) -> io::Result<QueryResult> {
-        self.query(format!("{AS_LOGIN} {sql}")).await
-    }
-
-    /// Reads up to a message with one of these tags.
-    pub async fn read_until(&mut self, last: &[u8]) -> io::Result<QueryResult> {
         let mut answer = QueryResult::default();
         loop {
             let raw = self.next_answer().await?;
@@ -111,9 +102,14 @@ impl ServerConn {
                 _ if tag == b'D' => answer.rows.push(raw),
                 _ => (),
             }
-            if last.contains(&tag) {
+            if tag == b'Z' {
                 return Ok(answer);
             }
         }
+    }
+
+    /// Like `query`, whatever role and settings the server has.
+    pub async fn query_as_login_user(&mut self, sql: &str) -> io::Result<QueryResult> {
+        self.query(format!("{AS_LOGIN} {sql}")).await
     }
 }

@@ -187,8 +187,7 @@ impl ShardState {
 
     fn reconnect(self: &Rc<Self>, pools: &[Rc<ServerPool>]) {
         for pool in pools {
-            let acts = pool.machine.borrow_mut().reconnect(self.now_s());
-            pool.apply_actions(self, acts);
+            pool.renew_servers(self);
         }
     }
 

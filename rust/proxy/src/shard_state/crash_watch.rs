@@ -9,9 +9,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use flightmode_pooler::topology::NodeId;
-use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
+use flightmode_wire::frame::HEADER;
 use flightmode_wire::server::FromServer;
-use tokio::io::AsyncReadExt;
 use tokio::sync::OnceCell;
 
 use super::{ServerPool, ShardState};
@@ -144,16 +143,10 @@ impl ServerPool {
 
 /// Waits for the end of an idle session. It is safe to cancel.
 async fn ends_with_crash(watch: &mut ServerConn) -> bool {
-    let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
-    while let Ok(header) = rules.peek_header(&watch.unread) {
-        if let Some(frame) = header.filter(|frame| frame.len <= watch.unread.len()) {
-            let bytes = watch.unread.split_to(frame.len);
-            match FromServer::read(frame.tag, &bytes[HEADER..]) {
-                Ok(FromServer::Notice(report)) if report.sqlstate() == Some("57P02") => return true,
-                _ => (),
-            }
-        } else if !matches!(watch.stream.read_buf(&mut watch.unread).await, Ok(1..)) {
-            break;
+    while let Ok(bytes) = watch.next_message().await {
+        match FromServer::read(bytes[0], &bytes[HEADER..]) {
+            Ok(FromServer::Notice(report)) if report.sqlstate() == Some("57P02") => return true,
+            _ => (),
         }
     }
     false

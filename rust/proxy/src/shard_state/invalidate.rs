@@ -34,8 +34,7 @@ impl ShardState {
     /// their transactions first.
     pub fn renew_servers(self: &Rc<Self>) {
         for pool in self.all_pools() {
-            let acts = pool.machine.borrow_mut().reconnect(self.now_s());
-            pool.apply_actions(self, acts);
+            pool.renew_servers(self);
         }
     }
 }

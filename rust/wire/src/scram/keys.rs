@@ -6,7 +6,6 @@ use std::str::FromStr;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256};
-use subtle::ConstantTimeEq;
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
 use super::ScramError;
@@ -133,12 +132,6 @@ impl ScramVerifier {
             BASE64_STANDARD.encode(self.stored),
             BASE64_STANDARD.encode(self.server)
         )
-    }
-
-    /// Whether the keys match this verifier. If they no longer do, the password has changed.
-    pub fn matches_keys(&self, keys: &KeyPair) -> bool {
-        let stored: [u8; KEY] = Sha256::digest(keys.client).into();
-        bool::from(stored.ct_eq(&self.stored) & keys.server.ct_eq(&self.server)) && !self.is_mock
     }
 }
 

@@ -9,7 +9,7 @@ use flightmode_pooler::replay::script::PreparedSql;
 use flightmode_pooler::replay::steps::RecordedStep;
 use flightmode_wire::client::{Bind, FromClient, Parse, StatementOrPortal};
 use flightmode_wire::frame::HEADER;
-use flightmode_wire::row::{parse_data_row, RowValues};
+use flightmode_wire::row::parse_data_row;
 
 use crate::server::ServerConn;
 
@@ -40,13 +40,9 @@ impl QueryReply {
         all.map(|raw| &raw[HEADER..])
     }
 
-    pub fn rows(&self) -> impl Iterator<Item = RowValues<'_>> {
-        self.message_bodies(b'D').filter_map(parse_data_row)
-    }
-
     /// The first value of the first row.
     pub fn first_value(&self) -> Option<&[u8]> {
-        *self.rows().next()?.first()?
+        *self.message_bodies(b'D').find_map(parse_data_row)?.first()?
     }
 
     /// The types of a statement's parameters, as a Parse lists them.
