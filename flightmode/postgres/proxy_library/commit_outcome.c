@@ -7,16 +7,14 @@
 #include "storage/procarray.h"
 
 /* Plain servers and logical decoding skip such a record. */
-XLogRecPtr write_noop(void *data, int length)
-{
+XLogRecPtr write_noop(void *data, int length) {
 	XLogBeginInsert();
 	XLogRegisterData(data, length);
 	return XLogInsert(RM_XLOG_ID, XLOG_NOOP);
 }
 
 /* Judges a session's last receipt. It is in this history, so its transaction ID was not reused. */
-static const char *judge_receipt(const Receipt *last, TransactionId xid, uint64 known)
-{
+static const char *judge_receipt(const Receipt *last, TransactionId xid, uint64 known) {
 	if (last->number <= known)
 		return "absent";
 	if (last->number > known + 1 || TransactionIdIsInProgress(xid))
@@ -27,12 +25,9 @@ static const char *judge_receipt(const Receipt *last, TransactionId xid, uint64 
 }
 
 /* Reads backwards, because `floor` may lie inside a record. Missing WAL raises an error. */
-static const char *search_wal(XLogReaderState *reader, const char *session, uint64 known, XLogRecPtr floor)
-{
-	for (XLogRecPtr at = ProcLastRecPtr; at >= floor; at = XLogRecGetPrev(reader))
-	{
-		char	   *error;
-
+static const char *search_wal(XLogReaderState *reader, const char *session, uint64 known, XLogRecPtr floor) {
+	for (XLogRecPtr at = ProcLastRecPtr; at >= floor; at = XLogRecGetPrev(reader)) {
+		char *error;
 		CHECK_FOR_INTERRUPTS();
 		/* The reader expects to move forwards. It would stay on a timeline before that began. */
 		if (at / wal_segment_size != reader->seg.ws_segno)
@@ -48,13 +43,11 @@ static const char *search_wal(XLogReaderState *reader, const char *session, uint
 }
 
 /* The question has 64 hex digits: a session, the number of its last known receipt, and a position before the next. */
-const char *find_outcome(const char *question)
-{
-	char		session[16];
+const char *find_outcome(const char *question) {
+	char session[16];
 	unsigned long long known, floor;
 	const char *volatile outcome;
 	XLogReaderState *reader;
-
 	if (strlen(question) != 64 || strspn(question, "0123456789abcdef") != 64 ||
 		sscanf(question + 32, "%16llx%16llx", &known, &floor) != 2 || floor == 0 || RecoveryInProgress())
 		return "unknown";

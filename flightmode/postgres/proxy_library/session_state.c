@@ -1,17 +1,12 @@
 /* Tells the proxy which state the session has between transactions. rust/pooler/src/session/server_state.rs has the format. */
 #include "flightmode.h"
-#include "access/genam.h"
-#include "access/table.h"
 #include "catalog/namespace.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_namespace.h"
+#include "catalog/pg_proc.h"
 #include "commands/prepare.h"
-#include "executor/executor.h"
 #include "mb/pg_wchar.h"
 #include "storage/proc.h"
-#include "utils/fmgroids.h"
-#include "utils/guc_tables.h"
 #include "utils/lsyscache.h"
 #include "utils/portal.h"
 
@@ -19,6 +14,7 @@
 static const char *const KEEPERS[] = {"setseed", "dblink_connect", "dblink_connect_u", "pg_backup_start", "pg_start_backup",
 	"pg_replication_origin_session_setup", "pg_create_logical_replication_slot", "pg_create_physical_replication_slot", "isn_weak"};
 static bool must_look, objects_changed, has_temporary, has_nested_listen, has_opaque_state, is_spoiled;
+bool listens, may_have_reset;
 static List *names; /* of the held cursors and the statements of PREPARE that may exist */
 static char *last_report;
 static object_access_hook_type next_access;
@@ -31,16 +27,30 @@ static void on_access(ObjectAccessType access, Oid class, Oid id, int part, void
 		next_access(access, class, id, part, argument);
 	if (access == OAT_POST_CREATE || access == OAT_DROP)
 		must_look = objects_changed = true;
+	else if (access == OAT_FUNCTION_EXECUTE && (id == F_CURRVAL || id == F_LASTVAL))
+		on_value_read();
 	else if (access == OAT_FUNCTION_EXECUTE && id != F_NEXTVAL && func_volatile(id) == 'v') {
 		char *name = get_func_name(id);
 		for (size_t i = 0; name && i < lengthof(KEEPERS); i++)
 			has_opaque_state |= strcmp(name, KEEPERS[i]) == 0;
+		may_have_reset |= id == F_SET_CONFIG;
 		must_look = true;
 	}
 }
 
+/* Whether code in PL/Python or PL/Perl names a variable that outlives its call. */
+static bool names_shared_variable(const char *code) {
+	return strstr(code, "GD[") || strstr(code, "GD.") || strstr(code, "SD[") || strstr(code, "SD.") || strstr(code, "_SHARED");
+}
+
 /* Sees each function that is not built in, also that of a trigger or a type. */
 static bool on_function_lookup(Oid id) {
+	HeapTuple row = SearchSysCache1(PROCOID, ObjectIdGetDatum(id));
+	Oid language = row ? ((Form_pg_proc) GETSTRUCT(row))->prolang : InvalidOid;
+	if (language >= FirstNormalObjectId && strcmp(get_language_name(language, false), "plpgsql") != 0)
+		has_opaque_state |= names_shared_variable(TextDatumGetCString(SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosrc, &(bool) {0})));
+	if (row)
+		ReleaseSysCache(row);
 	must_look = true;
 	return next_needs && next_needs(id);
 }
@@ -65,6 +75,9 @@ void note_utility(Node *node, bool is_nested) {
 	}
 	MemoryContextSwitchTo(before);
 	has_opaque_state |= IsA(node, LoadStmt);
+	/* A second argument names a language. */
+	char *block = IsA(node, DoStmt) && list_length(((DoStmt *) node)->args) > 1 ? nodeToString(((DoStmt *) node)->args) : "";
+	has_opaque_state |= names_shared_variable(block) && !strstr(block, "plpgsql");
 	has_nested_listen |= is_nested && IsA(node, ListenStmt);
 	is_spoiled |= is_nested && IsA(node, DeallocateStmt); /* It may drop the proxy's statements. */
 	must_look |= !IsA(node, TransactionStmt);
@@ -79,11 +92,7 @@ static bool has_objects(Oid schema) {
 	StartTransactionCommand();
 	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(NamespaceRelationId));
 	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(schema));
-	Relation table = table_open(DependRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(table, DependReferenceIndexId, true, NULL, 2, keys);
-	bool found = systable_getnext(scan) != NULL;
-	systable_endscan(scan);
-	table_close(table, AccessShareLock);
+	bool found = sum_rows(DependRelationId, DependReferenceIndexId, keys, NULL) > 0;
 	CommitTransactionCommand();
 	ExitOnAnyError = false;
 	RESUME_INTERRUPTS();
@@ -99,7 +108,7 @@ static bool is_listening(void) {
 }
 
 static void add_setting(StringInfo report, struct config_generic *one) {
-	/* That flag marks the seed and the modes of a transaction, and two strings: the role and the session user. */
+	/* That flag marks the seed and the modes of a transaction, and three strings: the role, the session user and our startup. */
 	if (one->source != PGC_S_SESSION || ((one->flags & GUC_NO_RESET_ALL) && one->vartype != PGC_STRING))
 		return;
 	MemoryContext before = CurrentMemoryContext;
@@ -133,7 +142,7 @@ void report_state(void) {
 	if (!must_look)
 		return;
 	StringInfo report = makeStringInfo();
-	bool has_lock = false, has_cursor = !ThereAreNoReadyPortals(), has_statement = false, listens = is_listening();
+	bool has_lock = false, has_cursor = !ThereAreNoReadyPortals(), has_statement = false;
 	Oid schema, toast_schema;
 	ListCell *cell;
 	AtEOXact_HashTables(false); /* The search for portals leaves its scan open, and the next commit would warn. */
@@ -161,10 +170,11 @@ void report_state(void) {
 	GetTempNamespaceState(&schema, &toast_schema);
 	if (objects_changed)
 		has_temporary = OidIsValid(schema) && has_objects(schema);
+	listens = is_listening();
 	has_nested_listen &= listens;
 	appendStringInfo(report, "%d%d%d%d%d%d%d%d", has_temporary, has_lock, has_cursor, has_statement, has_opaque_state,
 		has_nested_listen, listens, is_spoiled);
-	objects_changed = false;
+	objects_changed = may_have_reset = false;
 	must_look = has_cursor || has_statement; /* No hook sees a Close message. */
 	if (last_report && strcmp(last_report, report->data + start) == 0)
 		return;
@@ -176,16 +186,12 @@ void report_state(void) {
 void watch_state(void) {
 #if PG_VERSION_NUM >= 160000
 	/* A new setting goes to the end of the circular list, so the head follows it. */
-	if (find_option("flightmode.state", false, true, ERROR))
+	if (find_setting("flightmode.state"))
 		elog(ERROR, "the name flightmode.state is reserved");
 	SetConfigOption("flightmode.state", "", PGC_USERSET, PGC_S_OVERRIDE);
-	nondefaults = find_option("flightmode.state", false, false, ERROR)->nondef_link.next;
-	((struct config_real *) find_option("seed", false, false, ERROR))->check_hook = on_seed;
-#else
-	for (int i = 0; i < GetNumConfigOptions(); i++)
-		if (strcmp(get_guc_variables()[i]->name, "seed") == 0)
-			((struct config_real *) get_guc_variables()[i])->check_hook = on_seed;
+	nondefaults = find_setting("flightmode.state")->nondef_link.next;
 #endif
+	((struct config_real *) find_setting("seed"))->check_hook = on_seed;
 	last_report = strdup("00000000");
 	next_access = object_access_hook;
 	object_access_hook = on_access;

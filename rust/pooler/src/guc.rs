@@ -7,13 +7,13 @@
 //! - A change counts from its `CommandComplete`. ROLLBACK and ROLLBACK TO undo it.
 //! - SET LOCAL is recorded separately, because it ends with its transaction.
 //! - A server that rejects the client's settings is not used for that client.
-//! - RESET restores the client's startup value. The server does not know that value, and restores
-//!   its own default. Such a setting is in `to_reapply` until the proxy has set it again.
+//! - RESET restores the client's startup value. The server's library does that, from the list in
+//!   `STARTUP`. Else the setting is in `to_reapply` until the proxy has set it again.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::keep_warnings::value_for_server;
+use crate::statement::{classify_setting, quote_name, StatementKind};
 
 /// The settings that decide what a constant means.
 pub const OF_CONSTANTS: [&str; 10] = [
@@ -58,6 +58,7 @@ pub struct Settings {
 }
 
 pub const ENCODING: &[u8] = b"client_encoding";
+pub const STARTUP: &str = "flightmode.startup";
 const AUTHORIZATION: &[u8] = b"session_authorization";
 const ROLE: &[u8] = b"role";
 const NO_ROLE: &[u8] = b"none";
@@ -86,7 +87,10 @@ impl Settings {
     }
 
     /// Restores the settings of a client after a takeover.
-    pub fn from_takeover(start: SettingValues, now: SettingValues) -> Self {
+    pub fn from_takeover(mut start: SettingValues, mut now: SettingValues) -> Self {
+        // An older process has no such list.
+        now.extend(list_startup_values(&start));
+        start.extend(list_startup_values(&start));
         let is_same = start == now;
         let start = Rc::new(start);
         Self {
@@ -106,6 +110,17 @@ impl Settings {
         let value = |name: &Vec<u8>| self.get(name).map(<[u8]>::to_vec);
         let all = self.to_reapply.iter().map(|name| (name.clone(), value(name)));
         sort_changes(all.collect())
+    }
+
+    /// Whether a plain server now has its own default for this startup setting.
+    pub fn is_reset(&self, name: &[u8]) -> bool {
+        let is_listed = self.to_reapply.iter().any(|listed| listed == name);
+        self.effective_value(name)
+            .is_none_or(|value| is_listed && self.start[name] == value)
+    }
+
+    pub fn has_local_reset(&self) -> bool {
+        self.local.iter().any(|(_, value)| value.is_none())
     }
 
     pub fn needs_reapply(&self) -> bool {
@@ -166,7 +181,7 @@ impl Settings {
     /// Takes the value that the server has between two transactions. `None`: its default.
     pub fn adopt(&mut self, name: &[u8], value: Option<&[u8]>) {
         self.cancel_reapply(name);
-        if self.get(name).map(|known| value_for_server(name, known)) != value {
+        if self.get(name) != value {
             self.set_one(name, value);
             self.commit();
         }
@@ -178,6 +193,8 @@ impl Settings {
 
     /// Records a SET LOCAL.
     pub fn set_local(&mut self, name: &[u8], value: Option<&[u8]>) {
+        // The library sets the startup value, and a plain server its default.
+        self.has_unseen |= value.is_none() && self.start.contains_key(name);
         self.set_one_local(name, value);
         if name == AUTHORIZATION {
             self.set_one_local(ROLE, value.map(|_| NO_ROLE));
@@ -373,6 +390,20 @@ impl Settings {
         }
         self.recount_bytes();
     }
+}
+
+/// The setting that tells the library what RESET returns to: quoted names and values, in turns.
+pub fn list_startup_values(start: &SettingValues) -> Option<(Vec<u8>, Vec<u8>)> {
+    let mut all: Vec<_> = start.iter().collect();
+    all.retain(|(name, _)| {
+        *name != STARTUP.as_bytes() && matches!(classify_setting((*name).clone(), None), StatementKind::Set { .. })
+    });
+    all.sort_by_key(|(name, _)| apply_order(name, true));
+    let words: Vec<_> = all
+        .iter()
+        .flat_map(|(name, value)| [quote_name(name), quote_name(value)])
+        .collect();
+    (!words.is_empty()).then(|| (STARTUP.into(), words.join(&b',')))
 }
 
 fn affects_parsing(name: &[u8]) -> bool {

@@ -1,4 +1,4 @@
-//! Keeps a server sending warnings, even if its client has turned them off.
+//! Keeps a server without the library sending warnings, even if its client has turned them off.
 //!
 //! Postgres reports a commit that no standby has confirmed only by a WARNING. With
 //! `client_min_messages = error`, such a commit would look like a success. So the proxy sends the

@@ -22,7 +22,6 @@
 //! - [`statement_cache`]: caches those classifications
 //! - [`listen_client`], [`listen_pool`]: the LISTEN channels of a client and of a pool
 //! - [`keep_warnings`]: keeps the warnings coming that the proxy needs
-//! - [`sequences`]: detects `lastval()` and `currval()`
 //! - [`invalidation`]: detects statements that make other sessions stale
 //! - [`row_access`]: tells from SQL whether it locks, reads or stores rows
 //! - [`guc`]: a session's settings, which follow its transactions
@@ -54,7 +53,6 @@ pub mod replay;
 pub mod route;
 pub mod routines;
 pub mod row_access;
-pub mod sequences;
 pub mod session;
 pub mod startup_parameters;
 pub mod statement;

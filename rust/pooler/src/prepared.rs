@@ -22,7 +22,6 @@ use std::sync::Arc;
 use crate::guc::{SettingValues, OF_CONSTANTS};
 use crate::id_map::IdMap;
 use crate::pending_replies::{RequestKind, SkippedSteps};
-use crate::sequences::mentions_lastval_or_currval;
 use crate::statement_description::{infers_types, Description};
 
 /// The identity of a prepared statement.
@@ -83,7 +82,6 @@ pub struct StatementId(u64);
 #[derive(Debug)]
 struct RegistryEntry {
     content: Arc<StatementKey>,
-    asks_value: bool,
     /// How many client names refer to it.
     users: usize,
 }
@@ -133,11 +131,10 @@ impl StatementRegistry {
             self.bytes += content.memory_bytes();
             StatementId(self.next)
         });
-        let kept = self.contents.entry(id).or_insert_with(|| RegistryEntry {
-            asks_value: mentions_lastval_or_currval(&content.sql),
-            content,
-            users: 0,
-        });
+        let kept = self
+            .contents
+            .entry(id)
+            .or_insert_with(|| RegistryEntry { content, users: 0 });
         kept.users += 1;
         id
     }
@@ -157,11 +154,6 @@ impl StatementRegistry {
     /// The statement's content, for a Parse.
     pub fn key_of(&self, id: StatementId) -> Option<&Arc<StatementKey>> {
         self.contents.get(&id).map(|kept| &kept.content)
-    }
-
-    /// Whether the statement may call `lastval()` or `currval()` (see `sequences`).
-    pub fn may_read_sequence(&self, id: StatementId) -> bool {
-        self.contents.get(&id).is_some_and(|kept| kept.asks_value)
     }
 
     /// The estimated memory use of all statements.

@@ -279,6 +279,14 @@ impl Session {
         is_known.then(|| self.settings.parser_settings())
     }
 
+    /// Like `parser_settings`, for this SQL. A trigger may change what its constants mean, and the
+    /// server reports that only with the next `ReadyForQuery`.
+    pub fn settings_for_parse(&self, sql: &[u8]) -> Option<Vec<u8>> {
+        let is_unreported = !self.replies.is_idle() && self.unit.effect() != Effect::ReadOnly;
+        let begins_text = |pair: &[u8]| pair[0] == b'\'' || (pair[0] == b'$' && !pair[1].is_ascii_digit());
+        (self.parser_settings()).filter(|_| !is_unreported || !sql.windows(2).any(begins_text))
+    }
+
     pub fn replies(&self) -> &PendingReplies {
         &self.replies
     }

@@ -20,6 +20,7 @@ use crate::transaction::Effect;
 pub use function_calls::find_pins_in_body;
 use function_calls::{add_calls, DATA};
 use read_only::{classify_effect, effect_of_set_config};
+pub use set::quote_name;
 use set::{parse_reset, parse_set, sets_only_locally};
 use set_config::SetConfigCalls;
 use transaction_modes::parse_modes;

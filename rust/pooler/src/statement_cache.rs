@@ -20,7 +20,6 @@ use foldhash::fast::RandomState;
 use crate::aborted_transaction::{find_exit_command, ExitCommand};
 use crate::keep_warnings::rewrite_to_keep_warnings;
 use crate::lexer::{is_word_byte, LexError};
-use crate::sequences::mentions_lastval_or_currval;
 use crate::statement::{classify_sql, Statement, StatementKind};
 use crate::transaction::Effect;
 
@@ -37,8 +36,6 @@ pub struct ClassifiedSql {
     pub exit: Option<ExitCommand>,
     /// It turns the server's warnings off (see `keep_warnings`).
     pub mutes: bool,
-    /// It may call `lastval()` or `currval()` (see `sequences`).
-    pub asks_value: bool,
     /// The functions that it calls and that may be a user's (see `routines`).
     pub calls: Vec<Rc<[u8]>>,
     /// It is one statement that only reads or changes rows, so it can't commit by itself.
@@ -56,7 +53,6 @@ impl ClassifiedSql {
             }],
             exit: None,
             mutes: false,
-            asks_value: false,
             calls: Vec::new(),
             is_data: false,
         }
@@ -114,7 +110,6 @@ fn classify_parse_uncached(sql: &[u8], standard_strings: bool) -> Result<Classif
         calls: read.calls,
         is_data: read.is_data,
         mutes: rewrite_to_keep_warnings(sql, standard_strings).is_some(),
-        asks_value: mentions_lastval_or_currval(sql),
     })
 }
 
@@ -126,7 +121,6 @@ fn classify_query_uncached(sql: &[u8], standard_strings: bool) -> Result<Classif
         is_data: read.is_data,
         exit: None,
         mutes: rewrite_to_keep_warnings(sql, standard_strings).is_some(),
-        asks_value: mentions_lastval_or_currval(sql),
     })
 }
 

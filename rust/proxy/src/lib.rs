@@ -64,6 +64,7 @@ mod replication;
 mod server;
 mod server_parameters;
 mod session_baseline;
+mod set_queries;
 mod shard;
 mod shard_state;
 mod start_error;

@@ -27,8 +27,8 @@ use tokio::time::Instant;
 
 use crate::net::stream::{read, write};
 use crate::notify_queue::{Notification, NotifyQueue};
-use crate::prepared::write_identifier;
 use crate::server::{self, ServerConn};
+use crate::set_queries::write_identifier;
 use crate::shard_state::{ServerPool, ShardState};
 
 /// The longest wait of a client for its channel, and of this connection for an answer.

@@ -1,12 +1,8 @@
-//! Tracks a client's prepared statements, so that they work on whichever server it gets. Also
-//! builds the SQL that applies its settings.
+//! Tracks a client's prepared statements, so that they work on whichever server it gets.
 
 use std::collections::VecDeque;
 
-use flightmode_pooler::guc::SettingChange;
-use flightmode_pooler::keep_warnings::value_for_server;
 use flightmode_pooler::prepared::{ClientNames, ParseSettings, ServerStatements, StatementId, StatementKey};
-use flightmode_pooler::startup_parameters::DATE_STYLE;
 use flightmode_pooler::statement_description::{DescribeCollector, Description};
 use flightmode_wire::client::{Parse, StatementOrPortal};
 
@@ -397,116 +393,5 @@ pub fn build_statement_key(parse: &Parse, under: ParseSettings, stale_before: u6
         sql: parse.sql.to_vec(),
         types: parse.types.to_vec(),
         under,
-    }
-}
-
-/// Builds the queries that apply a client's settings. A change of `client_encoding` gets a query of
-/// its own, first, because the server decodes a whole query when it arrives.
-pub fn build_set_queries(changes: &[SettingChange]) -> Vec<Vec<u8>> {
-    let (encoding, others): (Vec<_>, Vec<_>) = changes.iter().partition(|(name, _)| name == b"client_encoding");
-    let texts = [encoding, others].into_iter();
-    texts
-        .filter(|changes| !changes.is_empty())
-        .map(build_set_query)
-        .collect()
-}
-
-fn build_set_query(changes: Vec<&SettingChange>) -> Vec<u8> {
-    let mut sql = Vec::new();
-    for (name, value) in changes {
-        let Some(value) = value else {
-            write_reset(name, &mut sql);
-            continue;
-        };
-        if name == DATE_STYLE {
-            // A part that the value omits must come from the server's default, not from the
-            // previous client.
-            write_reset(name, &mut sql);
-        }
-        sql.extend_from_slice(b"SELECT pg_catalog.set_config(");
-        write_literal(name, &mut sql);
-        sql.push(b',');
-        write_literal(value_for_server(name, value), &mut sql);
-        sql.extend_from_slice(b",false);");
-    }
-    sql
-}
-
-fn write_reset(name: &[u8], sql: &mut Vec<u8>) {
-    sql.extend_from_slice(b"RESET ");
-    for part in name.split(|byte| *byte == b'.') {
-        if sql.last() == Some(&b'"') {
-            sql.push(b'.');
-        }
-        write_identifier(part, sql);
-    }
-    sql.push(b';');
-}
-
-/// Writes a string literal that is valid for either value of `standard_conforming_strings`.
-fn write_literal(text: &[u8], sql: &mut Vec<u8>) {
-    if text.contains(&b'\\') {
-        sql.push(b'E');
-    }
-    sql.push(b'\'');
-    for byte in text {
-        if matches!(byte, b'\'' | b'\\') {
-            sql.push(*byte);
-        }
-        sql.push(*byte);
-    }
-    sql.push(b'\'');
-}
-
-/// Writes a quoted identifier.
-pub fn write_identifier(name: &[u8], sql: &mut Vec<u8>) {
-    sql.push(b'"');
-    for byte in name {
-        if *byte == b'"' {
-            sql.push(b'"');
-        }
-        sql.push(*byte);
-    }
-    sql.push(b'"');
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn settings_are_quoted_so_that_they_mean_themselves() {
-        let changes = [
-            (b"app.x".to_vec(), None),
-            (b"search_path".to_vec(), Some(b"\"a'b\", c\\d".to_vec())),
-        ];
-        let expected = r#"RESET "app"."x";SELECT pg_catalog.set_config('search_path',E'"a''b", c\\d',false);"#;
-        assert_eq!(build_set_queries(&changes), [expected.as_bytes()]);
-    }
-
-    #[test]
-    fn a_date_style_takes_nothing_over_from_the_last_client() {
-        let changes = [(b"datestyle".to_vec(), Some(b"SQL".to_vec()))];
-        let expected = br#"RESET "datestyle";SELECT pg_catalog.set_config('datestyle','SQL',false);"#;
-        assert_eq!(build_set_queries(&changes), [expected]);
-    }
-
-    #[test]
-    fn a_server_is_never_told_to_keep_its_warnings() {
-        let changes = [(b"client_min_messages".to_vec(), Some(b"error".to_vec()))];
-        let expected = b"SELECT pg_catalog.set_config('client_min_messages','warning',false);";
-        assert_eq!(build_set_queries(&changes), [expected]);
-    }
-
-    #[test]
-    fn an_encoding_holds_before_any_text_in_it_comes() {
-        let changes = [
-            (b"app.x".to_vec(), Some("José".as_bytes().to_vec())),
-            (b"client_encoding".to_vec(), None),
-        ];
-        let texts = build_set_queries(&changes);
-        assert_eq!(texts[0], br#"RESET "client_encoding";"#);
-        assert_eq!(texts.len(), 2);
-        assert!(!build_set_queries(&changes[..1])[0].starts_with(b"RESET"));
     }
 }

@@ -10,7 +10,7 @@ mod task;
 use std::io;
 use std::rc::Rc;
 
-use flightmode_pooler::guc::{SettingValues, Settings};
+use flightmode_pooler::guc::{SettingValues, Settings, STARTUP};
 use flightmode_pooler::pending_replies::RequestKind;
 use flightmode_pooler::prepared::ServerStatements;
 use flightmode_pooler::replay::commit::{build_end_answer, complete_answer, CommitKind};
@@ -22,10 +22,11 @@ use flightmode_pooler::replay::{forbids_replay, keeps_snapshot, ISOLATION, SETTI
 use flightmode_pooler::statement::Pin;
 
 use crate::client_event::{GrantedServer, TaskFailure};
-use crate::prepared::build_set_queries;
 use crate::recorder::Recorder;
 use crate::replay_state::ReplayOutcome;
+use crate::server::own_query::QueryResult;
 use crate::server::{self, ServerConn, CANCEL_WITHIN};
+use crate::set_queries::build_set_queries;
 pub use task::ServerTask;
 use task::TICK;
 
@@ -139,7 +140,7 @@ impl ServerTask {
         // An injected answer would pass for that of the reset.
         let is_quiet = server.unread.is_empty() && server.unsent.is_empty();
         let is_reset = is_quiet
-            && (self.run_until_lost(*id, server.query("DISCARD ALL")).await).is_ok_and(|answer| answer.error.is_none());
+            && (self.run_until_lost(*id, discard_state(server)).await).is_ok_and(|answer| answer.error.is_none());
         if !is_reset {
             return self.discard_server(granted, false);
         }
@@ -182,7 +183,7 @@ impl ServerTask {
         if (library.database, life) != (unit.library.database, Some(unit.recorder.life)) {
             return Ok(Err(NoReplayReason::Elsewhere));
         }
-        if let Some(error) = server.query("DISCARD ALL").await?.error {
+        if let Some(error) = discard_state(server).await?.error {
             return Err(io::Error::other(error));
         }
         server.prepared.clear();
@@ -314,10 +315,19 @@ fn move_recording(server: &mut ServerConn, unit: &mut InterruptedUnit) {
     recorder.settings = Rc::clone(&unit.recorder.settings);
 }
 
+/// Makes a server like a new one. DISCARD ALL alone would return to the last client's startup settings.
+async fn discard_state(server: &mut ServerConn) -> io::Result<QueryResult> {
+    let reset = server.query(format!("RESET {STARTUP}")).await?;
+    if reset.error.is_some() {
+        return Ok(reset);
+    }
+    server.query("DISCARD ALL").await
+}
+
 /// Applies a client's settings to a server that has none.
 async fn apply_settings(server: &mut ServerConn, values: &Rc<SettingValues>) -> AttemptResult<()> {
     let changes = Settings::new(Rc::clone(values)).changes_from(&SettingValues::new());
-    for sql in build_set_queries(&changes) {
+    for sql in build_set_queries(&changes, server.library.is_some()) {
         if server.query(sql).await?.error.is_some() {
             return Ok(Err(NoReplayReason::SessionState));
         }

@@ -18,7 +18,6 @@ mod phase;
 mod read_only_error;
 mod replay;
 mod retry_read;
-mod sequences;
 mod server_lost;
 mod server_terminated;
 mod session_state;
@@ -294,13 +293,8 @@ impl Relay {
 
     /// Requests a server. If one is available, the client has it when this returns.
     pub fn request_server(&mut self) {
-        self.request_server_for(None);
-    }
-
-    /// Like `request_server`, with what is known about the statement: see `on_granted`.
-    fn request_server_for(&mut self, asks_value: Option<bool>) {
         if let Some(granted) = self.check_out() {
-            self.on_granted(granted, asks_value);
+            self.on_granted(granted);
         }
     }
 
@@ -354,7 +348,7 @@ impl Relay {
             return self.discard_event(event);
         }
         match event {
-            ClientEvent::Granted(granted) => self.on_granted(granted, None),
+            ClientEvent::Granted(granted) => self.on_granted(granted),
             ClientEvent::Returned(result) => replay::on_task_done(self, result),
             ClientEvent::Void(id) => {
                 if self.phase.server().is_some_and(|held| held.id == id) {
@@ -413,9 +407,7 @@ impl Relay {
         }
     }
 
-    /// `may_read_sequence`: whether the statement calls `lastval()` or `currval()`, if that is
-    /// known.
-    fn on_granted(&mut self, granted: GrantedServer, asks_value: Option<bool>) {
+    fn on_granted(&mut self, granted: GrantedServer) {
         let (id, mut server, stale_s) = (granted.id, granted.server, granted.stale_s);
         let waited_s = self.end_wait();
         if waited_s > 0.0 && self.stream.socket().is_some_and(has_hung_up) {
@@ -435,7 +427,7 @@ impl Relay {
             // so the client gets no error.
             self.pool.remove_lost(&self.shard, id);
             self.end_hold();
-            self.request_server_for(asks_value);
+            self.request_server();
             return;
         }
         if let Some(lag_s) = stale_s {
@@ -445,7 +437,10 @@ impl Relay {
         self.at.attach_server(id, &server);
         self.session.on_reapplied();
         server.state.changed.clear();
-        let resets = self.needs_reset(id, &server);
+        let is_anothers = self.is_anothers(id, &server);
+        server.has_new_client |= is_anothers && server.library.is_some();
+        // Without the library, it may have state that nobody has reported.
+        let resets = is_anothers && server.library.is_none();
         if resets {
             server.settings = Rc::default();
             server.prepared.clear();
@@ -466,7 +461,7 @@ impl Relay {
         // This includes a refused value. Else `adopt_state` would take its absence for a RESET.
         held.server.settings = Rc::clone(self.session.settings().shared_values());
         self.phase = Phase::Serving(held);
-        self.begin_server_setup(&changes, resets, asks_value);
+        self.begin_server_setup(&changes, resets);
     }
 
     /// Returns the server to the pool, unless something binds it to this client.

@@ -4,7 +4,7 @@
 //! the table in `wire::frame` allows.
 
 pub mod library;
-mod own_query;
+pub mod own_query;
 mod random;
 
 use std::io;
@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use flightmode_pooler::guc::SettingValues;
 use flightmode_pooler::pool::ClientId;
 use flightmode_pooler::prepared::ServerStatements;
@@ -59,6 +59,7 @@ pub struct LoginIdentity {
 }
 
 /// A connection that has logged in.
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct ServerConn {
     pub stream: Stream,
     /// Bytes that were received and not processed yet.
@@ -76,6 +77,10 @@ pub struct ServerConn {
     pub prepared: ServerStatements,
     /// The client that used it last.
     pub last_client: Option<ClientId>,
+    /// Its library does not know yet that the client has changed.
+    pub has_new_client: bool,
+    /// The last message that it got was a Flush.
+    pub was_flushed: bool,
     /// Its baseline at login (see `session_baseline`). `None` if it could not be asked.
     pub baseline: Option<Box<Baseline>>,
     /// The defaults of its role turn warnings off. A pool's server sends them all the same.
@@ -105,7 +110,7 @@ pub async fn connect(
 
 /// Like `connect`, and also asks for the server's baseline.
 ///
-/// If the role's defaults turn warnings off, it logs in again with them (see
+/// If the role's defaults turn warnings off and the library is missing, it logs in again with them (see
 /// `pooler::keep_warnings`). Only a setting of the login outlasts RESET and DISCARD.
 pub async fn connect_for_pool(
     target: &Endpoint,
@@ -360,6 +365,8 @@ async fn log_in(
         settings: Rc::default(),
         prepared: ServerStatements::new(most_prepared),
         last_client: None,
+        has_new_client: false,
+        was_flushed: false,
         ends: false,
         baseline: None,
         is_muted_by_default: false,
@@ -440,33 +447,11 @@ const STANDBY: &[u8] = b"in_hot_standby";
 impl ServerConn {
     /// Asks a new server for its baseline. `None` if it can't say: then it is never checked.
     pub async fn query_baseline(&mut self) -> Option<Baseline> {
-        let mut bytes = Vec::new();
-        client::FromClient::Query(session_baseline::build_query(&self.reported, self.library.is_some())?)
-            .write(&mut bytes);
-        self.stream.write_all(&bytes).await.ok()?;
-        self.stream.flush().await.ok()?;
-        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
-        let mut found = None;
-        loop {
-            match rules.peek_header(&self.unread).ok()? {
-                Some(frame) if self.unread.len() >= frame.len => {
-                    let message = self.unread.split_to(frame.len);
-                    match FromServer::read(frame.tag, &message[5..]).ok()? {
-                        FromServer::ReadyForQuery(_) => return found,
-                        FromServer::DataRow(row) => {
-                            self.is_muted_by_default = session_baseline::lacks_warnings(row);
-                            found = session_baseline::parse_row(row);
-                        }
-                        FromServer::ParameterStatus { name, value } => {
-                            self.on_parameter_status(name, value);
-                        }
-                        _ => (),
-                    }
-                }
-                _ if self.stream.read_buf(&mut self.unread).await.ok()? == 0 => return None,
-                _ => (),
-            }
-        }
+        let sql = session_baseline::build_query(&self.reported, self.library.is_some())?;
+        let answer = self.query(sql).await.ok()?;
+        let text = answer.rows().next()?.pop()??;
+        self.is_muted_by_default = session_baseline::lacks_warnings(text);
+        session_baseline::parse_text(text)
     }
 
     /// Records a `ParameterStatus`.
@@ -487,11 +472,11 @@ impl ServerConn {
 
     /// Sends bytes, and queues in `unsent` what the socket does not take. `unsent` must be empty.
     pub fn send(&mut self, bytes: &[u8]) {
-        let sent = write_now(&self.stream, bytes);
-        if sent < bytes.len() {
-            acquire_buffer(&mut self.unsent);
-            self.unsent.extend_from_slice(&bytes[sent..]);
-        }
+        self.announce_client();
+        acquire_buffer(&mut self.unsent);
+        self.unsent.extend_from_slice(bytes);
+        let sent = write_now(&self.stream, &self.unsent);
+        self.unsent.advance(sent);
     }
 
     /// Whether an idle server is still usable. Parameters and notices are consumed. Any other

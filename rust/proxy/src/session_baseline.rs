@@ -52,7 +52,11 @@ pub fn lacks_warnings(row: &[u8]) -> bool {
 
 /// Parses the row of the baseline query. `None` if it has another form.
 pub fn parse_row(row: &[u8]) -> Option<Baseline> {
-    let text = parse_data_row(row)?.pop()??.strip_prefix(b"baseline ")?;
+    parse_text(parse_data_row(row)?.pop()??)
+}
+
+pub fn parse_text(text: &[u8]) -> Option<Baseline> {
+    let text = text.strip_prefix(b"baseline ")?;
     let mut words = text.split(|byte| *byte == b' ').map(<[u8]>::to_vec);
     Some(Baseline {
         settings: words.next()?,

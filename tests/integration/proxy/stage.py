@@ -142,6 +142,8 @@ def staged(
     settings: str = "",
     method: str = "trust",
     bin_dir: Path = BIN,
+    pool_size: int = Front.pool_size,
+    library_flags: tuple[str, ...] = (),
     **changed: object,
 ) -> Iterator[Stage]:
     """Start a server and a proxy. The console listens on the Unix socket for port 1.
@@ -150,11 +152,11 @@ def staged(
     function gets a directory for its files.
     """
     with room("fm-proxy-") as base, ExitStack() as stack:
-        server = Server(base, "ams", settings=settings, method=method, bin_dir=bin_dir)
+        server = Server(base, "ams", settings=settings, method=method, bin_dir=bin_dir, library_flags=library_flags)
         server.create()
         stack.callback(server.kill)
         server.start()
-        front = Front(base, {"ams": server.port}, "ams", secrets={"postgres": "any", "app": "app"})
+        front = Front(base, {"ams": server.port}, "ams", secrets={"postgres": "any", "app": "app"}, pool_size=pool_size)
         proxy = Flightmode(front, shards=shards)
         admin = {"unix": str(proxy.base / ".s.PGSQL.1"), "users": ["ops"], "stats_users": ["watch"]}
         made = {name: of(base) if callable(of) else of for name, of in changed.items()}

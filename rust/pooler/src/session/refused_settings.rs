@@ -61,8 +61,8 @@ impl Session {
                     return true;
                 }
                 // The previous client's value must still go.
-                *value = None;
-                server.contains_key(name)
+                *value = self.settings.startup_values().get(name).cloned();
+                server.get(name) != value.as_ref()
             });
         }
         changes

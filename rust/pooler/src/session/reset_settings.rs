@@ -1,10 +1,11 @@
 //! Restores a client's startup settings after a RESET has set the server's defaults (see `guc`).
 
 use super::Session;
-use crate::guc::SettingChange;
-use crate::startup_parameters::is_reported_as;
+use crate::guc::{SettingChange, ENCODING, STARTUP};
+use crate::startup_parameters::{is_reported_as, predict_reported_value};
 use crate::statement::set_config::Argument;
 use crate::statement::{Statement, StatementKind};
+use crate::transaction::Effect;
 
 impl Session {
     /// The startup settings that must be applied again. Apply them between transactions, because a
@@ -23,16 +24,27 @@ impl Session {
     /// messages must wait, because their meaning depends on its outcome.
     pub fn has_reset_in_flight(&self) -> bool {
         let start = self.settings.startup_values();
-        let takes = |said: &StatementKind| match said {
-            StatementKind::ResetAll => !start.is_empty(),
-            StatementKind::Set { name, value: None } => start.contains_key(name),
-            StatementKind::SetConfig(calls) => calls
-                .arguments()
-                .any(|(name, value)| *value == Argument::Null && start.contains_key(name)),
-            _ => false,
+        let resets_any = |one: &Statement| start.keys().any(|name| resets(&one.said, name));
+        self.is_deallocating() || self.statements_in_flight().any(resets_any)
+    }
+
+    /// Whether a statement in flight would run with a plain server's default, and not with a startup
+    /// value. That could be another role, schema or tenant.
+    pub fn runs_without_startup_value(&self) -> bool {
+        let matters = |name: &[u8], value: &[u8]| match name {
+            b"application_name" => false,
+            ENCODING => predict_reported_value(name, value, b"").is_none_or(|known| known != b"UTF8"),
+            _ => name != STARTUP.as_bytes() && !name.ends_with(b"_timeout"),
         };
-        let takes_settings = |statement: &Statement| statement.said.parts().iter().any(takes);
-        self.is_deallocating() || self.statements_in_flight().any(takes_settings)
+        let uses_settings = |one: &Statement| match one.said {
+            StatementKind::Commit | StatementKind::Unpins(_) => false,
+            _ => one.effect != Effect::ReadOnly || one.said == StatementKind::Other,
+        };
+        self.settings.startup_values().iter().any(|(name, value)| {
+            let is_reset = self.settings.is_reset(name);
+            let mut later = (self.statements_in_flight()).skip_while(|one| !is_reset && !resets(&one.said, name));
+            later.any(|one| uses_settings(one) && !resets(&one.said, name)) && matters(name, value)
+        })
     }
 
     /// Whether a statement in flight removes prepared statements.
@@ -52,5 +64,16 @@ impl Session {
     /// Empties `to_reapply`, after it was applied or the client got another server.
     pub fn on_reapplied(&mut self) {
         self.settings.on_reapplied();
+    }
+}
+
+fn resets(said: &StatementKind, setting: &[u8]) -> bool {
+    match said {
+        StatementKind::ResetAll => !matches!(setting, b"role" | b"session_authorization"),
+        StatementKind::Set { name, value: None } | StatementKind::SetLocal { name, value: None } => {
+            name == setting || (name == b"session_authorization" && setting == b"role")
+        }
+        StatementKind::SetConfig(calls) => calls.arguments().any(|call| call == (setting, &Argument::Null)),
+        _ => false,
     }
 }

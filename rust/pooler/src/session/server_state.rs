@@ -91,6 +91,12 @@ impl Session {
             }
             self.forget_replaced();
         }
+        if self.settings.needs_reapply() {
+            state
+                .settings
+                .keys()
+                .for_each(|name| self.settings.cancel_reapply(name));
+        }
         let mut pins = state.pins;
         if state.listens && (!shares_listener || self.may_listen_on_server()) {
             pins.insert(Pin::Listen);

@@ -153,7 +153,7 @@ fn normalize_integer(written: &[u8]) -> Vec<u8> {
 
 /// Quotes a name as the server does, so that SHOW gives the same text. The server also quotes key
 /// words, which this does not.
-fn quote_name(name: &[u8]) -> Vec<u8> {
+pub fn quote_name(name: &[u8]) -> Vec<u8> {
     let is_plain = |byte: &u8| matches!(byte, b'a'..=b'z' | b'_' | b'0'..=b'9');
     if name.first().is_some_and(|first| !first.is_ascii_digit()) && name.iter().all(is_plain) {
         return name.to_vec();

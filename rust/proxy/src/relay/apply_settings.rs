@@ -14,7 +14,7 @@ use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::FromServer;
 
 use super::{start_timer, HeldServer, Phase, Relay, ServerWork};
-use crate::prepared::build_set_queries;
+use crate::set_queries::build_set_queries;
 
 /// The least time that a server gets to answer, even if the client's budget is nearly spent.
 const SETTLES_WITHIN: Duration = Duration::from_secs(1);
@@ -39,13 +39,12 @@ impl Relay {
 
     /// Begins to prepare a newly granted server. `changes` are the settings in which it differs
     /// from the client, after a DISCARD ALL if it `resets`.
-    pub(super) fn begin_server_setup(&mut self, changes: &[SettingChange], resets: bool, asks_value: Option<bool>) {
+    pub(super) fn begin_server_setup(&mut self, changes: &[SettingChange], resets: bool) {
         if let (true, Some(held)) = (self.session.lacks_settings(), self.phase.server()) {
             self.pool.machine.borrow_mut().close_at_checkin(held.id);
         }
-        let forgets = !resets && self.needs_discard_sequences(asks_value);
         let question = self.due_baseline_query();
-        let is_as_it_is = changes.is_empty() && !resets && !forgets && question.is_none();
+        let is_as_it_is = changes.is_empty() && !resets && question.is_none();
         if is_as_it_is && !self.is_in_recovery() {
             self.send_parameter_changes();
             return self.end_hold();
@@ -62,9 +61,7 @@ impl Relay {
             self.session.on_restore_sent(changes, question.is_some());
             self.apply_settings(changes);
         }
-        if forgets {
-            self.send_own_message(&FromClient::Query(b"DISCARD SEQUENCES"));
-        } else if is_as_it_is {
+        if is_as_it_is {
             self.send_own_message(&FromClient::Sync);
         }
     }
@@ -72,7 +69,7 @@ impl Relay {
     /// Applies these settings before the client's next message.
     pub(super) fn apply_settings(&mut self, changes: &[SettingChange]) {
         self.run_setup_queries();
-        for sql in build_set_queries(changes) {
+        for sql in build_set_queries(changes, !self.lacks_library()) {
             self.send_own_message(&FromClient::Query(&sql));
         }
     }

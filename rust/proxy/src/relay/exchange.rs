@@ -24,6 +24,7 @@ use super::{replay, Phase, Relay, UnconfirmedCommit};
 use crate::client_reader::{needs_server, NextMessage};
 use crate::config::PoolMode;
 use crate::net::buffers::{acquire_buffer, release_buffer};
+use crate::server::library::FLUSH;
 pub use fast_path::PendingRound;
 use large_messages::placeholder_message;
 use stale_plan::is_stale_plan;
@@ -75,7 +76,7 @@ impl Relay {
         }
         if !owed_much && self.has_reply_backlog(limit) {
             // The server may buffer the replies that we wait for until it gets a Flush.
-            self.send_own_message(&FromClient::Flush);
+            self.send_flush();
         }
     }
 
@@ -124,7 +125,9 @@ impl Relay {
         }
         self.take_message(length, raw);
         if let (Some(held), replies) = (self.phase.server_mut(), self.session.replies()) {
-            held.is_streaming |= tag == b'H' && replies.is_in_group() && replies.is_running();
+            if tag == b'H' && replies.is_in_group() {
+                held.flushed_replies = replies.pending_count();
+            }
             if replies.is_idle() {
                 self.pool.replay.share_position(&mut held.server);
             }
@@ -169,7 +172,7 @@ impl Relay {
             // Record the Flush: the client would wait for those replies at the next server too.
             FromClient::Flush if self.phase.server().is_some() && !self.session.replies().is_idle() => {
                 self.track_in_session(&message, raw, Requester::Clients);
-                self.send_to_server(raw);
+                self.send_flush();
             }
             FromClient::Flush => (),
             _ => {
@@ -183,10 +186,15 @@ impl Relay {
                     }
                 }
                 if self.track_in_session(&message, raw, Requester::Clients) == SendAction::Forward {
+                    if self.lacks_library() && self.session.runs_without_startup_value() {
+                        let words = "while the server lacks the proxy's library (FM676), \
+                            a RESET of a startup setting must be the last statement of its transaction";
+                        return self.disconnect("0A000", words);
+                    }
                     self.forward_sql(&message, raw);
                     if self.session.replies().is_in_group() && self.session.is_deallocating() {
                         // The later messages of its group wait for this reply.
-                        self.send_own_message(&FromClient::Flush);
+                        self.send_flush();
                     }
                 }
             }
@@ -211,6 +219,8 @@ impl Relay {
             recorder.on_sent(bytes, self.session.settings().shared_values());
         }
         if let Some(held) = self.phase.server_mut() {
+            held.server.announce_client();
+            held.server.was_flushed = false;
             let unsent = &mut held.server.unsent;
             if unsent.is_empty() {
                 // Reserve room for the whole group, so the buffer does not grow with each message.
@@ -220,10 +230,20 @@ impl Relay {
         }
     }
 
+    /// Sends a Flush, but never two in a row: they announce another client.
+    fn send_flush(&mut self) {
+        if self.phase.server().is_some_and(|held| !held.server.was_flushed) {
+            self.send_to_server(FLUSH);
+        }
+        if let Some(held) = self.phase.server_mut() {
+            held.server.was_flushed = true;
+        }
+    }
+
     /// Forwards a message. Rewrites a query that would make the server suppress its warnings.
     fn forward_sql(&mut self, message: &FromClient, raw: &[u8]) {
         let louder = match message {
-            FromClient::Query(sql) => self.session.rewrite_to_keep_warnings(sql),
+            FromClient::Query(sql) => self.rewrite_to_keep_warnings(sql),
             _ => None,
         };
         let Some(sql) = louder else {
@@ -278,20 +298,27 @@ impl Relay {
             return;
         };
         let id = held.id;
+        let owed = self.session.replies().pending_count();
+        let unflushed = (held.flushed_replies > 0).then(|| owed.saturating_sub(held.flushed_replies));
         // Parse the messages in place, without copying them.
         let mut unread = std::mem::take(&mut held.server.unread);
         acquire_buffer(&mut self.to_client);
         self.to_client.reserve(unread.len());
-        let taken = self.process_replies(id, &unread[..unread.len() - kept]);
+        let taken = self.process_replies(id, &unread[..unread.len() - kept], unflushed);
         if let Some(held) = self.phase.server_mut().filter(|held| held.id == id) {
-            held.is_streaming &= self.session.replies().is_running();
+            let owed = self.session.replies().pending_count();
+            held.flushed_replies = unflushed.map_or(0, |unflushed| owed.saturating_sub(unflushed));
             unread.advance(taken);
             held.server.unread = unread;
+            if unflushed.is_some() && held.flushed_replies == 0 {
+                self.process_server_output();
+            }
         }
     }
 
     /// Returns the bytes consumed. The count is meaningless once the server is no longer ours.
-    fn process_replies(&mut self, id: ServerId, unread: &[u8]) -> usize {
+    /// Stops when only `unflushed` replies are owed, because those may have to be held.
+    fn process_replies(&mut self, id: ServerId, unread: &[u8], unflushed: Option<usize>) -> usize {
         let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
         let mut at = 0;
         while let Some(held) = self.phase.server_mut().filter(|held| held.id == id) {
@@ -310,6 +337,9 @@ impl Relay {
                 at += length;
                 held.passing = (left > length).then_some((left - length, forward));
                 continue;
+            }
+            if unflushed.is_some_and(|left| self.session.replies().pending_count() <= left) {
+                break;
             }
             let frame = match rules.peek_header(rest) {
                 Ok(Some(frame)) => frame,
@@ -451,7 +481,7 @@ impl Relay {
         let by_default = report.field(b'V') == Some(b"WARNING")
             && (self.phase.server()).is_some_and(|held| held.server.is_muted_by_default);
         // An INFO is output that the client asked for, and can't be turned off.
-        report.field(b'V') != Some(b"INFO") && self.session.mutes_warnings(by_default)
+        report.field(b'V') != Some(b"INFO") && self.lacks_library() && self.session.mutes_warnings(by_default)
     }
 
     /// The server violated the protocol: treat it as lost.

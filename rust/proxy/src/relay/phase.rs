@@ -51,15 +51,14 @@ pub struct ServerWait {
 }
 
 /// The server that a client has.
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct HeldServer {
     pub id: ServerId,
     pub server: Box<ServerConn>,
     pub work: ServerWork,
     /// A server message that is partly processed: the bytes left, and whether the client gets them.
     pub passing: Option<(usize, bool)>,
-    /// A Flush has asked for the answers in flight, so none is held.
-    pub is_streaming: bool,
+    /// How many of the next replies a Flush has asked for. They are not held.
+    pub flushed_replies: usize,
     /// The server's unnamed statement is this client's.
     pub has_unnamed: bool,
     /// The server is a standby with old data, and the client was told so.
@@ -127,7 +126,7 @@ impl HeldServer {
             server,
             work: ServerWork::Open,
             passing: None,
-            is_streaming: false,
+            flushed_replies: 0,
             has_unnamed: false,
             is_stale: terms.is_stale,
             undoes: false,

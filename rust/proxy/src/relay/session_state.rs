@@ -29,9 +29,14 @@ impl Relay {
         server.last_client.is_some() && (server.last_client, Some(id)) != (Some(self.id), self.last_server)
     }
 
-    /// Whether a newly granted server may have state that nobody has reported.
-    pub(super) fn needs_reset(&self, id: ServerId, server: &ServerConn) -> bool {
-        server.library.is_none() && self.is_anothers(id, server)
+    pub(super) fn lacks_library(&self) -> bool {
+        self.phase.server().is_some_and(|held| held.server.library.is_none())
+    }
+
+    /// Rewrites SQL that would hide an unconfirmed commit (see `pooler::keep_warnings`).
+    pub(super) fn rewrite_to_keep_warnings(&self, sql: &[u8]) -> Option<Vec<u8>> {
+        self.lacks_library()
+            .then(|| self.session.rewrite_to_keep_warnings(sql))?
     }
 
     /// Asks a server without the library which pins the client needs. Returns whether it has asked.

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use flightmode_pooler::guc::SettingValues;
+use flightmode_pooler::guc::{list_startup_values, SettingValues};
 use flightmode_pooler::pool::ClientId;
 use flightmode_pooler::route::{RouteOptions, TargetRole};
 use flightmode_pooler::session::{ReleaseMode, Session};
@@ -131,6 +131,7 @@ fn split_route_options(settings: Vec<(Vec<u8>, Vec<u8>)>) -> (RouteOptions, Sett
             _ => drop(values.insert(name, value)),
         }
     }
+    values.extend(list_startup_values(&values));
     if on_standby {
         routing.target = TargetRole::Standby { max_lag_s: lag_s };
     }

@@ -5,11 +5,13 @@ use flightmode_pooler::replay::receipt::{LibrarySession, WalReport, PREFIX, SESS
 
 use super::{LoginIdentity, ServerConn};
 use crate::config::ReplayMode;
+use crate::net::buffers::acquire_buffer;
 use crate::recorder::CommitInFlight;
 
 /// The number is the version of the library's protocol.
 const NAME: &[u8] = b"flightmode_1";
 const SETTING: &[u8] = b"local_preload_libraries";
+pub const FLUSH: &[u8] = b"H\0\0\0\x04";
 
 /// The same login with the library, for a pool with this replay `mode`.
 pub fn add_library(identity: &LoginIdentity, mode: ReplayMode) -> LoginIdentity {
@@ -26,6 +28,15 @@ pub fn add_library(identity: &LoginIdentity, mode: ReplayMode) -> LoginIdentity 
 }
 
 impl ServerConn {
+    /// Tells the library if the next message is another client's. That needs no reply and no packet.
+    pub fn announce_client(&mut self) {
+        if std::mem::take(&mut self.has_new_client) {
+            acquire_buffer(&mut self.unsent);
+            self.unsent.extend_from_slice(FLUSH);
+            self.unsent.extend_from_slice(FLUSH);
+        }
+    }
+
     /// Whether a crash of the library could have ended this lost server. An error gives another reason.
     pub fn may_have_crashed(&self) -> bool {
         self.library.is_some() && self.unread.first() != Some(&b'E')

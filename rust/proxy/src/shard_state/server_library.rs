@@ -57,7 +57,7 @@ impl ServerPool {
             Err(failure) => {
                 if failure.is_hangup() {
                     self.suspect_crash(shard);
-                } else if failure.exceeded_limit().is_some() && !self.has_server(node, |library| library.is_some()) {
+                } else if failure.exceeded_limit().is_some() {
                     shard.yield_watch(node);
                 }
                 Err(failure)

@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.integration.proxy.frames import client, extended, query, words
+from tests.integration.proxy.frames import SYNC, bind, client, execute, extended, frame, parse, query, words
 from tests.integration.proxy.replay.rig import INSERTED, ON_15_AND_18, ORDER, UNKNOWN, Rig, cluster, first, say
 from tests.integration.proxy.replay.standby_wait import (
     WAITING,
@@ -186,3 +186,13 @@ def test_a_write_without_wal_needs_no_standby(rig: Rig, kind: str) -> None:
         say(wire, f"CREATE {kind} TABLE scratch (n int)", "INSERT INTO scratch VALUES (1)")
         with standby_away(rig):
             assert say(wire, "INSERT INTO scratch VALUES (2)") == INSERTED
+
+
+def test_an_earlier_flush_lets_no_row_out_before_its_commit(rig: Rig) -> None:
+    with rig.wire() as wire:
+        with standby_away(rig):
+            wire.send(parse(f"{ORDER} RETURNING 7"), frame(b"H"), bind(), execute(), SYNC)
+            assert words([wire.next()]) == ["1"]
+            assert cancel_wait(rig)
+            assert not has_answer(wire)
+        assert wire.ask() == ["2", "7", *INSERTED]

@@ -199,13 +199,13 @@ def test_the_neighbours_see_the_statements_of_the_application_and_no_others(rig:
     statements = ("TABLE orders", "INSERT INTO orders DEFAULT VALUES", "BEGIN", "DELETE FROM orders", "COMMIT")
     rig.server.sql("CREATE EXTENSION pg_stat_statements")
     rig.start(pool_size=1)
-    with rig.wire() as wire:
+    with rig.wire(application_name="web") as wire, rig.wire(timezone="Asia/Dili") as other:
         say(wire, *statements)
         rig.until_backends("state <> 'idle'", 0)
         rig.server.sql("SELECT pg_stat_statements_reset()")
-        for ask in (query, extended) * 10:
+        for each, ask in ((wire, query), (other, extended)) * 10:
             for sql in statements:
-                wire.ask(ask(sql))
+                each.ask(ask(sql))
         counted = rig.rows("SELECT query, calls FROM pg_stat_statements WHERE userid = 'app'::regrole")
     assert set(counted) == {(sql, 20) for sql in statements}
     assert "Query Text: DELETE FROM orders" in rig.server.log.read_text()

@@ -14,8 +14,6 @@ pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
 
 RETURNING = extended(f"{ORDER} RETURNING id")
-UNHELD = parse("") + FLUSH
-"""After this, the proxy forwards each part of an answer."""
 AROUND = {
     "read_behind": RETURNING + extended("SELECT 1"),
     "setting_before": parse("SET work_mem = '5MB'") + bind() + execute() + RETURNING,
@@ -71,7 +69,7 @@ def test_a_begin_that_has_its_tag_does_not_end_in_autocommit(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "SELECT 1")
         rig.link.lose(Loss(b"BEGIN\0", "answered", passes=all_but_ready))
-        assert wire.ask(UNHELD, query("BEGIN")) == ["1", "BEGIN", "40001", "E"]
+        assert wire.ask(parse("BEGIN"), bind(), execute(), FLUSH, SYNC) == ["1", "2", "BEGIN", "40001", "E"]
         assert (say(wire, ORDER), rig.orders()) == (["25P02", "E"], 0)
 
 

@@ -97,7 +97,7 @@ impl Relay {
             return false;
         };
         if self.phase.server().is_none() {
-            self.request_server_for(Some(plain.text.asks_value));
+            self.request_server();
         }
         let is_to_go = !self.phase.is_in_setup() && self.session.lexer_settings() == reading;
         if !is_to_go || !self.send_round(&asked, &plain) {

@@ -11,7 +11,7 @@ impl Relay {
     /// How many bytes at the end of the server's output the session must not see yet.
     pub(super) fn hold_answer(&mut self) -> usize {
         let is_round = self.phase.has_round();
-        let Some(held) = self.phase.server_mut().filter(|held| !held.is_streaming) else {
+        let Some(held) = self.phase.server_mut().filter(|held| held.flushed_replies == 0) else {
             return 0;
         };
         let (unread, from) = (&mut held.server.unread, held.passing.map_or(0, |(left, _)| left));

@@ -50,7 +50,7 @@ impl Relay {
         if self.track_in_session(&message, raw, Requester::Clients) != SendAction::Forward {
             return;
         }
-        let louder = self.session.rewrite_to_keep_warnings(parse.sql).map(|sql| {
+        let louder = self.rewrite_to_keep_warnings(parse.sql).map(|sql| {
             let mut bytes = Vec::new();
             FromClient::Parse(Parse { sql: &sql, ..*parse }).write(&mut bytes);
             bytes
@@ -75,7 +75,7 @@ impl Relay {
             let words = "this client's prepared statements use up the remaining memory (memory_mb)";
             return self.disconnect("53200", words);
         }
-        let louder = self.session.rewrite_to_keep_warnings(parse.sql);
+        let louder = self.rewrite_to_keep_warnings(parse.sql);
         let parse = &Parse {
             sql: louder.as_deref().unwrap_or(parse.sql),
             ..*parse
@@ -84,7 +84,7 @@ impl Relay {
             .statements
             .is_name_taken(parse.name)
             .then(|| self.statements.find(parse.name));
-        let meaning = self.session.parser_settings();
+        let meaning = self.session.settings_for_parse(parse.sql);
         let under = self.shard.catalog.borrow_mut().intern_settings(meaning);
         let mut found = build_statement_key(parse, under, self.pool.stale_plans.get());
         found.description = self.shard.catalog.borrow_mut().description(parse.sql, parse.types);
@@ -341,12 +341,13 @@ impl Relay {
         if self.phase.server().is_none_or(|held| held.server.prepared.contains(id)) {
             return id;
         }
-        let meaning = self.session.parser_settings();
         let mut catalog = self.shard.catalog.borrow_mut();
         let Some(found) = catalog.key_of(id).cloned() else {
             return id;
         };
-        if meaning.is_some() && found.under.as_known() == meaning.as_deref() {
+        let meaning = self.session.settings_for_parse(&found.sql);
+        // A statement with unknown settings is private already.
+        if found.under.as_known() == meaning.as_deref() {
             return id;
         }
         let again = StatementKey {

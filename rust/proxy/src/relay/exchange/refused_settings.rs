@@ -23,7 +23,7 @@ impl Relay {
         }
         if replies.is_running() {
             // What is running may replace the setting, or bring it back.
-            self.send_own_message(&FromClient::Flush);
+            self.send_flush();
             return true;
         }
         let in_group = replies.is_in_group();
@@ -49,7 +49,7 @@ impl Relay {
                 sql: FAILS,
                 types: &[],
             }));
-            self.send_own_message(&FromClient::Flush);
+            self.send_flush();
         }
         true
     }
