@@ -24,7 +24,8 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 from tests.integration.server_dirs import room
 from tests.wait import WAIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = pytest.mark.integration
+slow = pytest.mark.slow
 
 ROOT = Path(__file__).parents[3]
 SCHEMA = """
@@ -85,7 +86,7 @@ class Visit:
         return self.status, self.counts["runs"], self.orders
 
 
-@pytest.fixture(scope="module", params=SERVERS)
+@pytest.fixture(scope="module", params=["wsgi", pytest.param("asgi", marks=slow)])
 def visit(request, server, tmp_path_factory):
     async def post(view, steps, *, data=None, token=TOKEN, **query):
         server.sql(RESET)
@@ -217,6 +218,7 @@ async def test_an_ordinary_request_gets_no_sql_of_the_middleware(visit, server):
     assert own == ["BEGIN", "SELECT 1", "INSERT INTO orders VALUES ('plain')", "COMMIT"]
 
 
+@slow
 def test_a_wrong_order_of_the_middleware_is_refused():
     ours = "flightmode_client.django.RetryMiddleware"
     for listed, advice in (
@@ -239,6 +241,7 @@ class Order(Base):
     code: Mapped[str]
 
 
+@slow
 def test_the_manual_s_handler_for_sqlalchemy_runs_again_only_after_a_rollback(server, request):
     engine = sqlalchemy.create_engine(f"postgresql+psycopg://postgres@127.0.0.1:{server.port}/postgres")
     request.addfinalizer(engine.dispose)

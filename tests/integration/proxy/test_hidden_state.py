@@ -167,6 +167,14 @@ def test_the_last_value_holds_and_needs_no_server(
     assert not clients.is_pinned()
 
 
+def test_a_setting_that_cannot_move_pins_among_others_that_can(stage: Stage, stack: ExitStack) -> None:
+    """It is in the middle of the server's report, both by name and by time."""
+    settings = "SET app.tenant = 1; SET session_replication_role = local; SET work_mem = 5000"
+    clients = Clients(stage, stack, f"SELECT as_owner('{settings}')")
+    clients.compare("TABLE viewed")
+    assert clients.is_pinned()
+
+
 def test_a_view_of_built_in_functions_is_seen_with_a_cached_plan(stage: Stage, stack: ExitStack) -> None:
     clients = Clients(stage, stack, "")
     for prepares in (parse("TABLE built_in", "s"), b"", b""):

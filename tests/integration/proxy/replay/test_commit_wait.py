@@ -64,6 +64,13 @@ def test_a_cancel_request_ends_no_wait_and_hits_no_later_statement(rig: Rig) -> 
         assert connection.execute("SELECT count(*) FROM orders").fetchall() == [(1,)]
 
 
+def test_a_cancel_during_a_commit_does_not_fail_the_rest_of_its_query(rig: Rig) -> None:
+    """The client would get an error for a stored row."""
+    with rig.wire() as wire:
+        answer = assert_outlasts_a_cancel(rig, wire, query(f"BEGIN; {ORDER}; COMMIT; SELECT 7"))
+    assert answer == ["BEGIN", "INSERT 0 1", "COMMIT", "T", "7", "SELECT 1", "I"]
+
+
 @slow
 def test_a_cancel_before_the_commit_still_rolls_back(rig: Rig) -> None:
     rig.close_gate()

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.integration.proxy.frames import extended, query, words
+from tests.integration.proxy.frames import client, extended, query, words
 from tests.integration.proxy.replay.link import Loss, all_but_ready
 from tests.integration.proxy.replay.rig import COMMITTED, INSERTED, ON_15_AND_18, ORDER, REFUSED, TEA, UNKNOWN, Rig, say
 from tests.integration.proxy.replay.standby_wait import (
@@ -119,6 +119,23 @@ def test_a_commit_that_waits_for_its_standby_is_not_acknowledged_early(rig: Rig)
             assert (rig.backends(WAITING), rig.orders(), rig.runs()) == (1, 0, 1)
             assert not has_answer(wire)
         assert (words(wire.until_ready()), rig.orders(), rig.runs()) == (COMMITTED, 1, 1)
+
+
+def test_a_crash_between_the_receipt_and_the_commit_is_no_success(rig: Rig) -> None:
+    """Commits that notify take turns, after their receipts. A crash records no abort for the one that waits."""
+    with rig.wire() as wire, client(rig.server.port, user="app", synchronous_commit="on") as ahead:
+        say(wire, "BEGIN", ORDER, "NOTIFY news")
+        with standby_away(rig):
+            ahead.send(query("CREATE TABLE seats (); NOTIFY news"))
+            rig.until_backends(WAITING)
+            wire.send(query("COMMIT"))
+            rig.until_backends("wait_event = 'object'")
+            rig.server.sql("CHECKPOINT")  # It flushes the receipt.
+            rig.proxy.no_primary()
+            rig.server.kill()
+            rig.server.start()
+        rig.proxy.primary(rig.server.name)
+        assert (words(wire.until_ready()), rig.orders()) == (REFUSED, 0)
 
 
 def test_a_found_commit_is_acknowledged_only_once_the_standby_has_it(rig: Rig) -> None:

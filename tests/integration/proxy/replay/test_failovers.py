@@ -191,7 +191,6 @@ def test_a_session_that_was_long_idle_needs_no_old_wal(major: str) -> None:
         assert (say(idle, ORDER, "COMMIT"), rig.orders()) == (REFUSED, 1)
 
 
-@slow
 def test_a_position_of_the_old_primary_hides_no_commit_of_the_new_one(pair: Rig) -> None:
     """The old primary's WAL went further than the new one's does."""
     old, new = pair.servers

@@ -99,6 +99,12 @@ def test_a_write_whose_answer_is_lost_is_reported_as_committed(rig: Rig, write: 
         assert_is_stored_as_told(rig, write, words(told))
 
 
+def test_a_write_whose_returned_row_is_lost_gets_no_tag_without_it(rig: Rig) -> None:
+    with rig.wire() as wire:
+        rig.link.lose(Loss(TEA, "answered", passes=lambda answer: answer[: answer.rindex(b"D\0\0\0")]))
+        assert (say(wire, f"{ORDER} RETURNING key")[-2:], rig.orders()) == (UNKNOWN, 1)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("ask", [query, extended])
 @pytest.mark.parametrize(
