@@ -6,7 +6,9 @@
 #include "utils/inval.h"
 #include "utils/varlena.h"
 
-static char *startup; /* the names and values of the client's startup packet, in turns */
+static char *startup;
+static MemoryContext words_memory;
+static List *words; /* the names and values of the client's startup packet, in turns */
 static bool is_own_set, knows_sequences, has_cached_sequence, reads_values, has_foreign_values;
 
 /* Has the rights of set_config(), and other extensions can forbid it in the same way. */
@@ -27,6 +29,13 @@ bool apply_own_set(VariableSetStmt *set, QueryCompletion *done) {
 	PG_FINALLY();
 		is_own_set = false;
 	PG_END_TRY();
+	if (strcmp(name, "flightmode.startup") == 0) { /* A copy, because any function can reset that setting. */
+		MemoryContext before = MemoryContextSwitchTo(words_memory);
+		words = NIL;
+		MemoryContextReset(words_memory);
+		SplitGUCList(pstrdup(startup), ',', &words);
+		MemoryContextSwitchTo(before);
+	}
 	may_have_reset = false; /* The next client must not get the startup values of the last. */
 	SetQueryCompletion(done, value ? CMDTAG_SET : CMDTAG_RESET, 0);
 	return true;
@@ -39,12 +48,10 @@ static bool check_startup(char **value, void **extra, GucSource source) {
 
 /* Gives each setting that was reset its startup value, with the rights of the login. */
 void restore_startup(void) {
-	List *words;
 	Oid user;
 	int restrictions;
 	GetUserIdAndSecContext(&user, &restrictions);
 	SetUserIdAndSecContext(GetAuthenticatedUserId(), restrictions);
-	SplitGUCList(pstrdup(startup), ',', &words);
 	for (int i = 0; i + 1 < list_length(words); i += 2) {
 		struct config_generic *setting = find_setting(list_nth(words, i));
 		if (setting && setting->source != PGC_S_SESSION)
@@ -86,6 +93,7 @@ void on_value_read(void) {
 }
 
 void watch_clients(void) {
+	words_memory = AllocSetContextCreate(TopMemoryContext, "flightmode", ALLOCSET_SMALL_SIZES);
 	DefineCustomStringVariable("flightmode.startup", "", NULL, &startup, "", PGC_USERSET, GUC_NO_SHOW_ALL | GUC_NO_RESET_ALL, check_startup, NULL, NULL);
 	CacheRegisterSyscacheCallback(SEQRELID, on_sequence_change, 0);
 }

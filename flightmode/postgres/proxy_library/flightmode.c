@@ -101,7 +101,7 @@ static void on_executor_end(QueryDesc *query) {
 				 query->operation == CMD_SELECT ? "SELECT" : CreateCommandName((Node *) query->plannedstmt),
 				 query->operation == CMD_INSERT ? " 0" : "", query->estate->es_processed);
 	next_executor_end(query);
-	if (may_have_reset && !IsInParallelMode()) /* by set_config(NAME, NULL, ...) */
+	if (may_have_reset && !IsInParallelMode() && query->sourceText && strcasestr(query->sourceText, "set_config")) /* with NULL */
 		restore_startup();
 }
 

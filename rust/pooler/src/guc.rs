@@ -13,8 +13,6 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::statement::{classify_setting, quote_name, StatementKind};
-
 /// The settings that decide what a constant means.
 pub const OF_CONSTANTS: [&str; 10] = [
     "standard_conforming_strings",
@@ -87,10 +85,7 @@ impl Settings {
     }
 
     /// Restores the settings of a client after a takeover.
-    pub fn from_takeover(mut start: SettingValues, mut now: SettingValues) -> Self {
-        // An older process has no such list.
-        now.extend(list_startup_values(&start));
-        start.extend(list_startup_values(&start));
+    pub fn from_takeover(start: SettingValues, now: SettingValues) -> Self {
         let is_same = start == now;
         let start = Rc::new(start);
         Self {
@@ -392,20 +387,6 @@ impl Settings {
     }
 }
 
-/// The setting that tells the library what RESET returns to: quoted names and values, in turns.
-pub fn list_startup_values(start: &SettingValues) -> Option<(Vec<u8>, Vec<u8>)> {
-    let mut all: Vec<_> = start.iter().collect();
-    all.retain(|(name, _)| {
-        *name != STARTUP.as_bytes() && matches!(classify_setting((*name).clone(), None), StatementKind::Set { .. })
-    });
-    all.sort_by_key(|(name, _)| apply_order(name, true));
-    let words: Vec<_> = all
-        .iter()
-        .flat_map(|(name, value)| [quote_name(name), quote_name(value)])
-        .collect();
-    (!words.is_empty()).then(|| (STARTUP.into(), words.join(&b',')))
-}
-
 fn affects_parsing(name: &[u8]) -> bool {
     !WITHOUT_MEANING.contains(&name) && !name.contains(&b'.')
 }
@@ -416,7 +397,7 @@ fn sort_changes(mut changes: Vec<SettingChange>) -> Vec<SettingChange> {
 }
 
 /// Orders the changes: a role is reset first and set last.
-fn apply_order(name: &[u8], is_set: bool) -> u8 {
+pub(crate) fn apply_order(name: &[u8], is_set: bool) -> u8 {
     match (name, is_set) {
         (b"role", false) => 0,
         (b"session_authorization", false) => 1,

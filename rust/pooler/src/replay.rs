@@ -29,7 +29,7 @@ pub mod script;
 pub mod steps;
 
 use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
+use flightmode_wire::frame::{split_messages, Peer, HEADER};
 
 pub use crate::routines::SETTING;
 
@@ -44,17 +44,6 @@ pub const ISOLATION: &str = "default_transaction_isolation";
 /// Whether this value of [`ISOLATION`] keeps one snapshot for a whole transaction.
 pub fn keeps_snapshot(level: &[u8]) -> bool {
     !level.to_ascii_lowercase().starts_with(b"read ")
-}
-
-/// Iterates over the complete messages at the start of `bytes`.
-pub fn split_messages(talker: Peer, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let rules = FrameRules::new(talker, ConnectionStage::Session);
-    std::iter::from_fn(move || {
-        let frame = rules.peek_header(bytes).ok()??;
-        let (message, rest) = bytes.split_at_checked(frame.len)?;
-        bytes = rest;
-        Some(message)
-    })
 }
 
 /// Iterates over the messages that were sent to a server.

@@ -73,6 +73,7 @@ use message_kinds::{is_parse_or_close, step_of, tag_of};
 use name_map::NameMap;
 use pins::PinSet;
 pub use refused_settings::SetErrorCause;
+pub use reset_settings::list_startup_values;
 pub use server_state::ReportedState;
 pub use takeover::SavedSession;
 pub use wait_timeout::AwaitsError;

@@ -10,10 +10,9 @@
 //! whole buffer alive.
 
 use bytes::Bytes;
-use flightmode_wire::frame::Peer;
+use flightmode_wire::frame::{self, Peer};
 
 use crate::hold::ClientActivity;
-use crate::replay;
 
 /// What a statement can do to the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -216,7 +215,7 @@ impl WorkUnit {
     /// Whether every message of the unit has one of these tags.
     pub fn has_only_tags(&self, tags: &[u8]) -> bool {
         let is_one = |message: &[u8]| message.first().is_some_and(|tag| tags.contains(tag));
-        !self.too_large && replay::split_messages(Peer::Client, &self.sent).all(is_one)
+        !self.too_large && frame::split_messages(Peer::Client, &self.sent).all(is_one)
     }
 
     /// Drops the kept messages, so that the unit is never rerun.
@@ -258,7 +257,7 @@ impl WorkUnit {
 /// Splits concatenated messages into separate buffers.
 fn split_messages(sent: Vec<u8>) -> Vec<Bytes> {
     let sent = Bytes::from(sent);
-    replay::split_messages(Peer::Client, &sent)
+    frame::split_messages(Peer::Client, &sent)
         .map(|one| sent.slice_ref(one))
         .collect()
 }

@@ -317,7 +317,7 @@ fn move_recording(server: &mut ServerConn, unit: &mut InterruptedUnit) {
 
 /// Makes a server like a new one. DISCARD ALL alone would return to the last client's startup settings.
 async fn discard_state(server: &mut ServerConn) -> io::Result<QueryResult> {
-    let reset = server.query(format!("RESET {STARTUP}")).await?;
+    let reset = server.query(format!("SET flightmode_set = '{STARTUP}'")).await?;
     if reset.error.is_some() {
         return Ok(reset);
     }

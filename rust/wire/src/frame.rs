@@ -180,3 +180,14 @@ fn server_body_range(tag: u8, longest: usize) -> Option<(usize, usize)> {
         _ => return None,
     })
 }
+
+/// Iterates over the complete messages at the start of `bytes`.
+pub fn split_messages(talker: Peer, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let rules = FrameRules::new(talker, ConnectionStage::Session);
+    std::iter::from_fn(move || {
+        let frame = rules.peek_header(bytes).ok()??;
+        let (message, rest) = bytes.split_at_checked(frame.len)?;
+        bytes = rest;
+        Some(message)
+    })
+}

@@ -33,6 +33,7 @@ RESETS = (
 HIDDEN_RESETS = (
     "SELECT run('RESET ROLE')",
     "SELECT as_owner('RESET ALL')",
+    "SELECT as_owner('RESET flightmode.startup'); RESET ROLE",
     "SELECT set_config('app.tenant', NULL, false) IS NULL",
     "SELECT set_config('role', NULL, true) IS NULL",
     "DO $$DECLARE v text; BEGIN v := set_config('app.tenant', NULL, false); END$$",
@@ -66,6 +67,15 @@ def test_a_reset_returns_to_the_startup_value_at_once(stage: Stage, reset: str) 
                 assert own.ask(query(sql)) == twin.ask(query(sql)), (statements, sql)
             assert other.ask(query(f"RESET ALL; RESET ROLE; {LOOK}"))[2:] == untouched
             assert own.ask(query(LOOK)) == twin.ask(query(LOOK)), statements
+
+
+def test_a_function_behind_a_set_config_takes_no_memory_for_each_row(stage: Stage) -> None:
+    stage.server.sql("CREATE FUNCTION same(n int) RETURNS int LANGUAGE sql SECURITY DEFINER AS 'SELECT n'")
+    used = "(SELECT sum(total_bytes) FROM pg_backend_memory_contexts)"
+    with client(stage.proxy.port, options=f"-c app.long={'x' * 4000}") as wire:
+        wire.ask(query("BEGIN; SELECT set_config('app.tenant', '1', true)"))
+        answer = wire.ask(query(f"SELECT sum(same(n)) * 0 + {used} FROM generate_series(1, 10000) AS n; COMMIT"))
+    assert int(answer[1]) < 20_000_000
 
 
 def test_without_the_library_nothing_runs_behind_a_reset_of_a_startup_value() -> None:

@@ -7,12 +7,11 @@
 use std::ops::Range;
 
 use flightmode_wire::error_fields::ErrorFields;
-use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
+use flightmode_wire::frame::{split_messages, ConnectionStage, FrameRules, Peer, HEADER};
 use flightmode_wire::server::{FromServer, TxStatus};
 
 use super::receipt::Receipt;
 use super::recording::is_answer;
-use super::split_messages;
 use crate::pending_replies::RequestKind;
 
 /// The most bytes that are held of a write that may run again.

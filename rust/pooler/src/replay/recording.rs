@@ -7,9 +7,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use flightmode_wire::error_fields::ErrorFields;
-use flightmode_wire::frame::{Peer, HEADER};
-
-use super::split_messages;
+use flightmode_wire::frame::{split_messages, Peer, HEADER};
 
 /// The bytes that one recording, and all recordings of a shard, may hold.
 pub const MOST: usize = 1 << 20;

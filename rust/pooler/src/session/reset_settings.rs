@@ -1,10 +1,10 @@
 //! Restores a client's startup settings after a RESET has set the server's defaults (see `guc`).
 
 use super::Session;
-use crate::guc::{SettingChange, ENCODING, STARTUP};
+use crate::guc::{apply_order, SettingChange, SettingValues, ENCODING, STARTUP};
 use crate::startup_parameters::{is_reported_as, predict_reported_value};
 use crate::statement::set_config::Argument;
-use crate::statement::{Statement, StatementKind};
+use crate::statement::{classify_setting, quote_name, Statement, StatementKind};
 use crate::transaction::Effect;
 
 impl Session {
@@ -76,4 +76,18 @@ fn resets(said: &StatementKind, setting: &[u8]) -> bool {
         StatementKind::SetConfig(calls) => calls.arguments().any(|call| call == (setting, &Argument::Null)),
         _ => false,
     }
+}
+
+/// The setting that tells the library what RESET returns to: quoted names and values, in turns.
+pub fn list_startup_values(start: &SettingValues) -> Option<(Vec<u8>, Vec<u8>)> {
+    let mut all: Vec<_> = start.iter().collect();
+    all.retain(|(name, _)| {
+        *name != STARTUP.as_bytes() && matches!(classify_setting((*name).clone(), None), StatementKind::Set { .. })
+    });
+    all.sort_by_key(|(name, _)| apply_order(name, true));
+    let words: Vec<_> = all
+        .iter()
+        .flat_map(|(name, value)| [quote_name(name), quote_name(value)])
+        .collect();
+    (!words.is_empty()).then(|| (STARTUP.into(), words.join(&b',')))
 }

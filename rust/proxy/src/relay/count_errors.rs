@@ -1,8 +1,7 @@
 //! Counts what a client got other than a success: an error, or no answer at all.
 
-use flightmode_pooler::replay::split_messages;
 use flightmode_wire::error_fields::ErrorFields;
-use flightmode_wire::frame::{Peer, HEADER};
+use flightmode_wire::frame::{split_messages, Peer, HEADER};
 
 use super::{Phase, Relay};
 use crate::activity::ClientState;

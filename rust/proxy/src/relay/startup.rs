@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use flightmode_pooler::guc::{list_startup_values, SettingValues};
+use flightmode_pooler::guc::SettingValues;
 use flightmode_pooler::pool::ClientId;
 use flightmode_pooler::route::{RouteOptions, TargetRole};
-use flightmode_pooler::session::{ReleaseMode, Session};
+use flightmode_pooler::session::{list_startup_values, ReleaseMode, Session};
 use flightmode_pooler::startup_parameters::predict_parameters;
 use flightmode_pooler::topology::Lsn;
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};

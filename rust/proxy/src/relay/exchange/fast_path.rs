@@ -16,7 +16,7 @@ use bytes::{Buf, BytesMut};
 use flightmode_pooler::replay::receipt::WalReport;
 use flightmode_pooler::session::FastRequest;
 use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
+use flightmode_wire::frame::{split_messages, ConnectionStage, FrameRules, Peer, HEADER};
 use flightmode_wire::round::{find_command_tag, rename_statement, RequestForm, RoundRequest};
 use flightmode_wire::server::TxStatus;
 
@@ -244,19 +244,18 @@ impl Relay {
         let unsent = |held: &HeldServer| held.server.unsent.len();
         let left = self.phase.server().map_or(0, unsent);
         let recorder = (self.phase.server_mut()).and_then(|held| held.server.recorder.take());
-        let rules = FrameRules::new(Peer::Client, ConnectionStage::Session);
-        while let Ok(Some(frame)) = rules.peek_header(&said) {
+        for raw in split_messages(Peer::Client, &said) {
             // Skip the check of statement pooling, because the server already has these messages.
-            if let Ok(message) = FromClient::read(frame.tag, &said[HEADER..frame.len]) {
-                self.on_accepted(message, &said[..frame.len]);
+            if let Ok(message) = FromClient::read(raw[0], &raw[HEADER..]) {
+                self.on_accepted(message, raw);
             }
-            said.advance(frame.len);
         }
         // Recording has queued the messages again. Drop those copies.
         if let Some(held) = self.phase.server_mut() {
             held.server.unsent.truncate(left);
             held.server.recorder = recorder;
         }
+        said.clear();
         release_buffer(&mut said);
     }
 }
