@@ -54,17 +54,14 @@ impl Routines {
         for [kind, name, text] in rows {
             let name = normalize_name(name);
             match kind {
-                b"u" => {
-                    // A view or a default can call a built-in function that locks or notifies.
-                    let own = row_access_flags(&[Token::Quoted(text.to_vec())]);
+                b"u" | b"w" => {
+                    // Only a write runs a trigger or a default, and that write shows by itself.
+                    let mask = if kind == b"w" { !(HOLDS | STORES) } else { u16::MAX };
+                    // A view can call a built-in function that locks or notifies.
+                    let own = row_access_flags(&[Token::Quoted(text.to_vec())]) & mask;
                     found.push((name.clone(), own | (u16::from(text == b"set_config") * STATE)));
-                    users.entry(normalize_name(text)).or_default().push((name, u16::MAX));
+                    users.entry(normalize_name(text)).or_default().push((name, mask));
                 }
-                // Only a write fires a trigger, and that write shows by itself.
-                b"w" => users
-                    .entry(normalize_name(text))
-                    .or_default()
-                    .push((name, !(HOLDS | STORES))),
                 b"t" => found.push((name, row_access_flags(&tokenize(text, true).unwrap_or_default()))),
                 b"b" => {
                     let words = tokenize(text, true);

@@ -4,7 +4,7 @@
 --   b  the text is the body of the function with that name
 --   t  the text has key words for what the name's view, rule, policy or SQL-standard body does with rows
 --   u  the name uses the function or table that the text names
---   w  the text names the function of a trigger on that table
+--   w  the text names a function of a trigger or a default of that table
 -- The name * stands for every statement. This query takes no lock on a user's table.
 -- The planner can't estimate the lists below, and a nested loop over two of them takes minutes.
 SET LOCAL enable_nestloop = off;
@@ -22,12 +22,10 @@ WITH functions AS (
     WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'f')
 ), trees (owner, tree) AS (
     SELECT ev_class, concat(ev_qual, ev_action) FROM pg_rewrite WHERE ev_class >= 16384
-    UNION ALL SELECT adrelid, adbin::text FROM pg_attrdef
     UNION ALL SELECT conrelid, conbin::text FROM pg_constraint WHERE oid >= 16384
     UNION ALL SELECT indrelid, concat(indexprs, indpred) FROM pg_index WHERE indrelid >= 16384
     UNION ALL SELECT polrelid, concat(polqual, polwithcheck) FROM pg_policy
     UNION ALL SELECT tgrelid, tgqual::text FROM pg_trigger
-    UNION ALL SELECT 0, typdefaultbin::text FROM pg_type WHERE typdefaultbin IS NOT NULL
     UNION ALL SELECT oid, prosqlbody::text FROM functions WHERE is_users
     UNION ALL SELECT oid, proargdefaults::text FROM pg_proc
         WHERE oid >= 16384 AND pronargdefaults > 0
@@ -41,6 +39,11 @@ WITH functions AS (
         WHERE aggfnoid::oid >= 16384
     UNION SELECT 0, oprcode::oid FROM pg_operator WHERE oid >= 16384
     UNION SELECT 0, castfunc FROM pg_cast WHERE oid >= 16384
+), write_uses (owner, used) AS (
+    SELECT tgrelid, tgfoid FROM pg_trigger WHERE NOT tgisinternal
+    UNION SELECT owner, found[1]::oid FROM (SELECT adrelid, adbin::text FROM pg_attrdef
+        UNION ALL SELECT 0, typdefaultbin::text FROM pg_type WHERE typdefaultbin IS NOT NULL
+    ) AS defaults (owner, tree), regexp_matches(tree, ':(?:funcid|opfuncid) ([0-9]+)', 'g') AS found
 ), names AS (
     SELECT oid, name FROM functions UNION ALL SELECT oid, name FROM tables UNION ALL SELECT 0, '*'
 )
@@ -65,7 +68,7 @@ UNION ALL SELECT 't', name, concat(CASE WHEN tree ~ ':hasForUpdate true|:command
         UNION ALL SELECT oid, prosqlbody::text FROM functions WHERE prosqlbody IS NOT NULL AND is_users
     ) AS queries (owner, tree) JOIN names ON oid = owner
 UNION ALL SELECT DISTINCT 'w', t.name, f.name
-    FROM pg_trigger JOIN tables t ON t.oid = tgrelid JOIN functions f ON f.oid = tgfoid WHERE NOT tgisinternal
+    FROM write_uses JOIN names t ON t.oid = owner JOIN functions f ON f.oid = used
 UNION ALL SELECT DISTINCT 'u', a.name, b.name
     FROM uses JOIN names a ON a.oid = owner JOIN names b ON b.oid = used
     WHERE a.name <> b.name AND used <> 0

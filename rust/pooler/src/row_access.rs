@@ -16,9 +16,9 @@ pub fn opens_cursor(words: &[Token]) -> bool {
     (words.iter()).any(|word| word.is_any_keyword(&["cursor", "refcursor", "open"]))
 }
 
-/// Whether it may put a value where no answer shows it: into a row, a notification or a setting.
+/// Whether it may put a value where no answer shows it: into a row, a sequence, a notification or a setting.
 pub fn stores_values(words: &[Token]) -> bool {
-    const NAMES: [&str; 5] = ["insert", "update", "delete", "pg_notify", "set_config"];
+    const NAMES: [&str; 6] = ["insert", "update", "delete", "nextval", "pg_notify", "set_config"];
     (words.iter()).any(|word| NAMES.iter().any(|name| word.is_name(name)))
 }
 

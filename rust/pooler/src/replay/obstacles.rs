@@ -71,7 +71,7 @@ fn check_read(words: &[Token], routines: &Routines) -> Option<NoReplayReason> {
 }
 
 fn writes(word: &Token) -> bool {
-    word.is_any_keyword(&["into", "notify"]) || word.is_name("pg_notify")
+    word.is_any_keyword(&["into", "notify"]) || word.is_name("pg_notify") || word.is_name("nextval")
 }
 
 /// Whether the client may get more rows of a result that has begun. They belong to its snapshot.

@@ -42,8 +42,7 @@ const ALLOWED: [&str; 22] = [
 ];
 
 /// The functions that give another value in another run.
-const FLEETING: [&str; 10] = [
-    "nextval",
+const FLEETING: [&str; 9] = [
     "now",
     "current_timestamp",
     "clock_timestamp",

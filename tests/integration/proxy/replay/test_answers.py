@@ -194,3 +194,23 @@ def test_a_replayed_block_has_one_time(rig: Rig) -> None:
         say(wire, "BEGIN", "TABLE stock")
         rig.link.cut()
         assert say(wire, ORDER, "SELECT made = now(), id = lastval() FROM orders")[1] == "t,t"
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT nextval('runs') > 0",
+        *(pytest.param(one, marks=slow) for one in ("TABLE numbered", "SELECT next_run() > 0", "TABLE keyed")),
+    ],
+)
+def test_a_block_that_has_taken_a_number_has_written(rig: Rig, statement: str) -> None:
+    """A second run may get the same number, but after others got lower ones. A read runs no default."""
+    rig.create(
+        "CREATE FUNCTION next_run() RETURNS bigint LANGUAGE sql AS $$SELECT nextval('runs')$$",
+        "CREATE VIEW numbered AS SELECT nextval('runs') > 0",
+        "CREATE TABLE keyed (id serial, run bigint DEFAULT next_run())",
+    )
+    with rig.wire() as wire:
+        say(wire, "BEGIN", statement)
+        rig.link.cut()
+        assert say(wire, "SELECT 1") == (["T", "1", "SELECT 1", "T"] if "keyed" in statement else RETRY)
