@@ -85,11 +85,16 @@ static uint32 is_in_use(HeapTuple row) {
 	return CheckRelationOidLockedByMe(((Form_pg_sequence) GETSTRUCT(row))->seqrelid, RowExclusiveLock, false);
 }
 
-/* Runs before currval() or lastval(). A transaction that has used a sequence keeps its value. */
+/* Runs before currval() or lastval(). PostgreSQL can't forget the values of others and keep the transaction's own. */
 void on_value_read(void) {
 	reads_values = true;
-	if (has_foreign_values && sum_rows(SequenceRelationId, InvalidOid, NULL, is_in_use) == 0)
-		on_new_client();
+	if (!has_foreign_values)
+		return;
+	on_new_client();
+	if (sum_rows(SequenceRelationId, InvalidOid, NULL, is_in_use) > 0)
+		ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+			errmsg("currval() or lastval() could return another client's value, because a sequence of this database has a CACHE"),
+			errhint("It is safe to retry. To prevent this, use RETURNING, or run ALTER SEQUENCE ... CACHE 1."));
 }
 
 void watch_clients(void) {

@@ -126,11 +126,14 @@ def test_no_client_gets_the_sequence_value_of_another(stage: Stage, cache: int, 
         assert two.ask(query("SELECT nextval('others'); SELECT currval('ids')"))[-2] == "55000"
 
 
-def test_the_first_reader_of_a_cached_sequence_keeps_its_own_value(stage: Stage) -> None:
+def test_the_first_reader_beside_a_cached_sequence_must_retry(stage: Stage) -> None:
     stage.server.sql("CREATE ROLE first LOGIN SUPERUSER; ALTER SEQUENCE ids RESTART CACHE 50")
     with client(stage.proxy.port, user="first") as one, client(stage.proxy.port, user="first") as two:
         one.ask(query("SELECT nextval('ids')"))
-        assert two.ask(query("SELECT nextval('ids'); SELECT last_id()"))[-3] == "2"
+        assert two.ask(query("SELECT nextval('others'); SELECT currval('ids')"))[-2] == "40001"
+        for wire in (two, one):
+            answer = wire.ask(query("SELECT nextval('ids'); SELECT last_id()"))
+            assert answer[1] == answer[-3]
 
 
 def test_the_flushes_of_a_client_announce_no_other_client(stage: Stage) -> None:
