@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import psycopg
+
 from flightmode.demo.load.lost_commit_check import (
     CommitOutcome,
     LedgerVerdict,
@@ -179,6 +181,12 @@ class Founder:
         for name in [*(node["name"] for node in status["nodes"]), *apps]:
             self.hosts.until_true(name, ALL_RUN, within_s=within_s)
         return took_s
+
+    def session_has_library(self, conninfo: str) -> bool:
+        """Ask the kernel what the backend of a proxy's session has mapped."""
+        with psycopg.connect(conninfo) as client:
+            ((pid,),) = client.execute("SELECT pg_backend_pid()").fetchall()
+            return "/plugins/flightmode_1.so" in self.hosts.ssh(self.primary, f"cat /proc/{pid}/maps")
 
     def until_another_leads(self, lost: str) -> None:
         """Wait until `status` names another primary.  It may learn of that after the clients."""

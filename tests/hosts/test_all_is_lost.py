@@ -78,6 +78,7 @@ async def test_a_new_cluster_has_every_row_that_was_stored() -> None:
         with me.tunnel() as conninfo:
             async with ProxiedWorkload(conninfo) as reader:
                 rows, imbalance = await reader.read_ledger_rows(), await reader.read_imbalance()
+            assert me.session_has_library(conninfo)
         verdict = check_ledger(application.history, rows, imbalance=imbalance)
         assert verdict.is_consistent, verdict
         print(f"{len(rows)} rows are back after {began.took_s:.0f} s")

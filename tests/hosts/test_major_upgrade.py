@@ -150,6 +150,7 @@ async def test_an_upgrade_survives_two_power_cuts_and_the_time_before_it_is_rest
                 with noting(failures):
                     await fails_after_the_swap(me, application)
                 end = await told(application)
+            assert me.session_has_library(conninfo)
         print(end)
         with noting(failures):
             end.has_only_allowed_errors()

@@ -95,13 +95,6 @@ def the_proxies_have_their_origins(me: Founder) -> None:
     )
 
 
-def the_session_has_the_library(me: Founder, conninfo: str) -> bool:
-    """Ask the kernel what the backend of a proxy's session has mapped."""
-    with psycopg.connect(conninfo) as client:
-        ((pid,),) = client.execute("SELECT pg_backend_pid()").fetchall()
-        return LIBRARY in me.hosts.ssh(me.primary, f"cat /proc/{pid}/maps")
-
-
 @contextmanager
 def cluster_of(commit: str, *more_apps: str) -> Iterator[Founder]:
     """Provision a cluster with that release, and yield an operator who uses the checkout."""
@@ -235,7 +228,7 @@ async def test_an_upgrade_disconnects_nobody(commit: str) -> None:
         a_new_proxy_that_dies_takes_nobody_along(me, conninfo)
         found.undisturbed(PAUSE_S)
         the_proxies_have_their_origins(me)
-        assert the_session_has_the_library(me, conninfo)
+        assert me.session_has_library(conninfo)
 
 
 @contextmanager
@@ -276,7 +269,7 @@ async def test_a_failover_in_an_upgrade_loses_nothing_of_old_and_new_proxies() -
         def upgrade_with_a_failover(*loads: ProxiedWorkload) -> None:
             with upgrade_waiting_at(me, LATE):
                 assert releases_on(me, LATE) == {("proxy", old)}
-                assert [the_session_has_the_library(me, each) for each in (early, late)] == [True, False]
+                assert [me.session_has_library(each) for each in (early, late)] == [True, False]
                 assert [fault for each in loads for fault in each.faults] == []
                 lost = me.primary
                 me.hosts.machines[lost].kill()
@@ -294,7 +287,7 @@ async def test_a_failover_in_an_upgrade_loses_nothing_of_old_and_new_proxies() -
             found = {"new": await told(of_new), "old": await told(of_old)}
         print(*(f"through the {age} proxy: {each}" for age, each in found.items()), sep="\n")
         everything_runs_the_new_release(me, old)
-        assert [the_session_has_the_library(me, each) for each in (early, late)] == [True, True]
+        assert [me.session_has_library(each) for each in (early, late)] == [True, True]
         apt_and_provision_repair_the_library(me)
         for each in found.values():
             each.has_only_allowed_errors()
