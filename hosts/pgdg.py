@@ -199,7 +199,7 @@ def _download(apt: Path, suite: str, packages: Sequence[str], to: Path) -> None:
     (apt / "sources.list").write_text("".join(lines))
     options = [f"-oDir::Etc::SourceList={apt}/sources.list", "-oDir::Etc::SourceParts=-"]
     options += [f"-oDir::State::Lists={apt}/lists", f"-oDir::Cache={apt}"]
-    for words in (["update"], ["download", *packages]):
+    for words in (["update", "--error-on=any"], ["download", *packages]):
         run("env", "-C", str(to), "apt-get", "-q", *options, *words)
 
 
