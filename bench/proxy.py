@@ -266,8 +266,7 @@ def _costs(bed: Bed, plan: Plan, peers: dict[str, Peer], scripts: dict[str, Path
                 peers[name].pids,
                 mode=mode,
                 clients=clients,
-                # pgbench's time includes its logins.
-                seconds=plan.seconds + 2 * (clients > 8),
+                seconds=plan.seconds,
                 script=scripts[kind],
                 tls=True,
                 postmasters=bed.postmasters,

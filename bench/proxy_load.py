@@ -4,6 +4,7 @@ import hashlib
 import hmac
 import os
 import re
+import signal
 import socket
 import ssl
 import struct
@@ -73,7 +74,7 @@ def pgbench(
     postmasters: Sequence[int] = (),
 ) -> Run:
     """One SELECT each, or a `script`; every latency as well if there is a place to log them."""
-    how = ["-T", str(max(1, round(seconds)))] if not transactions else ["-t", str(transactions)]
+    how = ["-T", str(max(1, round(seconds)) + 60 * tls)] if not transactions else ["-t", str(transactions)]
     what = ["-f", str(script)] if script else ["-S"]
     log = ["-l", f"--log-prefix={log_in / 'txn'}"] if log_in else []
     # A thread blocks while it prepares.  Its other clients may hold all servers in open blocks.
@@ -91,6 +92,10 @@ def pgbench(
         while tls and process.poll() is None and len(list(files.iterdir())) < 3 + clients:
             time.sleep(0.002)
         before = cpu_ns(pids), sum(map(family_cpu_ns, postmasters))
+        if tls and not transactions:
+            # pgbench's own time includes its logins.  It takes this signal for the end of that time.
+            time.sleep(max(1, seconds))
+            process.send_signal(signal.SIGALRM)
         printed, wrong = process.communicate()
     own, servers = cpu_ns(pids) - before[0], sum(map(family_cpu_ns, postmasters)) - before[1]
     if process.returncode != 0 or "aborted" in wrong:
