@@ -80,7 +80,6 @@ static void on_utility(PlannedStmt *plan, const char *sql, bool is_shared, Proce
 	Node *node = plan->utilityStmt;
 	TransactionStmtKind kind = IsA(node, TransactionStmt) ? ((TransactionStmt *) node)->kind : TRANS_STMT_BEGIN;
 	VariableSetStmt *set = IsA(node, VariableSetStmt) ? (VariableSetStmt *) node : NULL;
-	bool may_reset = IsA(node, DiscardStmt) || (set && !set->args);
 	/* The proxy's question is no statement of the application, so pg_stat_statements must not count it. */
 	bool is_own = IsA(node, VariableShowStmt) && !strcmp(((VariableShowStmt *) node)->name, "flightmode.baseline");
 	/* These two wait before any callback. */
@@ -90,8 +89,6 @@ static void on_utility(PlannedStmt *plan, const char *sql, bool is_shared, Proce
 	if (set && context == PROCESS_UTILITY_TOPLEVEL && apply_own_set(set, done))
 		return;
 	(is_own ? standard_ProcessUtility : next_utility) (plan, sql, is_shared, context, params, env, dest, done);
-	if (may_reset || (may_have_reset && (IsA(node, DoStmt) || IsA(node, CallStmt))))
-		restore_startup();
 }
 
 /* A simple query sends its tag only after its commit. */
@@ -101,8 +98,6 @@ static void on_executor_end(QueryDesc *query) {
 				 query->operation == CMD_SELECT ? "SELECT" : CreateCommandName((Node *) query->plannedstmt),
 				 query->operation == CMD_INSERT ? " 0" : "", query->estate->es_processed);
 	next_executor_end(query);
-	if (may_have_reset && !IsInParallelMode() && query->sourceText && strcasestr(query->sourceText, "set_config")) /* with NULL */
-		restore_startup();
 }
 
 /* Reports after each receipt, and after each megabyte of others' WAL, which keeps a search short.
@@ -124,8 +119,6 @@ static int on_message(char type, const char *body, size_t length) {
 	/* A commit was terminated in its wait. A full buffer must not push its tag out. */
 	if (whereToSendOutput != DestRemote)
 		return 0;
-	if (type == 'C' && may_have_reset && IsTransactionState()) /* A portal may end long after its statement. */
-		restore_startup();
 	flushes = 0;
 	if (type == 'Z') {
 		if (body[0] == 'I')

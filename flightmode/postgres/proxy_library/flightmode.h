@@ -31,9 +31,9 @@ struct config_generic *find_setting(const char *name);
 uint32 sum_rows(Oid catalog, Oid index, ScanKey two_keys, uint32 (*measure) (HeapTuple));
 void watch_clients(void);
 bool apply_own_set(VariableSetStmt *set, QueryCompletion *done);
-void restore_startup(void);
+bool is_set_by_client(struct config_generic *setting);
 void on_new_client(void);
 void find_cached_sequences(void);
 void on_value_read(void);
-extern bool listens, may_have_reset;
+extern bool listens;
 #pragma GCC visibility pop

@@ -2,6 +2,7 @@
 #include "flightmode.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_depend.h"
+#include "catalog/pg_language.h"
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_proc.h"
 #include "commands/prepare.h"
@@ -14,12 +15,35 @@
 static const char *const KEEPERS[] = {"setseed", "dblink_connect", "dblink_connect_u", "pg_backup_start", "pg_start_backup",
 	"pg_replication_origin_session_setup", "pg_create_logical_replication_slot", "pg_create_physical_replication_slot", "isn_weak"};
 static bool must_look, objects_changed, has_temporary, has_nested_listen, has_opaque_state, is_spoiled;
-bool listens, may_have_reset;
+bool listens;
 static List *names; /* of the held cursors and the statements of PREPARE that may exist */
 static char *last_report;
 static object_access_hook_type next_access;
 static needs_fmgr_hook_type next_needs;
 extern bool check_random_seed(double *value, void **extra, GucSource source); /* Its header differs by version. */
+
+/* Whether a function may keep a client's data in the memory of an unknown C library, or of an interpreter.
+ * Only a VOLATILE one may have side effects, but scripts often keep a cache in GD, SD or %_SHARED. */
+static bool may_keep_state(Oid id, bool is_called) {
+	static const char known[] = " dblink isn "
+#include "stateless_libraries.h"
+		;
+	HeapTuple row = SearchSysCache1(PROCOID, ObjectIdGetDatum(id));
+	if (!row)
+		return false;
+	Form_pg_proc function = (Form_pg_proc) GETSTRUCT(row);
+	bool keeps = false, is_null;
+	if (function->prolang == ClanguageId && is_called) {
+		char *path = TextDatumGetCString(SysCacheGetAttr(PROCOID, row, Anum_pg_proc_probin, &is_null));
+		char *file = strrchr(path, '/') ? strrchr(path, '/') + 1 : path;
+		keeps = !strstr(known, psprintf(" %s ", strsep(&file, "-.")));
+	} else if (function->prolang >= FirstNormalObjectId && strcmp(get_language_name(function->prolang, false), "plpgsql") != 0) {
+		char *code = TextDatumGetCString(SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosrc, &is_null));
+		keeps = function->provolatile == 'v' || strstr(code, "GD") || strstr(code, "SD") || strstr(code, "_SHARED");
+	}
+	ReleaseSysCache(row);
+	return keeps;
+}
 
 /* Sees each call in an expression, and each object that is created or dropped. */
 static void on_access(ObjectAccessType access, Oid class, Oid id, int part, void *argument) {
@@ -33,24 +57,14 @@ static void on_access(ObjectAccessType access, Oid class, Oid id, int part, void
 		char *name = get_func_name(id);
 		for (size_t i = 0; name && i < lengthof(KEEPERS); i++)
 			has_opaque_state |= strcmp(name, KEEPERS[i]) == 0;
-		may_have_reset |= id == F_SET_CONFIG;
+		has_opaque_state |= id >= FirstNormalObjectId && may_keep_state(id, true);
 		must_look = true;
 	}
 }
 
-/* Whether code in PL/Python or PL/Perl names a variable that outlives its call. */
-static bool names_shared_variable(const char *code) {
-	return strstr(code, "GD[") || strstr(code, "GD.") || strstr(code, "SD[") || strstr(code, "SD.") || strstr(code, "_SHARED");
-}
-
 /* Sees each function that is not built in, also that of a trigger or a type. */
 static bool on_function_lookup(Oid id) {
-	HeapTuple row = SearchSysCache1(PROCOID, ObjectIdGetDatum(id));
-	Oid language = row ? ((Form_pg_proc) GETSTRUCT(row))->prolang : InvalidOid;
-	if (language >= FirstNormalObjectId && strcmp(get_language_name(language, false), "plpgsql") != 0)
-		has_opaque_state |= names_shared_variable(TextDatumGetCString(SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosrc, &(bool) {0})));
-	if (row)
-		ReleaseSysCache(row);
+	has_opaque_state |= may_keep_state(id, false);
 	must_look = true;
 	return next_needs && next_needs(id);
 }
@@ -75,9 +89,10 @@ void note_utility(Node *node, bool is_nested) {
 	}
 	MemoryContextSwitchTo(before);
 	has_opaque_state |= IsA(node, LoadStmt);
-	/* A second argument names a language. */
-	char *block = IsA(node, DoStmt) && list_length(((DoStmt *) node)->args) > 1 ? nodeToString(((DoStmt *) node)->args) : "";
-	has_opaque_state |= names_shared_variable(block) && !strstr(block, "plpgsql");
+	for (int i = 0; IsA(node, DoStmt) && i < list_length(((DoStmt *) node)->args); i++) {
+		DefElem *part = list_nth(((DoStmt *) node)->args, i);
+		has_opaque_state |= strcmp(part->defname, "language") == 0 && strcmp(strVal(part->arg), "plpgsql") != 0;
+	}
 	has_nested_listen |= is_nested && IsA(node, ListenStmt);
 	is_spoiled |= is_nested && IsA(node, DeallocateStmt); /* It may drop the proxy's statements. */
 	must_look |= !IsA(node, TransactionStmt);
@@ -109,7 +124,7 @@ static bool is_listening(void) {
 
 static void add_setting(StringInfo report, struct config_generic *one) {
 	/* That flag marks the seed and the modes of a transaction, and three strings: the role, the session user and our startup. */
-	if (one->source != PGC_S_SESSION || ((one->flags & GUC_NO_RESET_ALL) && one->vartype != PGC_STRING))
+	if (!is_set_by_client(one) || ((one->flags & GUC_NO_RESET_ALL) && one->vartype != PGC_STRING))
 		return;
 	MemoryContext before = CurrentMemoryContext;
 	const char *volatile value = one->vartype == PGC_REAL ? psprintf("%.17g", *((struct config_real *) one)->variable)
@@ -174,7 +189,7 @@ void report_state(void) {
 	has_nested_listen &= listens;
 	appendStringInfo(report, "%d%d%d%d%d%d%d%d", has_temporary, has_lock, has_cursor, has_statement, has_opaque_state,
 		has_nested_listen, listens, is_spoiled);
-	objects_changed = may_have_reset = false;
+	objects_changed = false;
 	must_look = has_cursor || has_statement; /* No hook sees a Close message. */
 	if (last_report && strcmp(last_report, report->data + start) == 0)
 		return;

@@ -8,7 +8,8 @@
 //! - SET LOCAL is recorded separately, because it ends with its transaction.
 //! - A server that rejects the client's settings is not used for that client.
 //! - RESET restores the client's startup value. The server's library does that, from the list in
-//!   `STARTUP`. Else the setting is in `to_reapply` until the proxy has set it again.
+//!   `STARTUP`. A plain server gets most of them in its login. The others are in `to_reapply` until
+//!   the proxy has set them again.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -105,17 +106,6 @@ impl Settings {
         let value = |name: &Vec<u8>| self.get(name).map(<[u8]>::to_vec);
         let all = self.to_reapply.iter().map(|name| (name.clone(), value(name)));
         sort_changes(all.collect())
-    }
-
-    /// Whether a plain server now has its own default for this startup setting.
-    pub fn is_reset(&self, name: &[u8]) -> bool {
-        let is_listed = self.to_reapply.iter().any(|listed| listed == name);
-        self.effective_value(name)
-            .is_none_or(|value| is_listed && self.start[name] == value)
-    }
-
-    pub fn has_local_reset(&self) -> bool {
-        self.local.iter().any(|(_, value)| value.is_none())
     }
 
     pub fn needs_reapply(&self) -> bool {
@@ -359,6 +349,11 @@ impl Settings {
                 changes.push((name.clone(), Some(value.clone())));
             }
         }
+        // Else a reset would return to the startup value of the last client.
+        let changes_startup = |(name, value): &SettingChange| name == STARTUP.as_bytes() && value.is_some();
+        if server.contains_key(STARTUP.as_bytes()) && changes.iter().any(changes_startup) {
+            changes.push((STARTUP.into(), None));
+        }
         // A new session user resets the role, so set the role again even if it is the same.
         let has = |wanted: &[u8]| changes.iter().any(|(name, _)| name == wanted);
         if has(AUTHORIZATION) && !has(ROLE) {
@@ -396,14 +391,16 @@ fn sort_changes(mut changes: Vec<SettingChange>) -> Vec<SettingChange> {
     changes
 }
 
-/// Orders the changes: a role is reset first and set last.
-pub(crate) fn apply_order(name: &[u8], is_set: bool) -> u8 {
+/// Orders the changes. A role is reset before the other settings, and set after them.
+fn apply_order(name: &[u8], is_set: bool) -> u8 {
     match (name, is_set) {
-        (b"role", false) => 0,
-        (b"session_authorization", false) => 1,
-        (b"session_authorization", true) => 3,
-        (b"role", true) => 4,
-        _ => 2,
+        (_, false) if name == STARTUP.as_bytes() => 0,
+        (ENCODING, _) => 1,
+        (ROLE, false) => 2,
+        (AUTHORIZATION, false) => 3,
+        (AUTHORIZATION, true) => 5,
+        (ROLE, true) => 6,
+        _ => 4,
     }
 }
 

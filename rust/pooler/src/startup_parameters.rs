@@ -5,7 +5,7 @@
 //! Postgres normalises each value. If the proxy can't predict that with certainty, the server
 //! reports the value with the first statement instead.
 
-use crate::guc::SettingValues;
+use crate::guc::{SettingValues, STARTUP};
 
 /// The server truncates `application_name` to this many bytes.
 const LONGEST_NAME: usize = 63;
@@ -26,6 +26,17 @@ pub fn predict_parameters(reported: &SettingValues, own: &SettingValues) -> Opti
     let mut all = reported.clone();
     all.extend(news);
     Some(all)
+}
+
+/// A startup setting that would arrive as another text. Postgres reads the values of a login in its own
+/// encoding, but those of the proxy's SET in the client's.
+pub fn find_garbled_setting<'a>(reported: &SettingValues, own: &'a SettingValues) -> Option<&'a [u8]> {
+    let client = reported.get(&b"client_encoding"[..])?;
+    let server = reported.get(&b"server_encoding"[..])?;
+    let is_recoded = client != server && client != b"UTF8" && client != b"SQL_ASCII" && server != b"SQL_ASCII";
+    let matters = |name: &[u8]| name != b"application_name" && name != STARTUP.as_bytes();
+    let found = (own.iter()).find(|(name, value)| is_recoded && matters(name) && !value.is_ascii());
+    found.map(|(name, _)| &name[..])
 }
 
 /// Whether the setting is among the `reported` parameters, and certainly has the value `given`.

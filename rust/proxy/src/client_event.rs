@@ -51,6 +51,8 @@ pub enum ClientEvent {
     Listener,
     /// The primary refuses the client's user or database, with this SQLSTATE and message.
     Denied(String, String),
+    /// The login with the client's startup values has failed.
+    LoginFailed(Box<crate::login_refusal::ConnectError>),
     /// Whether Postgres is still running after it ended the session (see
     /// `relay::server_terminated`).
     Judged(bool),

@@ -26,7 +26,7 @@ use crate::recorder::Recorder;
 use crate::replay_state::ReplayOutcome;
 use crate::server::own_query::QueryResult;
 use crate::server::{self, ServerConn, CANCEL_WITHIN};
-use crate::set_queries::build_set_queries;
+use crate::set_queries::{build_set_queries, build_set_query};
 pub use task::ServerTask;
 use task::TICK;
 
@@ -317,7 +317,7 @@ fn move_recording(server: &mut ServerConn, unit: &mut InterruptedUnit) {
 
 /// Makes a server like a new one. DISCARD ALL alone would return to the last client's startup settings.
 async fn discard_state(server: &mut ServerConn) -> io::Result<QueryResult> {
-    let reset = server.query(format!("SET flightmode_set = '{STARTUP}'")).await?;
+    let reset = server.query(build_set_query(&[(STARTUP.into(), None)], true)).await?;
     if reset.error.is_some() {
         return Ok(reset);
     }

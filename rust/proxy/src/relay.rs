@@ -15,6 +15,7 @@ mod invalidate;
 mod limits;
 mod notifications;
 mod phase;
+mod plain_server;
 mod read_only_error;
 mod replay;
 mod retry_read;
@@ -373,6 +374,7 @@ impl Relay {
             // The client is already logged in. It moves at the end of this turn, if it can.
             ClientEvent::Move => (),
             ClientEvent::Denied(sqlstate, words) => self.on_login_denied(&sqlstate, &words),
+            ClientEvent::LoginFailed(failure) => self.on_login_failed(&failure),
             ClientEvent::Judged(goes_on) => self.on_server_checked(goes_on),
             ClientEvent::Listener => self.on_listener_event(),
             ClientEvent::Cancelled => {
@@ -429,6 +431,9 @@ impl Relay {
             self.end_hold();
             self.request_server();
             return;
+        }
+        if server.library.is_none() && server.login_values != self.session.values_for_login() {
+            return self.log_in_again(GrantedServer { id, server, stale_s });
         }
         if let Some(lag_s) = stale_s {
             let words = format!("there is no primary: the data are {lag_s:.1} s old");

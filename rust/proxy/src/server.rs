@@ -74,6 +74,8 @@ pub struct ServerConn {
     pub key: Option<Rc<CancelKey>>,
     /// The client settings that are in effect on it.
     pub settings: Rc<SettingValues>,
+    /// A client's startup values that it got in its login (see `relay::plain_server`).
+    pub login_values: Vec<(Vec<u8>, Vec<u8>)>,
     pub prepared: ServerStatements,
     /// The client that used it last.
     pub last_client: Option<ClientId>,
@@ -363,6 +365,7 @@ async fn log_in(
         reported: Rc::default(),
         key,
         settings: Rc::default(),
+        login_values: Vec::new(),
         prepared: ServerStatements::new(most_prepared),
         last_client: None,
         has_new_client: false,

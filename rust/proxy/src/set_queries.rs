@@ -4,18 +4,14 @@ use flightmode_pooler::guc::SettingChange;
 use flightmode_pooler::keep_warnings::value_for_server;
 use flightmode_pooler::startup_parameters::DATE_STYLE;
 
-/// Builds the queries that apply a client's settings. A change of `client_encoding` gets a query of
-/// its own, first, because the server decodes a whole query when it arrives.
+/// Builds the queries that apply a client's settings. A change of `client_encoding` ends its query,
+/// because the server decodes a whole query when it arrives.
 pub fn build_set_queries(changes: &[SettingChange], has_library: bool) -> Vec<Vec<u8>> {
-    let (encoding, others): (Vec<_>, Vec<_>) = changes.iter().partition(|(name, _)| name == b"client_encoding");
-    let texts = [encoding, others].into_iter();
-    texts
-        .filter(|changes| !changes.is_empty())
-        .map(|changes| build_set_query(changes, has_library))
-        .collect()
+    let parts = changes.split_inclusive(|(name, _)| name == b"client_encoding");
+    parts.map(|changes| build_set_query(changes, has_library)).collect()
 }
 
-fn build_set_query(changes: Vec<&SettingChange>, has_library: bool) -> Vec<u8> {
+pub fn build_set_query(changes: &[SettingChange], has_library: bool) -> Vec<u8> {
     let write = if has_library {
         write_library_set
     } else {
@@ -117,12 +113,12 @@ mod tests {
     #[test]
     fn an_encoding_holds_before_any_text_in_it_comes() {
         let changes = [
-            (b"app.x".to_vec(), Some("José".as_bytes().to_vec())),
             (b"client_encoding".to_vec(), None),
+            (b"app.x".to_vec(), Some("José".as_bytes().to_vec())),
         ];
         let texts = build_set_queries(&changes, false);
         assert_eq!(texts[0], br#"RESET "client_encoding";"#);
         assert_eq!(texts.len(), 2);
-        assert!(!build_set_queries(&changes[..1], false)[0].starts_with(b"RESET"));
+        assert!(!build_set_queries(&changes[1..], false)[0].starts_with(b"RESET"));
     }
 }

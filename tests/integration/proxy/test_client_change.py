@@ -1,13 +1,17 @@
 """A shared session acts as if its client had opened it: RESET, `currval()` and notices are that client's."""
 
 from collections.abc import Iterator
+from pathlib import Path
+from random import Random
 
+import psycopg
 import pytest
 
-from tests.integration.proxy.frames import SYNC, bind, client, execute, extended, frame, parse, query, words
+from tests.integration.proxy.frames import SYNC, bind, client, execute, frame, parse, query, words
 from tests.integration.proxy.replay.test_library import SANITIZERS, programs
 from tests.integration.proxy.stage import Stage, staged
 from tests.integration.proxy.test_hidden_state import MAJORS, answer
+from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
@@ -34,8 +38,8 @@ HIDDEN_RESETS = (
     "SELECT run('RESET ROLE')",
     "SELECT as_owner('RESET ALL')",
     "SELECT as_owner('RESET flightmode.startup'); RESET ROLE",
-    "SELECT set_config('app.tenant', NULL, false) IS NULL",
-    "SELECT set_config('role', NULL, true) IS NULL",
+    "SELECT set_config('app.tenant', NULL, false)",
+    "SELECT set_config('role', NULL, true), current_user",
     "DO $$DECLARE v text; BEGIN v := set_config('app.tenant', NULL, false); END$$",
 )
 
@@ -50,13 +54,18 @@ def stage(request: pytest.FixtureRequest) -> Iterator[Stage]:
 
 @pytest.mark.parametrize("reset", [*RESETS, *HIDDEN_RESETS])
 def test_a_reset_returns_to_the_startup_value_at_once(stage: Stage, reset: str) -> None:
+    compare_reset(stage, reset)
+
+
+def compare_reset(stage: Stage, reset: str) -> None:
     changes = "SET app.tenant = 8; SET search_path = public"
     with (
         client(stage.proxy.port, user="app", options=OPTIONS) as own,
         client(stage.server.port, user="app", options=OPTIONS) as twin,
-        client(stage.proxy.port, user="app") as other,
+        client(stage.proxy.port, user="app", options="-c work_mem=6MB") as other,
+        client(stage.server.port, user="app", options="-c work_mem=6MB") as others_twin,
     ):
-        untouched = other.ask(query(LOOK))
+        untouched = others_twin.ask(query(LOOK))
         for statements in (
             ["BEGIN", reset, LOOK, "COMMIT"],
             [changes, "BEGIN", reset, LOOK, "ROLLBACK"],
@@ -65,31 +74,81 @@ def test_a_reset_returns_to_the_startup_value_at_once(stage: Stage, reset: str) 
         ):
             for sql in statements:
                 assert own.ask(query(sql)) == twin.ask(query(sql)), (statements, sql)
+            assert other.ask(query(LOOK)) == untouched
             assert other.ask(query(f"RESET ALL; RESET ROLE; {LOOK}"))[2:] == untouched
             assert own.ask(query(LOOK)) == twin.ask(query(LOOK)), statements
 
 
-def test_a_function_behind_a_set_config_takes_no_memory_for_each_row(stage: Stage) -> None:
-    stage.server.sql("CREATE FUNCTION same(n int) RETURNS int LANGUAGE sql SECURITY DEFINER AS 'SELECT n'")
-    used = "(SELECT sum(total_bytes) FROM pg_backend_memory_contexts)"
-    with client(stage.proxy.port, options=f"-c app.long={'x' * 4000}") as wire:
-        wire.ask(query("BEGIN; SELECT set_config('app.tenant', '1', true)"))
-        answer = wire.ask(query(f"SELECT sum(same(n)) * 0 + {used} FROM generate_series(1, 10000) AS n; COMMIT"))
-    assert int(answer[1]) < 20_000_000
+def test_any_startup_values_can_follow_any_others(stage: Stage) -> None:
+    values = {"application_name": "a", "datestyle": "SQL", "timezone": "Asia/Tokyo", "client_encoding": "LATIN1"}
+    values |= {"role": "limited", "app.x": "1", "enable_sort": "off", "seq_page_cost": "1.5", "xmloption": "document"}
+    look = "SELECT concat_ws(' ', " + ", ".join(f"nullif(current_setting('{name}', true), '')" for name in values) + ")"
+    changes = ["RESET ALL; RESET ROLE", "DISCARD ALL", "SET application_name = b", "SET timezone = UTC; SELECT 1 / 0"]
+    dice = Random(1)
+    for _ in range(30):
+        chosen = dict(dice.sample(sorted(values.items()), dice.randrange(len(values))))
+        with client(stage.proxy.port, **chosen) as own, client(stage.server.port, **chosen) as twin:
+            for sql in (look, dice.choice(changes), look, dice.choice(changes), look):
+                assert own.ask(query(sql)) == twin.ask(query(sql)), (chosen, sql)
+    with client(stage.proxy.port) as wire:
+        assert wire.ask(query("SHOW flightmode.baseline"))[-2] == "SHOW", "no crash has turned the library off"
 
 
-def test_without_the_library_nothing_runs_behind_a_reset_of_a_startup_value() -> None:
-    with staged(server_library=False) as plain:
+def test_a_startup_value_of_an_extension_outlasts_its_loading(stage: Stage) -> None:
+    stage.server.sql("CREATE EXTENSION pg_trgm")
+    reads = query("SELECT similarity('a', 'b'); RESET ALL; SHOW pg_trgm.similarity_threshold")
+    with client(stage.proxy.port, options="-c pg_trgm.similarity_threshold=0.7") as own:
+        assert own.ask(reads)[-3] == "0.7"
+    with client(stage.proxy.port) as other:
+        assert other.ask(reads)[-3] == "0.3"
+
+
+def test_a_default_that_was_reloaded_behind_a_startup_value_reaches_the_next_client(stage: Stage) -> None:
+    with client(stage.proxy.port, geqo_effort="2") as own, client(stage.proxy.port) as other:
+        own.ask(query("SELECT 1"))
+        stage.server.sql("ALTER SYSTEM SET geqo_effort = 3", "ALTER SYSTEM SET geqo = off", "SELECT pg_reload_conf()")
+        until_blocking(lambda: own.ask(query("SHOW geqo"))[1] == "off", "the reload")
+        assert [wire.ask(query("RESET ALL; SHOW geqo_effort"))[-3] for wire in (own, other)] == ["2", "3"]
+
+
+def test_a_startup_value_means_what_it_means_directly_or_is_refused(stage: Stage) -> None:
+    for port in (stage.proxy.port, stage.server.port):
+        with client(port, options="-c session_authorization=app") as wire:
+            assert wire.ask(query("SELECT session_user"))[1] == "postgres"
+    with pytest.raises(psycopg.OperationalError, match=r"app\.name is not ASCII"):
+        psycopg.connect(
+            f"host=127.0.0.1 port={stage.proxy.port} user=postgres client_encoding=LATIN1 options=-capp.name=é"
+        )
+
+
+def test_without_the_library_a_reset_returns_to_the_startup_value_too() -> None:
+    with staged(server_library=False, pool_size=2) as plain:
         plain.server.sql(SCHEMA)
-        for reset in RESETS:
-            for before, last in (("BEGIN", query(f"{reset}; {LOOK}")), (f"BEGIN; {reset}", query(LOOK))):
-                with client(plain.proxy.port, user="app", options=OPTIONS) as wire:
-                    expected = wire.ask(query(LOOK))
-                    wire.ask(query(f"BEGIN; {reset}; COMMIT"))
-                    assert wire.ask(extended(LOOK))[-3:] == expected[-3:]
-                    wire.ask(query(before))
-                    wire.send(last)
-                    assert words([wire.next()]) == ["0A000"], reset
+        for reset in (*RESETS, *HIDDEN_RESETS):
+            compare_reset(plain, reset)
+        with client(plain.proxy.port, user="app", options="-c user=postgres -c work_mem=7MB") as wire:
+            assert wire.ask(query("SELECT session_user"))[1] == "app"
+        with client(plain.proxy.port, user="app", work_mem="much") as wire:
+            wire.send(query(LOOK))
+            assert words([wire.next()]) == ["22023"]
+
+
+def test_without_the_library_the_state_of_a_default_reaches_no_other_client() -> None:
+    with (
+        staged(server_library=False, pool_size=1) as plain,
+        client(plain.proxy.port) as one,
+        client(plain.proxy.port) as two,
+    ):
+        plain.server.sql("CREATE EXTENSION pgcrypto; CREATE TABLE t (seed text DEFAULT setseed(0.5))")
+        inserts, seen = query("INSERT INTO t DEFAULT VALUES"), []
+        for _ in range(2):
+            one.ask(inserts)
+            seen.append(two.ask(query("SELECT random() || ' ' || pg_backend_pid()"))[1].split())
+        assert [first == second for first, second in zip(*seen, strict=True)] == [False, True]
+        link = f"dblink_connect('own', 'host=127.0.0.1 user=postgres port={plain.server.port}')"
+        plain.server.sql(f"CREATE EXTENSION dblink; ALTER TABLE t ALTER seed SET DEFAULT {link}")
+        assert one.ask(inserts)[0] == "INSERT 0 1"
+        assert two.ask(query("SELECT dblink_get_connections() IS NULL"))[1] == "t"
 
 
 def test_the_settings_of_the_library_give_no_rights(stage: Stage) -> None:
@@ -150,18 +209,36 @@ def test_muted_warnings_stay_muted(stage: Stage) -> None:
             assert answer(other, query("COMMIT"))[1]
 
 
-@pytest.mark.parametrize(("body", "pins"), [("GD[1] = 2", 1), ("$_SHARED{a} = 2", 1), ("return 2", 0)])
-def test_a_script_that_names_a_lasting_variable_pins(stage: Stage, body: str, pins: int) -> None:
-    """Not each build has PL/Python. The library only looks at a language's name and a function's text."""
-    code = f"'BEGIN /* {body} */ END' LANGUAGE scripted"
-    stage.server.sql(
-        "CREATE OR REPLACE LANGUAGE scripted HANDLER plpgsql_call_handler INLINE plpgsql_inline_handler",
-        f"CREATE OR REPLACE FUNCTION script() RETURNS void AS {code}",
-    )
-    for sql in ("SELECT script()", f"DO {code}"):
-        with client(stage.proxy.port) as wire, stage.console() as console:
-            assert wire.ask(query(sql))[-2] in ("SELECT 1", "DO")
-            assert console.one("SHOW POOLS", user="postgres", database="postgres")["sv_active"] == pins
+SCRIPT = (
+    "CREATE OR REPLACE FUNCTION script() RETURNS void AS 'BEGIN /* {} */ END' LANGUAGE scripted {}; SELECT script()"
+)
+IN_C = "CREATE OR REPLACE FUNCTION in_c(text) RETURNS text AS '{{}}', 'soundex' LANGUAGE c {}; SELECT in_c('a')"
+
+
+@pytest.mark.parametrize(
+    ("sql", "pins"),
+    [
+        (SCRIPT.format("g = GD", "STABLE"), 1),
+        (SCRIPT.format("$_SHARED{{a}} = 2", "STABLE"), 1),
+        (SCRIPT.format("os.tenant = 2", "VOLATILE"), 1),
+        (SCRIPT.format("return 2", "STABLE"), 0),
+        ("DO 'BEGIN /* plpgsql */ END' LANGUAGE scripted", 1),
+        ("DO 'BEGIN END' LANGUAGE plpgsql", 0),
+        (IN_C.format("VOLATILE"), 1),
+        (IN_C.format("STABLE"), 0),
+        (IN_C.format("VOLATILE").format("$libdir/fuzzystrmatch"), 0),
+    ],
+)
+def test_code_that_may_keep_data_in_its_own_memory_pins(stage: Stage, sql: str, pins: int) -> None:
+    """Not each build has PL/Python or a foreign extension. The library only looks at names and texts."""
+    stage.server.sql("CREATE OR REPLACE LANGUAGE scripted HANDLER plpgsql_call_handler INLINE plpgsql_inline_handler")
+    with client(stage.proxy.port) as wire, stage.console() as console:
+        libraries = wire.ask(query("SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'"))[1]
+        unknown = Path(wire.ask(query("SHOW data_directory"))[1], "unknown.so")
+        unknown.unlink(missing_ok=True)
+        unknown.symlink_to(f"{libraries}/fuzzystrmatch.so")
+        assert wire.ask(query(sql.format(unknown)))[-2] in ("SELECT 1", "DO")
+        assert console.one("SHOW POOLS", user="postgres", database="postgres")["sv_active"] == pins
 
 
 def test_a_statement_is_not_shared_behind_a_trigger_that_has_not_reported_yet(stage: Stage) -> None:

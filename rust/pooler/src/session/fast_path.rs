@@ -34,7 +34,6 @@ impl Session {
             && self.aborted.is_none()
             && self.listening.is_none()
             && !self.settings.needs_reapply()
-            && !self.settings.has_local_reset()
             && !self.lacks_settings()
     }
 

@@ -17,7 +17,7 @@ use flightmode_wire::client::FromClient;
 use flightmode_wire::error_fields::ErrorFields;
 
 use super::Session;
-use crate::guc::{SettingChange, SettingValues, ENCODING};
+use crate::guc::{SettingChange, SettingValues};
 use crate::statement::{Statement, StatementKind};
 
 /// The settings that the client's server is being given, and those that servers have refused.
@@ -73,10 +73,7 @@ impl Session {
     pub fn on_restore_sent(&mut self, changes: &[SettingChange], after_select: bool) {
         let unapplied = &mut self.restoring.get_or_insert_default().unapplied;
         unapplied.extend(after_select.then(|| (Vec::new(), Some(Vec::new()))));
-        for is_encoding in [true, false] {
-            let is_next = |(name, _): &&SettingChange| (name == ENCODING) == is_encoding;
-            unapplied.extend(changes.iter().filter(is_next).cloned());
-        }
+        unapplied.extend(changes.iter().cloned());
     }
 
     /// Handles the command tag of one of the proxy's own statements.

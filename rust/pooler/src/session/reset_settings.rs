@@ -1,11 +1,10 @@
 //! Restores a client's startup settings after a RESET has set the server's defaults (see `guc`).
 
 use super::Session;
-use crate::guc::{apply_order, SettingChange, SettingValues, ENCODING, STARTUP};
+use crate::guc::{SettingChange, SettingValues, ENCODING, STARTUP};
 use crate::startup_parameters::{is_reported_as, predict_reported_value};
 use crate::statement::set_config::Argument;
 use crate::statement::{classify_setting, quote_name, Statement, StatementKind};
-use crate::transaction::Effect;
 
 impl Session {
     /// The startup settings that must be applied again. Apply them between transactions, because a
@@ -28,23 +27,17 @@ impl Session {
         self.is_deallocating() || self.statements_in_flight().any(resets_any)
     }
 
-    /// Whether a statement in flight would run with a plain server's default, and not with a startup
-    /// value. That could be another role, schema or tenant.
-    pub fn runs_without_startup_value(&self) -> bool {
+    /// The startup values that a server without the library must get in its login, so that each RESET
+    /// returns to them. It leaves out those that change no result, so that more clients can share a server.
+    pub fn values_for_login(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
         let matters = |name: &[u8], value: &[u8]| match name {
-            b"application_name" => false,
+            b"application_name" | b"client_min_messages" => false,
             ENCODING => predict_reported_value(name, value, b"").is_none_or(|known| known != b"UTF8"),
-            _ => name != STARTUP.as_bytes() && !name.ends_with(b"_timeout"),
+            _ => is_resettable(name) && !name.ends_with(b"_timeout") && !name.ends_with(b"_libraries"),
         };
-        let uses_settings = |one: &Statement| match one.said {
-            StatementKind::Commit | StatementKind::Unpins(_) => false,
-            _ => one.effect != Effect::ReadOnly || one.said == StatementKind::Other,
-        };
-        self.settings.startup_values().iter().any(|(name, value)| {
-            let is_reset = self.settings.is_reset(name);
-            let mut later = (self.statements_in_flight()).skip_while(|one| !is_reset && !resets(&one.said, name));
-            later.any(|one| uses_settings(one) && !resets(&one.said, name)) && matters(name, value)
-        })
+        let mut all = self.settings.startup_values().clone();
+        all.retain(|name, value| matters(name, value));
+        all.into_iter().collect()
     }
 
     /// Whether a statement in flight removes prepared statements.
@@ -78,15 +71,16 @@ fn resets(said: &StatementKind, setting: &[u8]) -> bool {
     }
 }
 
+fn is_resettable(name: &[u8]) -> bool {
+    let is_setting = matches!(classify_setting(name.to_vec(), None), StatementKind::Set { .. });
+    is_setting && !name.is_empty() && name != STARTUP.as_bytes()
+}
+
 /// The setting that tells the library what RESET returns to: quoted names and values, in turns.
 pub fn list_startup_values(start: &SettingValues) -> Option<(Vec<u8>, Vec<u8>)> {
-    let mut all: Vec<_> = start.iter().collect();
-    all.retain(|(name, _)| {
-        *name != STARTUP.as_bytes() && matches!(classify_setting((*name).clone(), None), StatementKind::Set { .. })
-    });
-    all.sort_by_key(|(name, _)| apply_order(name, true));
-    let words: Vec<_> = all
+    let words: Vec<_> = start
         .iter()
+        .filter(|(name, _)| is_resettable(name))
         .flat_map(|(name, value)| [quote_name(name), quote_name(value)])
         .collect();
     (!words.is_empty()).then(|| (STARTUP.into(), words.join(&b',')))

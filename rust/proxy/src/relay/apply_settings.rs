@@ -61,6 +61,9 @@ impl Relay {
             self.session.on_restore_sent(changes, question.is_some());
             self.apply_settings(changes);
         }
+        if resets {
+            self.check_for_lasting_state();
+        }
         if is_as_it_is {
             self.send_own_message(&FromClient::Sync);
         }

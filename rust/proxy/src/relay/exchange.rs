@@ -186,11 +186,6 @@ impl Relay {
                     }
                 }
                 if self.track_in_session(&message, raw, Requester::Clients) == SendAction::Forward {
-                    if self.lacks_library() && self.session.runs_without_startup_value() {
-                        let words = "while the server lacks the proxy's library (FM676), \
-                            a RESET of a startup setting must be the last statement of its transaction";
-                        return self.disconnect("0A000", words);
-                    }
                     self.forward_sql(&message, raw);
                     if self.session.replies().is_in_group() && self.session.is_deallocating() {
                         // The later messages of its group wait for this reply.

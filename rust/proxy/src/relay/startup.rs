@@ -7,7 +7,7 @@ use flightmode_pooler::guc::SettingValues;
 use flightmode_pooler::pool::ClientId;
 use flightmode_pooler::route::{RouteOptions, TargetRole};
 use flightmode_pooler::session::{list_startup_values, ReleaseMode, Session};
-use flightmode_pooler::startup_parameters::predict_parameters;
+use flightmode_pooler::startup_parameters::{find_garbled_setting, predict_parameters};
 use flightmode_pooler::topology::Lsn;
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};
 use flightmode_wire::startup::CancelKey;
@@ -124,7 +124,8 @@ fn split_route_options(settings: Vec<(Vec<u8>, Vec<u8>)>) -> (RouteOptions, Sett
         match name.as_slice() {
             b"flightmode.target" => on_standby = text == "standby",
             b"flightmode.max_lag_s" => lag_s = text.parse().unwrap_or(lag_s),
-            ON_GAP => (),
+            // Postgres also ignores a session user here.
+            ON_GAP | b"session_authorization" => (),
             b"flightmode.stale_ok" => {
                 routing.stale_ok = matches!(text.as_str(), "on" | "true" | "1");
             }
@@ -153,6 +154,11 @@ impl Relay {
         let reported = self.pool.reported.borrow().clone().unwrap_or_default();
         let own = predict_parameters(&reported, self.session.settings().values());
         let own = own.as_ref().unwrap_or(&reported);
+        if let Some(name) = find_garbled_setting(own, self.session.settings().values()) {
+            let name = String::from_utf8_lossy(name);
+            let words = format!("the startup value of {name} is not ASCII: use client_encoding=UTF8, or use SET");
+            return Err(("0A000".to_owned(), words));
+        }
         let told = match self.set_in_hot_standby(own) {
             Some(routed) => self.pool.variants.intern(&Rc::new(routed)),
             None if std::ptr::eq(own, Rc::as_ptr(&reported)) => Rc::clone(&reported),
@@ -221,6 +227,7 @@ impl Relay {
                     ClientEvent::Ahead(_)
                     | ClientEvent::Void(_)
                     | ClientEvent::Judged(_)
+                    | ClientEvent::LoginFailed(_)
                     | ClientEvent::Returned(_)
                     | ClientEvent::Overdue
                     | ClientEvent::Move
