@@ -61,7 +61,11 @@ static void replace_defaults(void) {
 			continue;
 		ServerDefault old = {name, pstrdup(GetConfigOptionResetString(name) ?: ""), setting->reset_source};
 		replaced = lappend(replaced, memcpy(palloc(sizeof old), &old, sizeof old));
+		int level = NewGUCNestLevel();
+		if (strcmp(name, "datestyle") == 0) /* A part that the value omits comes from the current one. */
+			set_config_option(name, NULL, rights, PGC_S_SESSION, GUC_ACTION_SAVE, true, ERROR, false);
 		set_default(setting, value, rights, PGC_S_CLIENT);
+		AtEOXact_GUC(true, level);
 	}
 	MemoryContextSwitchTo(before);
 	SetUserIdAndSecContext(user, 0);

@@ -33,6 +33,7 @@ static bool may_keep_state(Oid id, bool is_called) {
 		return false;
 	Form_pg_proc function = (Form_pg_proc) GETSTRUCT(row);
 	bool keeps = false, is_null;
+	is_called |= function->provolatile == 'v' && (function->prorettype == TRIGGEROID || function->prorettype == EVENT_TRIGGEROID);
 	if (function->prolang == ClanguageId && is_called) {
 		char *path = TextDatumGetCString(SysCacheGetAttr(PROCOID, row, Anum_pg_proc_probin, &is_null));
 		char *file = strrchr(path, '/') ? strrchr(path, '/') + 1 : path;

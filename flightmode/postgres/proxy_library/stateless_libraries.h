@@ -2,4 +2,4 @@
 " _int amcheck autoinc bloom btree_gin btree_gist citext cube dict_int dict_xsyn earthdistance file_fdw fuzzystrmatch hstore \
 insert_username lo ltree moddatetime pageinspect pg_buffercache pg_cron pg_freespacemap pg_prewarm pg_stat_statements pg_trgm \
 pg_uuidv7 pg_visibility pg_walinspect pgaudit pgcrypto pgrowlocks pgstattuple plpgsql postgis postgis_raster postgis_topology \
-postgres_fdw refint seg sslinfo tablefunc tcn timescaledb tsm_system_rows tsm_system_time unaccent uuid vector "
+postgres_fdw seg sslinfo tablefunc tcn timescaledb tsm_system_rows tsm_system_time unaccent uuid vector "

@@ -1,6 +1,7 @@
 """A shared session acts as if its client had opened it: RESET, `currval()` and notices are that client's."""
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from random import Random
 
@@ -9,7 +10,7 @@ import pytest
 
 from tests.integration.proxy.frames import SYNC, bind, client, execute, frame, parse, query, words
 from tests.integration.proxy.replay.test_library import SANITIZERS, programs
-from tests.integration.proxy.stage import Stage, staged
+from tests.integration.proxy.stage import PATIENT_LOGINS, Stage, staged
 from tests.integration.proxy.test_hidden_state import MAJORS, answer
 from tests.wait import until_blocking
 
@@ -94,6 +95,31 @@ def test_any_startup_values_can_follow_any_others(stage: Stage) -> None:
         assert wire.ask(query("SHOW flightmode.baseline"))[-2] == "SHOW", "no crash has turned the library off"
 
 
+def test_half_a_date_style_takes_nothing_from_another_client(stage: Stage) -> None:
+    port = stage.proxy.port
+    with client(port, datestyle="ISO") as one, client(port) as other, client(port, datestyle="ISO") as two:
+        one.ask(query("SET datestyle = 'ISO, DMY'"))
+        shown = [wire.ask(query("SHOW datestyle"))[1] for wire in (other, one, two)]
+    assert shown == ["ISO, MDY", "ISO, DMY", "ISO, MDY"]
+
+
+@slow
+def test_without_the_library_a_cancel_ends_a_statement_that_waits_for_its_session() -> None:
+    with (
+        staged(server_library=False, pool_size=1, times=PATIENT_LOGINS) as plain,
+        ThreadPoolExecutor() as threads,
+        plain.server.connect() as lock,
+        plain.connect(options="-c app.tenant=1") as own,
+        lock.transaction(),
+    ):
+        lock.execute("LOCK pg_db_role_setting")  # Each login reads it.
+        running = threads.submit(own.execute, "SELECT 1")
+        until_blocking(lambda: lock.execute("SELECT 1 FROM pg_locks WHERE NOT granted").fetchall(), "the login")
+        own.cancel()
+        lock.execute("COMMIT AND CHAIN")
+        assert isinstance(running.exception(), psycopg.errors.QueryCanceled)
+
+
 def test_a_startup_value_of_an_extension_outlasts_its_loading(stage: Stage) -> None:
     stage.server.sql("CREATE EXTENSION pg_trgm")
     reads = query("SELECT similarity('a', 'b'); RESET ALL; SHOW pg_trgm.similarity_threshold")
@@ -128,9 +154,9 @@ def test_without_the_library_a_reset_returns_to_the_startup_value_too() -> None:
             compare_reset(plain, reset)
         with client(plain.proxy.port, user="app", options="-c user=postgres -c work_mem=7MB") as wire:
             assert wire.ask(query("SELECT session_user"))[1] == "app"
-        with client(plain.proxy.port, user="app", work_mem="much") as wire:
+        with client(plain.proxy.port, user="app", shared_buffers="1000") as wire:
             wire.send(query(LOOK))
-            assert words([wire.next()]) == ["22023"]
+            assert words([wire.next()]) == ["55P02"]
 
 
 def test_without_the_library_the_state_of_a_default_reaches_no_other_client() -> None:
@@ -212,6 +238,9 @@ def test_muted_warnings_stay_muted(stage: Stage) -> None:
 SCRIPT = (
     "CREATE OR REPLACE FUNCTION script() RETURNS void AS 'BEGIN /* {} */ END' LANGUAGE scripted {}; SELECT script()"
 )
+C_TRIGGER = """CREATE EXTENSION refint; CREATE TABLE keyed (id int);
+CREATE TRIGGER checks AFTER INSERT ON keyed FOR EACH ROW EXECUTE FUNCTION check_primary_key(id, keyed, id);
+INSERT INTO keyed VALUES (NULL); SELECT 1"""
 IN_C = "CREATE OR REPLACE FUNCTION in_c(text) RETURNS text AS '{{}}', 'soundex' LANGUAGE c {}; SELECT in_c('a')"
 
 
@@ -226,6 +255,7 @@ IN_C = "CREATE OR REPLACE FUNCTION in_c(text) RETURNS text AS '{{}}', 'soundex' 
         ("DO 'BEGIN END' LANGUAGE plpgsql", 0),
         (IN_C.format("VOLATILE"), 1),
         (IN_C.format("STABLE"), 0),
+        (C_TRIGGER, 1),
         (IN_C.format("VOLATILE").format("$libdir/fuzzystrmatch"), 0),
     ],
 )

@@ -24,6 +24,8 @@ impl Relay {
             since_s: shard.now_s(),
             absent_s: None,
         });
+        let status = Rc::clone(&self.at);
+        status.is_cancelled.set(false);
         tokio::task::spawn_local(async move {
             let config = shard.config();
             let within = config.times.connect_timeout();
@@ -45,7 +47,14 @@ impl Relay {
                     ClientEvent::LoginFailed(Box::new(failure))
                 }
             };
-            if let Err(ClientEvent::Granted(unused)) = events.send(event) {
+            // The client is in no queue, so a cancel request has only left this mark.
+            let unsent = if status.is_cancelled.get() {
+                drop(events.send(ClientEvent::Cancelled));
+                Some(event)
+            } else {
+                events.send(event).err()
+            };
+            if let Some(ClientEvent::Granted(unused)) = unsent {
                 pool.checkin(&shard, id, unused.server);
             }
         });
@@ -54,8 +63,11 @@ impl Relay {
     /// Disconnects a client whose values are wrong. The pool's own logins judge all other failures.
     pub(super) fn on_login_failed(&mut self, failure: &ConnectError) {
         self.end_wait();
-        match failure.permanent_error() {
-            Some((code, words)) if !code.starts_with("28") => self.disconnect(code, words),
+        let is_pools = |code: &str| ["08", "28", "53", "57"].iter().any(|class| code.starts_with(class));
+        match failure {
+            ConnectError::Refused { sqlstate, message, .. } if !is_pools(sqlstate) => {
+                self.disconnect(sqlstate, message)
+            }
             _ => self.request_server(),
         }
     }

@@ -211,7 +211,9 @@ impl Relay {
                     // The login's wait does not count against the first statement's budget.
                     self.held_since_s = None;
                     self.at.activity.end_uncounted(TxStatus::Idle, self.shard.now_s());
-                    self.pool.record_parameters(&mut server);
+                    if server.settings.is_empty() && server.login_values.is_empty() {
+                        self.pool.record_parameters(&mut server);
+                    }
                     let pool = Rc::clone(&self.pool);
                     pool.checkin(&self.shard, id, server);
                     return Ok(());
