@@ -8,8 +8,6 @@ use flightmode_pooler::replay::commit::CommitKind;
 use flightmode_pooler::replay::receipt::WalReport;
 use flightmode_pooler::replay::recording::{Recording, SharedByteCount};
 
-use crate::server::library::FLUSH;
-
 /// The only request in flight. It commits at most once, so a new receipt is its own.
 #[derive(Clone, Copy, Debug)]
 pub struct CommitInFlight {
@@ -45,7 +43,7 @@ impl Recorder {
             self.settings = Rc::clone(settings);
         }
         // Only a Flush may follow a commit.
-        self.commit.take_if(|_| bytes != FLUSH);
+        self.commit.take_if(|_| bytes != b"H\0\0\0\x04");
         self.recording.on_sent(bytes);
     }
 }
