@@ -215,6 +215,7 @@ async def test_a_cancelled_call_kills_its_process_and_a_late_one_is_an_error() -
             await replace(child, within_s=0.01).advice("")
 
 
+@pytest.mark.slow
 def test_the_steward_loads_none_of_the_libraries() -> None:
     program = "import sys, flightmode.parts.entry.hooks.steward; print(*sys.modules)"
     loaded = subprocess.check_output((sys.executable, "-c", program), text=True).split()

@@ -71,6 +71,7 @@ async def bed(machine: Machine, source: Managed, monkeypatch: pytest.MonkeyPatch
     return Bed(source, node)
 
 
+@pytest.mark.slow
 async def test_an_import_ends_only_with_a_copy_that_equals_its_quiet_source(bed: Bed) -> None:
     await _a_plain_import_refuses_a_table_that_its_snapshot_sees_empty(bed)
     await bed.ask("import", follow=True)

@@ -81,6 +81,7 @@ CREATE TABLE from_now PARTITION OF endless FOR VALUES FROM (current_date) TO (MA
 """
 
 
+@pytest.mark.slow
 async def test_what_runs_out_is_found_and_the_runbook_fixes_it(machine: Machine) -> None:
     """All on one server, because starting one takes longer than the checks."""
     node = await machine.primary()

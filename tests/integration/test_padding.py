@@ -30,6 +30,7 @@ async def padded(primary: Node, ending: gradual_segment_padding.SegmentDeadline,
 
 
 @pytest.mark.parametrize("flavour", ["15", pytest.param("18", marks=pytest.mark.slow)])
+@pytest.mark.slow
 async def test_a_segment_with_a_change_is_padded_and_the_next_one_rests(flavour: str) -> None:
     need(flavour)
     async with Machine(flavour) as machine:

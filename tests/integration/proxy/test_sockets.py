@@ -140,6 +140,7 @@ def test_an_isolated_proxy_stays_isolated_and_outlives_a_broken_file(toml: Path)
             process.kill()
 
 
+@pytest.mark.slow
 def test_the_proxy_reloads_its_settings_and_never_loads_their_parser(toml: Path) -> None:
     port, log = free_port(), toml.with_name("proxy.log")
     listening_at(toml, port)

@@ -44,6 +44,7 @@ print(json.dumps([[each.name for each, _ in routes], sorted(sys.modules)]))
 """
 
 
+@pytest.mark.slow
 def test_an_idle_api_has_every_route_but_loads_neither_unused_parts_nor_the_page(tmp_path: Path) -> None:
     names, loaded = json.loads(subprocess.check_output([sys.executable, "-c", START, TOML], cwd=tmp_path))
     assert names == [each.name for each in ENDPOINTS]

@@ -182,6 +182,7 @@ def test_a_file_that_is_not_toml_says_where() -> None:
 
 @settings(max_examples=200)
 @given(st.text())
+@pytest.mark.slow
 def test_any_text_is_the_one_error(text: str) -> None:
     with pytest.raises(ConfigInvalid):
         parse_config(text)

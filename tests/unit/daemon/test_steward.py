@@ -108,6 +108,7 @@ def test_steward_and_agent_load_no_part_that_the_cluster_does_not_use(config: Co
     assert parts == {"dashboard", "drills", "history", "staging"}, "every cluster has these"
 
 
+@pytest.mark.slow
 def test_a_database_node_s_steward_has_psycopg_from_its_start(config: Config, tmp_path: Path) -> None:
     for name in of_archive.required_secret_names(BackupStorageKind.S3):
         write_private(tmp_path / "secrets" / name, "x\n")
