@@ -18,6 +18,7 @@ from flightmode.model.cache import NODE
 from flightmode.parts.cache.hand_over import fail_over_before_stop, hand_over_or_refuse
 from flightmode.parts.cache.local_node import NO_ANSWER, POLL_S, LocalCacheNode, wait_until_healthy
 from flightmode.parts.cache.reload_secrets import digest_fixed_settings, reload_secrets
+from flightmode.parts.cache.repair_data_files import DAMAGED, repair_data_files
 from flightmode.parts.cache.rules import startup_role
 from flightmode.pki.private_files import write_private
 from flightmode.signals import reset_signals
@@ -39,11 +40,15 @@ def run_sentinel(local: LocalCacheNode) -> None:
 def run_server(local: LocalCacheNode) -> None:
     """Wait until the server's role is clear, and become the server."""
     write_private(local.started, digest_fixed_settings(local.directory))
+    for repair in repair_data_files(local.complete.parent, local.settings.program):
+        print(repair, file=sys.stderr)
     began_s, told = time.monotonic(), ""
     while True:
         seen, waited_s = asyncio.run(local.build_client().observe_all()), time.monotonic() - began_s
-        has_data = local.complete.exists()
-        role = startup_role.decide_server_start(local.me, seen, has_data=has_data, waited_s=waited_s)
+        has_data, is_damaged = local.complete.exists(), local.complete.with_name(DAMAGED).exists()
+        role = startup_role.decide_server_start(
+            local.me, seen, has_data=has_data, waited_s=waited_s, is_damaged=is_damaged
+        )
         if isinstance(role, startup_role.StartCacheServer):
             break
         if role.why != told:
@@ -76,6 +81,7 @@ async def allow_promotion(local: LocalCacheNode) -> None:
         if server and startup_role.may_be_promoted(server, had_data=had_data, waited_s=waited_s):
             try:
                 write_private(local.complete, "")
+                local.complete.with_name(DAMAGED).unlink(missing_ok=True)
                 await client.send_commands(local.me, local.cache.server_port, "CONFIG SET replica-priority 100")
             except OSError as failure:
                 print(f"can't make this server promotable yet: {failure!r}", file=sys.stderr)

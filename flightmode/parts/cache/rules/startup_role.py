@@ -14,6 +14,8 @@ YIELDS_S: Final = 30.0
 """How long a restarted primary waits for the Sentinels to promote its replica."""
 STALE_SERVES_S: Final = 120.0
 """How long a restarted replica waits for its primary, before its own older data will do."""
+DAMAGED_YIELDS_S: Final = STALE_SERVES_S + 2 * YIELDS_S
+"""How long a primary with damaged data waits, so that even a restarted replica can take over."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +34,7 @@ class DelayCacheStart:
 
 
 def decide_server_start(
-    me: str, seen: CacheObservation, *, has_data: bool, waited_s: float
+    me: str, seen: CacheObservation, *, has_data: bool, waited_s: float, is_damaged: bool = False
 ) -> StartCacheServer | DelayCacheStart:
     """Decide on the role of the server at the address `me`.
 
@@ -47,11 +49,13 @@ def decide_server_start(
     is_disputed = any(each.is_failing_over or each.names != me for each in seen.sentinels)
     if is_disputed or any(not each.follows for each in others):
         return DelayCacheStart("a failover is under way")
+    others_are_empty = len(others) == len(seen.cache.servers) - 1 and all(each.is_empty for each in others)
     if not has_data:
-        all_answer = len(others) == len(seen.cache.servers) - 1
-        if all_answer and all(each.is_empty for each in others):
+        if others_are_empty:
             return StartCacheServer()
         return DelayCacheStart("this server has no data, and another one may have some")
+    if is_damaged and not others_are_empty and waited_s < DAMAGED_YIELDS_S:
+        return DelayCacheStart("this server's data is damaged, so the replica should take over")
     if waited_s < YIELDS_S and any(each.is_promotable for each in others):
         return DelayCacheStart("the replica may have newer data, so it should take over")
     return StartCacheServer()
@@ -91,7 +95,8 @@ def render_sentinel_state(settings: CacheSettings, before: str, seen: CacheObser
 
 
 def _read_sentinel_setting(text: str, key: str) -> str:
-    found = re.search(f"^sentinel {key} (\\S+)", text, re.MULTILINE)
+    """Read a value, unless a power cut has torn its line."""
+    found = re.search(f"^sentinel {key} ([!-~]+)[ -~]*\n", text, re.MULTILINE)
     return "" if found is None else found[1]
 
 

@@ -71,3 +71,21 @@ def test_a_sentinel_keeps_the_latest_primary_and_forgets_removed_peers() -> None
     assert state(before + dead, alone) == state(before, seen(epoch=3)) == before
     assert before.count("known-sentinel") == 2
     assert f"monitor cache {AMS} " in state(before, seen(epoch=7))
+
+
+def test_a_sentinel_takes_no_value_from_a_torn_line() -> None:
+    settings, now = CacheSettings(WIT, "redis-server", CACHE, ()), seen(names=(FRA,))
+    whole = render_sentinel_state(settings, "", now)
+    for size in range(len(whole)):
+        for padding in ("", "\0" * 9, "\0" * 9 + "\n"):
+            assert render_sentinel_state(settings, whole[:size] + padding, now) == whole
+
+
+def test_a_primary_with_damaged_data_lets_even_a_restarted_replica_go_first() -> None:
+    def starts(now: CacheObservation, waited_s: float) -> bool:
+        return decide_server_start(AMS, now, has_data=True, waited_s=waited_s, is_damaged=True) == StartCacheServer()
+
+    assert not starts(seen(RESTARTED), 179)
+    assert not starts(seen(), 179)
+    assert starts(seen(RESTARTED), 180)
+    assert starts(seen(replace(RESTARTED, is_empty=True)), 0)
