@@ -45,12 +45,15 @@ def start_server(home: Path) -> Iterator[redis.Redis]:
 
 def push_tasks(client: redis.Redis, first: int, count: int) -> None:
     for number in range(first, first + count):
-        client.pipeline().rpush("queue", number).incr("count").execute()
+        both = client.pipeline()
+        both.rpush("queue", number)
+        both.incr("count")
+        both.execute()
 
 
 def count_tasks(client: redis.Redis) -> int:
     """Count the tasks.  They must have no gap, no duplicate and no half transaction."""
-    queue, count = client.pipeline().lrange("queue", 0, -1).get("count").execute()
+    queue, count = client.lrange("queue", 0, -1), client.get("count")
     assert [*map(int, queue)] == [*range(int(count or 0))]
     return len(queue)
 
