@@ -6,6 +6,8 @@ Each takes time, and may be interrupted.
 from collections.abc import Awaitable, Callable
 
 from flightmode.errors import PostgresCommandFailed, SourceNotReady
+from flightmode.model.longest_history import build_node_copy
+from flightmode.model.old_data import OldDataFate, OldDataJudge
 from simulator.history import Discarded
 from simulator.postgres import SimServer
 from simulator.processes import PRIMARY
@@ -50,7 +52,7 @@ async def _work(server: SimServer, member: str, takes: Takes) -> Data:
     return data
 
 
-async def clone(server: SimServer, member: str, takes: Takes) -> None:
+async def clone(server: SimServer, member: str, takes: Takes, judge: OldDataJudge | None = None) -> None:
     """Beside the old directory, which is kept (I10)."""
     server.busy_with = "clone"
     server.copy_begins("clone")
@@ -60,12 +62,24 @@ async def clone(server: SimServer, member: str, takes: Takes) -> None:
         if server.name in server.peer(member).senders:
             raise PostgresCommandFailed("the slot is in use")
         source.slots[server.name] = Slot(source.checkpoint)
+        if judge is not None:
+            _judge_old_data(server, source, judge)
         source = await _work(server, member, takes)
         copied = source.copy_of()
         await takes(0.01)
         put_in_place(server, copied)
     finally:
         server.busy_with = None
+
+
+def _judge_old_data(server: SimServer, source: Data, judge: OldDataJudge) -> None:
+    """Note each directory that may be deleted as if it were, so that every clone tests the rule."""
+    if (old := server.data) is None:
+        return
+    fate = judge(old.as_seen(), build_node_copy(server.name, old.history, old.wal.end), source.wal.flushed_end)
+    if fate is OldDataFate.OUTDATED:
+        rows = source.wal.rows()
+        server.discarded(Discarded(server.loop.time(), server.name, "making room", old.wal.rows() - rows, rows))
 
 
 async def refill(server: SimServer, member: str, takes: Takes) -> None:

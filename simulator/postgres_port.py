@@ -20,6 +20,7 @@ from flightmode.errors import (
     SyncNamesUnproven,
 )
 from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import (
     NOT_OURS,
     FenceView,
@@ -423,8 +424,8 @@ class SimPostgres:
             raise DataDirNotEmpty("the directory is not empty; nothing was changed")
         await initdb(self._server, self._takes)
 
-    async def clone(self, member: str) -> None:
-        await clone(self._server, member, self._takes)
+    async def clone(self, member: str, judge: OldDataJudge | None = None) -> None:
+        await clone(self._server, member, self._takes, judge)
 
     async def fetch_missing_wal(self, member: str) -> None:
         if self._server.data is None:

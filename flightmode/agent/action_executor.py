@@ -7,6 +7,7 @@ again.
 
 from collections.abc import Coroutine
 from dataclasses import dataclass
+from functools import partial
 from typing import assert_never
 
 import structlog
@@ -17,6 +18,7 @@ from flightmode.agent.major_upgrade_steps import MajorSteps
 from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.stop_postgres_gracefully import stop_postgres
 from flightmode.agent.wakeup import WakeupBell
+from flightmode.decide.only_copy import judge_old_data
 from flightmode.errors import AgentError, FenceError, FlightmodeError
 from flightmode.fence.port import Fence, FenceStartRequest
 from flightmode.model import action as verbs
@@ -197,7 +199,7 @@ class ActionExecutor:
                 self._jobs.begin(JobKind.CHECKPOINT, action.term, postgres.checkpoint())
             case verbs.Clone():
                 self._require_term(action.term)
-                self._jobs.begin(JobKind.CLONE, action.term, postgres.clone(action.leader), source=action.leader)
+                self._jobs.begin(JobKind.CLONE, action.term, self._clone(action.leader), source=action.leader)
             case verbs.Refill():
                 self._require_term(action.term)
                 self._jobs.begin(JobKind.REFILL, action.term, self._refill_wal(action.leader), source=action.leader)
@@ -335,6 +337,11 @@ class ActionExecutor:
         postgres, fence = self._postgres, self._fence
         dismiss = None if self._hands.wal_orders is None else self._hands.wal_orders.withdraw_order
         return stop_postgres(action, postgres, fence, clock, self._member_wal_position, told, last, dismiss)
+
+    def _clone(self, leader: str) -> Coroutine[None, None, None]:
+        state, source = self._tracker.state, self._tracker.cached_member(keys.member(self._hands.cluster, leader))
+        judge = None if state is None or source is None else partial(judge_old_data, self._me, state, source)
+        return self._postgres.clone(leader, judge)
 
     async def _refill_wal(self, leader: str) -> None:
         if self._hands.refilling is None:

@@ -7,6 +7,7 @@ from typing import Final
 from flightmode.alert.availability_periods import ServiceLevel
 from flightmode.alert.signal import CUSTOMERS_UNAFFECTED, AlertLevel, AlertSignal
 from flightmode.errors import AgentsSilent, FailoverWorked
+from flightmode.errors.node_reports import StandbyWasAhead
 from flightmode.errors.notify import UpgradeGivenUp
 from flightmode.health import entry_finding_codes as entry_lacks
 from flightmode.health import finding_codes as lacks
@@ -30,6 +31,7 @@ _NEXT: Final = "Your customers are served, but the next failure would stop them.
 _EXPIRES: Final = "Your customers are served, but a certificate expires soon."
 _NO_CACHE: Final = "Your application has no cache, so your customers may get errors."
 _CACHE_FULL: Final = "Your cache is about to refuse new tasks, so your customers may get errors."
+_LOST: Final = "Some of what your customers have saved may be missing."
 _NO_WORK: Final = "Your customers are served, but background work may have stopped."
 
 FAILOVER_S: Final = 8.0
@@ -183,6 +185,8 @@ def _signal_from_finding(finding: StatusFinding) -> AlertSignal:
     if code in _PROOFS_S:
         after_s = _PROOFS_S[code]
         return AlertSignal(code, subject, AlertLevel.WARNING, CUSTOMERS_UNAFFECTED, cause, command, after_s=after_s)
+    if code == StandbyWasAhead.code:
+        return AlertSignal(code, subject, AlertLevel.ALARM, _LOST, cause, command)
     if code == CacheDown.code:
         return AlertSignal(code, subject, AlertLevel.ALARM, _NO_CACHE, cause, command, after_s=_HEALS_S)
     if code == CacheFull.code:

@@ -70,3 +70,6 @@ BackupsOf = Annotated[
         "Each cluster that was made from backups has a name like main--20261221T140307Z.",
     ),
 ]
+DropCommits = Annotated[
+    bool, typer.Option("--drop-commits", help="Go on although the node has commits that the primary lacks.")
+]

@@ -11,6 +11,7 @@ from flightmode.daemon.factories import ConfigReloader, postgres_config
 from flightmode.errors import ConfigInvalid, DataUnreadable
 from flightmode.model.cluster_state import ClusterState, StandbyCompletion
 from flightmode.model.failover_readiness_results import NodeReadiness
+from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import FenceView, PostgresView
 from flightmode.postgres.health.promotion_readiness import ReadinessChecker
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
@@ -76,11 +77,11 @@ class CurrentMajor:
         config = await run_in_thread(postgres_config, self._file, self._node, major)
         return self._reread.with_last_settings(config)
 
-    async def clone(self, member: str) -> None:
+    async def clone(self, member: str, judge: OldDataJudge | None = None) -> None:
         """Copy with the programs of the cluster's major, whatever the old directory holds."""
         major = self._major_of_cluster()
         if major == self.config.pg_major:
-            await self._server.clone(member)
+            await self._server.clone(member, judge)
         else:
             await PostgresServer(await self._load_config_for_major(major)).clone(member)
 

@@ -2,14 +2,15 @@
 
 from dataclasses import replace
 
-from flightmode.decide.builders import IDLE_S, SOON_S, early_exit_error, make_decision, recent_job_error
-from flightmode.decide.detect_leader_host_loss import delay_until_suspicion_s
+from flightmode.decide.builders import SOON_S, early_exit_error, make_decision, recent_job_error
 from flightmode.decide.election import decide_election, forced_claim_reason, is_paused
 from flightmode.decide.major_upgrade.follower import decide_follower_upgrade
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.needs_wal_from_backup import has_refill_failed, lacks_only_wal
+from flightmode.decide.only_copy import hold_unmatched_wal, may_have_only_copy, track_unmatched_wal
 from flightmode.decide.operator_requests import build_planned_stop, handle_reload_or_restart, request_for_this_node
-from flightmode.decide.primary_permission import cluster_state_of, leader_ttl_s, state_unchanged_s
+from flightmode.decide.primary_permission import cluster_state_of
+from flightmode.decide.standby_wakeup import delay_until_claim_s
 from flightmode.decide.switchover import take_back_term
 from flightmode.decide.unusable_data import is_pre_upgrade_data, unusable_data_reason
 from flightmode.errors import SourceNotReady
@@ -35,10 +36,6 @@ from flightmode.model.view import JobKind, View
 _ASTRAY_S = 30.0
 # A standby that has just started usually streams within this time.
 _CONNECTS_S = 1.0
-# Poll interval for the last WAL of a switchover: no client can write until this node sees it.
-_LAST_WAL_S = 0.005
-# After the last WAL, a watch announces the term. A look that is under way would delay it.
-_TERM_GIVEN_S = 0.1
 
 
 def decide_as_follower(view: View) -> Decision:
@@ -119,10 +116,15 @@ def _decide_as_standby(view: View) -> Decision:
     leader = _ready_leader_record(view)
     if view.job is not None:
         return make_decision(view, "following: job", f"waiting for the job: {view.job.kind}")
-    stranger = _report_unknown_leader(view)
-    if stranger is not None:
-        return stranger
+    if (memory := track_unmatched_wal(view, leader)) is not view.memory:
+        view = replace(view, memory=memory)
+    held = _report_unknown_leader(view) or hold_unmatched_wal(view)
+    if held is not None:
+        return held
     if leader is not None and _has_diverged(view, leader):
+        if may_have_only_copy(view, leader):
+            why = f"this standby may have commits that {leader.name} lacks: a new copy goes beside its data"
+            return _stop_for_clone(view, "following: diverged", why)
         why = f"this standby has WAL that is not in {leader.name}'s history: it has to be rewound"
         return _stop_postgres(view, "following: diverged", why)
     # Don't stop during a pause: the standby would stay down, and now it at least serves reads.
@@ -132,9 +134,7 @@ def _decide_as_standby(view: View) -> Decision:
         return _stop_postgres(view, "following: slot lost", why)
     if source is not None and _is_needed_wal_gone(view, source):
         why = f"{source.name} no longer has the WAL at this standby's position"
-        memory = replace(view.memory, task=None, task_stage="clone", task_since_s=view.now_s)
-        stop = build_planned_stop(view)
-        return make_decision(view, "following: WAL gone", why, stop, memory=memory, wake_s=SOON_S)
+        return _stop_for_clone(view, "following: WAL gone", why)
     if source is not None and view.server.outgrown:
         why = f"{source.name} allows more connections than this standby: restarting PostgreSQL"
         return _stop_postgres(view, "following: outgrown", why)
@@ -175,7 +175,7 @@ def _report_unknown_leader(view: View) -> Decision | None:
 def _check_streaming(view: View) -> Decision:
     """Check that this standby streams. It already follows the right leader."""
     state, receiver = cluster_state_of(view), view.server.receiver
-    wake_s = _delay_until_claim_s(view)
+    wake_s = delay_until_claim_s(view)
     if receiver is not None and receiver.streaming:
         memory = view.memory
         if memory.astray_since_s is not None:
@@ -194,24 +194,6 @@ def _check_streaming(view: View) -> Decision:
     if away_s > _ASTRAY_S and _ready_leader_record(view) is not None:
         problem = f"FM610: {why} although the leader is up"
     return make_decision(view, "following: wait", why, memory=memory, wake_s=wake_s, problem=problem)
-
-
-def _delay_until_claim_s(view: View) -> float:
-    """The delay until the next iteration, timed for when the leader's silence allows a claim."""
-    state = cluster_state_of(view)
-    leader = view.store.find_member(state.leader)
-    stops = leader is not None and leader.job == JobKind.STOP and leader.run is not PostgresRunState.PRIMARY
-    starts = leader is not None and leader.run is PostgresRunState.STARTING and not stops
-    asked = any(request.kind is RequestKind.SWITCHOVER for request in view.store.requests)
-    if asked and not starts:
-        # In a switchover, the leader waits until this standby reports all of its WAL (S7).
-        if view.server.receiver is None:
-            return _TERM_GIVEN_S
-        return _LAST_WAL_S if stops else SOON_S
-    if state.mode is not CommitMode.SYNC or view.me.name not in state.sync or is_paused(view):
-        return IDLE_S
-    ttl_ends_s = leader_ttl_s(view) - state_unchanged_s(view)
-    return min(IDLE_S, max(SOON_S, min(ttl_ends_s, delay_until_suspicion_s(view))))
 
 
 def _ready_leader_record(view: View) -> MemberRecord | None:
@@ -284,6 +266,11 @@ def _stop_postgres(view: View, rule: str, why: str) -> Decision:
     return make_decision(view, rule, why, build_planned_stop(view), wake_s=SOON_S)
 
 
+def _stop_for_clone(view: View, rule: str, why: str) -> Decision:
+    memory = replace(view.memory, task=None, task_stage="clone", task_since_s=view.now_s)
+    return make_decision(view, rule, why, build_planned_stop(view), memory=memory, wake_s=SOON_S)
+
+
 def _handle_request(view: View) -> Decision | None:
     return _handle_reinit(view) or handle_reload_or_restart(view)
 
@@ -301,7 +288,7 @@ def _handle_reinit(view: View) -> Decision | None:
             return None
         return _begin_reinit(view, request, build_planned_stop(view))
     memory = replace(view.memory, task=None, task_stage="")
-    finish = FinishRequest(request, True, "cloned again; the old data directory is kept")
+    finish = FinishRequest(request, True, "cloned again; the old data directory is kept if the disk has room for both")
     return make_decision(view, "request: reinit done", "cloned as asked", finish, memory=memory)
 
 
@@ -312,7 +299,7 @@ def _find_reinit_request(view: View) -> ClusterRequest | None:
 
 
 def _begin_reinit(view: View, request: ClusterRequest, *actions: StopPostgres) -> Decision:
-    memory = replace(view.memory, task=request.id, task_stage="clone", task_since_s=view.now_s)
+    memory = replace(view.memory, task=request.id, task_stage="clone", task_since_s=view.now_s, unmatched=None)
     why = f"{request.asked_by} asked to clone this node again"
     return make_decision(view, "request: reinit", why, *actions, memory=memory, wake_s=SOON_S)
 
@@ -420,7 +407,7 @@ def _clone_from_leader(view: View, leader: MemberRecord | None) -> Decision:
     if of_use and _lacks_wal(view, leader) and lacks_only_wal(view, leader):
         why = f"{leader.name} no longer has the WAL that this node needs: fetching it from backups"
         return make_decision(view, "rejoin: refill", why, Refill(state.term, leader.name), wake_s=0.1)
-    why = f"copying {leader.name}'s data; any old data directory is kept"
+    why = f"copying {leader.name}'s data; any old data directory is kept, unless it is outdated and in the way"
     if has_refill_failed(view):
         why = f"the WAL from the backups did not help: {why}"
     return make_decision(view, "rejoin: clone", why, Clone(state.term, leader.name), wake_s=0.1)
@@ -470,6 +457,8 @@ def _cannot_rewind(view: View, data: DataDirectory, leader: MemberRecord) -> boo
         # Commits that it acknowledged alone may exist nowhere else, so keep its data (I10).
         return True
     rewind, clone = view.job_result(JobKind.REWIND), view.job_result(JobKind.CLONE)
+    if may_have_only_copy(view, leader):
+        return True
     if data.timeline == leader.history.timeline:
         return True
     if rewind is None or rewind.error is not None or rewind.term != cluster_state_of(view).term:

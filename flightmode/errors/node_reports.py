@@ -136,6 +136,13 @@ class StateSuperseded(NodeProblem):
     hint = "flightmode why"
 
 
+class StandbyWasAhead(NodeProblem):
+    """The cluster may lack acknowledged commits, because a primary's disk has lost them. This node keeps them."""
+
+    code = "FM633"
+    hint = "flightmode explain FM633"
+
+
 class RuleBroken(NodeProblem):
     """A decision broke a safety rule and was not carried out. Please report it with the journal."""
 

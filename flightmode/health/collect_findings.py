@@ -6,6 +6,7 @@ Pure.  `collect_health_facts` in `api/state/health_findings.py` makes the `Healt
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from flightmode.errors.node_reports import StandbyWasAhead
 from flightmode.health import (
     cluster_checks,
     collation_checks,
@@ -113,6 +114,8 @@ def summarize_health(facts: HealthFacts, findings: tuple[Finding, ...]) -> str:
     if not findings:
         return f"{serves}, and the next single failure costs nothing"
     alarms = {each.code for each in findings if each.level is Level.ALARM}
+    if StandbyWasAhead.code in alarms:
+        return f"{serves}, but it may lack commits that your customers have made"
     if alarms & WORK_STOPS and alarms <= WORK_STOPS | EXPIRIES:
         return f"{serves} and your customers are served, but a worker does not do its work"
     if alarms and alarms <= EXPIRIES:

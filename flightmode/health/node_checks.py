@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from flightmode.errors import hint_for_message
-from flightmode.errors.node_reports import HeartbeatsMissing
+from flightmode.errors.node_reports import HeartbeatsMissing, StandbyWasAhead
 from flightmode.health import finding_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
@@ -63,6 +63,11 @@ def check_node_warnings(facts: HealthFacts) -> Iterator[Finding]:
             continue
         if member.problem is not None:
             yield _finding_from_warning(member, Level.ALARM, member.problem, "" if heard else " last reported")
+        if member.kept_ahead:
+            text = (
+                f"it was ahead of the primary: {', '.join(member.kept_ahead)} may have commits that the cluster lacks"
+            )
+            yield _finding_from_warning(member, Level.ALARM, f"{StandbyWasAhead.code}: {text}")
         for warning in member.warnings if heard else ():
             if not (warning.startswith(HeartbeatsMissing.code) and is_renewing_secrets(facts)):
                 yield _finding_from_warning(member, Level.WARNING, warning)
@@ -95,8 +100,7 @@ def check_disk_space(facts: HealthFacts) -> Iterator[Finding]:
             continue
         kind = lacks.DiskFills if free >= _NEARLY_FULL else lacks.DiskNearlyFull
         text = f"only {free:.0%} of the disk of {member.name} is free"
-        if member.replaced:
-            names = ", ".join(member.replaced)
+        if names := ", ".join(each for each in member.replaced if each not in member.kept_ahead):
             text += f"; old data that a new copy replaced is kept in {names}: remove it if you"
             text += " don't need it"
         yield kind.build_finding(text, member.name)

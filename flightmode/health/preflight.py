@@ -156,6 +156,7 @@ class FlightFacts:
     """The line about the storage's key, from `stolen_key_check.py`."""
     witness: Sequence[FlightCheck] = ()
     """The lines about the witness's WAL, from `witness_wal_advice.py`."""
+    copy_room: Sequence[FlightCheck] = ()
     notes: Sequence[tuple[str, str]] = ()
     """Like `lacks`, but they make neither a failover nor a flight worse."""
 
@@ -460,7 +461,7 @@ _CHECKS: Final[tuple[Callable[[FlightFacts], Iterator[FlightCheck]], ...]] = (
     _check_cluster_health,
     _check_recent_incidents,
     _check_standby_capacity,
-    lambda facts: iter(facts.witness),
+    lambda facts: iter((*facts.witness, *facts.copy_room)),
     _check_backups,
     lambda facts: iter(facts.second_storage),
     lambda facts: iter(facts.theft),

@@ -6,10 +6,11 @@ from typing import Any, Final
 
 from flightmode.errors import ReachTested
 from flightmode.health import finding_codes as lacks
+from flightmode.health.copy_room_advice import COPY_ROOM_PAGE, advise_on_copy_room
 from flightmode.health.hooks import PartReadiness
 from flightmode.health.machine_load_history import HourlyPeak, MachineReadings
 from flightmode.health.outside_heartbeat_rules import HeartbeatPing
-from flightmode.health.preflight import CALM_S, BackupFacts, DependencyState, ExpiringToken, FlightFacts
+from flightmode.health.preflight import CALM_S, BackupFacts, DependencyState, ExpiringToken, FlightCheck, FlightFacts
 from flightmode.health.resource_limit_checks import check_resource_limits
 from flightmode.health.second_storage_checks import check_second_storage
 from flightmode.health.stolen_key_check import check_stolen_key_risk
@@ -87,6 +88,7 @@ def build_flight_facts(
         headline=status.headline,
         lacks=_list_status_problems(status),
         notes=[(x.what, x.remedy) for x in status.findings or () if x.code in _ADVICE],
+        copy_room=tuple(FlightCheck("disk", True, x, COPY_ROOM_PAGE, advice=True) for x in advise_on_copy_room(status)),
         witness=tuple(advise_on_witness_wal(status)),
         primary=status.writes,
         standbys=[each for each in databases if each != status.writes],

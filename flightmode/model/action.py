@@ -242,7 +242,7 @@ class Initdb:
 
 @frozen
 class Clone:
-    """Copy `leader`'s data beside the old directory, which is kept (I10); a job."""
+    """Copy `leader`'s data beside the old directory, which is kept if it may be the only copy (I10); a job."""
 
     term: int
     leader: str

@@ -50,6 +50,18 @@ class CatchUpSpeed:
 
 
 @frozen
+class UnmatchedWal:
+    """WAL that this standby has replayed, and that no record of its leader has reached yet."""
+
+    end: Lsn
+    leader_wall_s: float
+    """The time in the first such record."""
+    since_s: float
+    is_proven: bool = False
+    """The leader has lost that WAL."""
+
+
+@frozen
 class DecisionMemory:
     """The state that a node keeps between decisions. Losing it in an agent restart is safe."""
 
@@ -114,6 +126,7 @@ class DecisionMemory:
     """This standby's WAL position at the last observation."""
     astray_since_s: float | None = None
     """Since when this standby has not been streaming although it should."""
+    unmatched: UnmatchedWal | None = None
     witness: WatchedWitness | None = None
     is_without_witness: bool = False
     """Whether the last commits of this primary may have done without the witness."""

@@ -42,6 +42,8 @@ class NodeReadiness:
     """Some names of the indexes that are older than a fix which asks for their rebuild."""
     has_server_library: bool | None = None
     """Whether the file of the proxies' library is there.  None: a witness, or an older release."""
+    has_room_for_copy: bool | None = None
+    """Whether a new copy of the data fits beside the old one.  None: it is unknown."""
 
 
 @frozen

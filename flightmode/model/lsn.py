@@ -5,6 +5,7 @@ from typing import Final
 from flightmode.errors import PostgresError
 
 WAL_PAGE_BYTES: Final = 8192
+_PAGE_HEADER_BYTES, _SEGMENT_HEADER_BYTES = 24, 40
 
 
 class Lsn(int):
@@ -30,3 +31,12 @@ class Lsn(int):
 
 NOWHERE = Lsn(0)
 """The position before all WAL. It stands for an unknown position, or for no WAL at all."""
+
+
+def find_record_end(at: int, length: int, segment_bytes: int, *, is_switch: bool) -> Lsn:
+    """Return the replay position after a record.  Each further page begins with a header."""
+    while length > (room := WAL_PAGE_BYTES - at % WAL_PAGE_BYTES):
+        at, length = at + room, length - room
+        at += _PAGE_HEADER_BYTES if at % segment_bytes else _SEGMENT_HEADER_BYTES
+    unit = segment_bytes if is_switch else 8
+    return Lsn(-(-(at + length) // unit) * unit)

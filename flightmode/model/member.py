@@ -8,6 +8,7 @@ from flightmode.model.frozen import frozen
 from flightmode.model.heartbeat import RoundTrip
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.major_upgrade import UpgradeReport
+from flightmode.model.old_data import AHEAD_SUFFIX
 from flightmode.model.postgres_state import PhysicalSlot, PostgresRunState
 from flightmode.model.timeline import TimelineHistory
 from flightmode.model.witness_wal import WitnessWalProgress
@@ -101,6 +102,11 @@ class MemberRecord:
     """Since when a witness that should keep up does not, by the clock of `wall_s`."""
     waited_because: str | None = None
     """With `suspects`: why it waited longer than `suspect_after_s`. Only for the failover's reason."""
+
+    @property
+    def kept_ahead(self) -> tuple[str, ...]:
+        """Those of `replaced` that may have commits which the cluster lacks."""
+        return tuple(each for each in self.replaced if each.endswith(AHEAD_SUFFIX))
 
 
 @frozen

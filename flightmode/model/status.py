@@ -15,7 +15,7 @@ BACKUPS_FAILING_S: Final = 2 * 86400.0
 
 OPTIONAL_KEYS: Final = frozenset(
     {"green", "headline", "findings", "hurts", "customers", "entry", "app", "major_upgrade"}
-    | {"certificate_ends_wall_s", "round_trips_ms", "witness_wal"}
+    | {"certificate_ends_wall_s", "round_trips_ms", "witness_wal", "only_here", "kept_ahead", "has_room_for_copy"}
     | {"release", "processes", "updates_due", "backups", "backups_unknown", "mute"}
 )
 """The keys that an older release lacks, and those of `FullStatus`."""
@@ -62,6 +62,9 @@ class StatusNode:
     silent_s: float | None = None
     version: str | None = None
     round_trips_ms: dict[str, int] = field(default_factory=dict)
+    only_here: str | None = None
+    kept_ahead: tuple[str, ...] = ()
+    has_room_for_copy: bool | None = None
 
 
 @frozen

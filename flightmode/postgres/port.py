@@ -13,6 +13,7 @@ from typing import Final, Protocol
 from flightmode.model.cluster_state import StandbyCompletion
 from flightmode.model.failover_readiness_results import NodeReadiness
 from flightmode.model.lsn import Lsn
+from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresView
 
 PROBE_S: Final = 1.5
@@ -163,10 +164,11 @@ class Postgres(Protocol):
         After that it only sends and archives WAL.
         """
 
-    async def clone(self, member: str) -> None:
+    async def clone(self, member: str, judge: OldDataJudge | None = None) -> None:
         """pg_basebackup from `member` into a new directory beside, then swap by rename.
 
-        The old directory is kept under another name (I10).  Raises PostgresError."""
+        The old directory is kept under another name (I10), unless `judge` finds it outdated and the clone
+        needs its room.  Raises PostgresError."""
 
     async def rewind(self, member: str) -> None:
         """Run pg_rewind against `member`.  The directory is marked as unfinished meanwhile.

@@ -18,6 +18,7 @@ from flightmode.errors import (
     SyncNamesUnproven,
 )
 from flightmode.model.lsn import Lsn
+from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView, SyncProof
 from flightmode.polling import Poll
 from flightmode.postgres import post_promotion_steps, roles, settings
@@ -475,10 +476,10 @@ class PostgresServer:
         await self._writing.wait_for_pending_write()
         await copying.initdb(self._config)
 
-    async def clone(self, member: str) -> None:
+    async def clone(self, member: str, judge: OldDataJudge | None = None) -> None:
         await self._writing.wait_for_pending_write()
         await run_in_thread(password_files.write_pgpass, self._config)
-        await copying.clone(self._config, member)
+        await copying.clone(self._config, member, judge)
 
     async def rewind(self, member: str) -> None:
         await self._writing.wait_for_pending_write()

@@ -9,7 +9,7 @@ from typing import Final
 
 from flightmode.errors import WitnessWalUnavailable
 from flightmode.model.backup_archive import WalCommit
-from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn
+from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn, find_record_end
 from flightmode.model.witness_wal import FetchedWal, FetchedWalEnd
 from flightmode.process import ProgramUser, run_program
 
@@ -20,7 +20,6 @@ _RECORD: Final = re.compile(
     r"^rmgr: (\w+) +len \(rec/tot\): +\d+/ *(\d+), tx: +\d+, lsn: ([0-9A-F]+/[0-9A-F]+), prev \S+ desc: (\w*)",
     re.MULTILINE,
 )
-_PAGE_HEADER_BYTES, _SEGMENT_HEADER_BYTES = 24, 40
 _COMMIT: Final = re.compile(r"lsn: (\S+), prev \S+ desc: COMMIT(?:_PREPARED \d+:)? ([\d-]+ [\d:.]+) UTC")
 _CUT_OFF: Final = re.compile(r"could not find a valid record after [0-9A-F/]+$|missing contrecord at [0-9A-F/]+$")
 """What pg_waldump says if the WAL only ends inside a record.  Any other failure is damage."""
@@ -66,20 +65,12 @@ async def _find_end_in_listing(bin_dir: Path, links: Path, fetched: FetchedWal, 
         for manager, length, lsn, kind in _RECORD.findall(listed):
             # A record's description may hold a client's text, which can look like another record.
             if int(length) <= fetched.end - Lsn.parse(lsn):
-                unit = size if (manager, kind) == ("XLOG", "SWITCH") else 8
-                ends.append(-(-_skip_record(Lsn.parse(lsn), int(length), size) // unit) * unit)
+                is_switch = (manager, kind) == ("XLOG", "SWITCH")
+                ends.append(find_record_end(Lsn.parse(lsn), int(length), size, is_switch=is_switch))
         if ends:
             return Lsn(max(ends))
         step *= 2
     return None
-
-
-def _skip_record(at: int, length: int, segment_bytes: int) -> int:
-    """Return the position after a record.  Each further page begins with a header."""
-    while length > (room := WAL_PAGE_BYTES - at % WAL_PAGE_BYTES):
-        at, length = at + room, length - room
-        at += _PAGE_HEADER_BYTES if at % segment_bytes else _SEGMENT_HEADER_BYTES
-    return at + length
 
 
 async def _find_last_commit(

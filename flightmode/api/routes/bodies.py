@@ -90,6 +90,12 @@ class OneNode(StrictBody):
     node: str
 
 
+class Reinit(OneNode):
+    """The node that gets a new copy."""
+
+    drop_commits: bool = Field(False, description="Go on although the node has commits that the primary lacks.")
+
+
 class Accepted(ApiAnswer):
     """The request was recorded. `GET /requests/{id}` reports the outcome."""
 

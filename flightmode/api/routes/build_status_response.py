@@ -7,6 +7,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from flightmode.api.routes.optional_status_models import AppMachineStatus, EntryStatus, StatusSections
 from flightmode.api.state.health_findings import advance_view, collect_health_facts
 from flightmode.decide.client_routing import compute_route
+from flightmode.decide.only_copy import describe_only_copy
 from flightmode.health.collect_findings import collect_findings, summarize_health
 from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
 from flightmode.health.customer_impact import judge_customer_impact
@@ -71,6 +72,11 @@ class NodeStatus(ApiAnswer):
     problem: str | None
     pending_restart: tuple[str, ...]
     warnings: tuple[str, ...]
+    only_here: str | None = Field(
+        default=None, description="The WAL of its data directory that the primary lacks. Empty: none; null: unknown."
+    )
+    kept_ahead: tuple[str, ...] = Field(default=(), description="Its old directories with such WAL (FM633).")
+    has_room_for_copy: bool | None = Field(default=None, description="Whether its disk can hold the data twice.")
     heard: bool = Field(description="Whether the node reported within `member_fresh_s`.")
     silent_s: float | None = Field(description="Seconds since the node last reported; null: unknown.")
     version: str | None
@@ -321,6 +327,9 @@ def _build_node_status(view: View, node: ClusterNode, findings: tuple[Finding, .
         admits_clients=member.admits_clients,
         fence_level=member.fence_level,
         disk_free=member.disk_free,
+        only_here=describe_only_copy(view.store, member),
+        kept_ahead=member.kept_ahead,
+        has_room_for_copy=None if member.readiness is None else member.readiness.has_room_for_copy,
         job=member.job,
         problem=member.problem,
         pending_restart=member.pending_restart,

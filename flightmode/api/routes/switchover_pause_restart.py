@@ -17,7 +17,9 @@ from flightmode.api.state.agent_state_interface import AgentStateReader, require
 from flightmode.api.state.health_findings import collect_health_facts
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.decide.client_routing import compute_route
+from flightmode.decide.only_copy import describe_only_copy
 from flightmode.errors import NotAllowed, RequestRefused, RequestWrong
+from flightmode.errors.node_reports import StandbyWasAhead
 from flightmode.health.finding_codes import ServerLibraryMissing
 from flightmode.health.server_library_checks import explain_switchover_refusal
 from flightmode.model.cluster_state import ClusterRequest, RequestKind
@@ -49,7 +51,7 @@ _PAUSE: Final = _build_post_endpoint(
 _RESUME: Final = _build_post_endpoint("/resume", "End a pause.", None, OWNER_OR_DEPUTY)
 _RESTART: Final = _build_post_endpoint("/restart", "Restart PostgreSQL on a node.", bodies.OneNode, OWNER_OR_DEPUTY)
 _RELOAD: Final = _build_post_endpoint("/reload", "Regenerate a node's settings and reload them.", bodies.OneNode, OWNER)
-_REINIT: Final = _build_post_endpoint("/reinit", "Copy the leader's data to a node again.", bodies.OneNode, OWNER)
+_REINIT: Final = _build_post_endpoint("/reinit", "Copy the leader's data to a node again.", bodies.Reinit, OWNER)
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +120,14 @@ class ClusterRequestRoutes:
         return await self._submit_node_request(request, RequestKind.RELOAD)
 
     async def reinit(self, request: Request) -> Response:
-        return await self._submit_node_request(request, RequestKind.REINIT)
+        body = await bodies.parse_body(request, bodies.Reinit)
+        self._check_database_node(body.node)
+        store = require_view(self.agent).store
+        member = store.find_member(body.node)
+        if member is not None and (lost := describe_only_copy(store, member)) and not body.drop_commits:
+            text = f"{body.node} has {lost}: save those commits, or set drop_commits (--drop-commits)"
+            raise RequestRefused(text, hint=StandbyWasAhead.hint)
+        return await self._submit_request(RequestKind.REINIT, body.node, caller_of(request).name)
 
     async def _submit_node_request(self, request: Request, kind: RequestKind) -> Response:
         caller = caller_of(request)

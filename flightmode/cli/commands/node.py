@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
+from flightmode.cli.options import AsJson, ConfigPath, DropCommits, DuringFlight
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import NotConfirmed, RequestWrong
@@ -58,6 +58,7 @@ def remove(
     wait_s: WaitWhole = 300.0,
     json: AsJson = False,
     during_flight: DuringFlight = False,
+    drop_commits: DropCommits = False,
 ) -> None:
     """Replace one of three database nodes with a witness.
 
@@ -65,7 +66,13 @@ def remove(
     """
     cluster_dir = load_cluster_dir(config)
     asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
-    _run_replacement(cluster_dir, plan_swap_to_witness(cluster_dir, name, witness), wait_s=wait_s, json=json)
+    _run_replacement(
+        cluster_dir,
+        plan_swap_to_witness(cluster_dir, name, witness),
+        wait_s=wait_s,
+        json=json,
+        drop_commits=drop_commits,
+    )
 
 
 @node.command()
@@ -80,22 +87,29 @@ def replace(
     wait_s: WaitWhole = 300.0,
     json: AsJson = False,
     during_flight: DuringFlight = False,
+    drop_commits: DropCommits = False,
 ) -> None:
     """Replace a node, dead or alive, with a bare host. The cluster keeps serving.
 
     With --by, another machine takes its place under another name; a primary hands over first.
     Without --by, the node must be dead, and its new machine must already have the address in
     flightmode.toml. A node that still reports is left alone. Any etcd data on an old disk there is
-    moved aside.
+    moved aside. The command first says whether commits leave with the node.
     """
     cluster_dir = load_cluster_dir(config)
     asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
     kind = cluster_dir.config.nodes[cluster_dir.require_node(name)].kind
     if by is None:
         replacing = NodeReplacer(cluster_dir.path, wait_s=wait_s, report=make_progress_printer(json=json))
-        asyncio.run(replacing.reinstall(name, force=force))
+        asyncio.run(replacing.reinstall(name, force=force, drop_commits=drop_commits))
     else:
-        _run_replacement(cluster_dir, plan_replacement(cluster_dir, name, by, kind), wait_s=wait_s, json=json)
+        _run_replacement(
+            cluster_dir,
+            plan_replacement(cluster_dir, name, by, kind),
+            wait_s=wait_s,
+            json=json,
+            drop_commits=drop_commits,
+        )
 
 
 @node.command()
@@ -111,10 +125,11 @@ def finish(config: ConfigPath = DEFAULT_CONFIG, wait_s: WaitWhole = 300.0, json:
     asyncio.run(NodeReplacer(path, wait_s=wait_s, report=make_progress_printer(json=json)).finish_pending())
 
 
-def _run_replacement(cluster_dir: ClusterDir, exchange: NodeExchange, *, wait_s: float, json: bool) -> None:
-    asyncio.run(
-        NodeReplacer(cluster_dir.path, wait_s=wait_s, report=make_progress_printer(json=json)).replace_node(exchange)
-    )
+def _run_replacement(
+    cluster_dir: ClusterDir, exchange: NodeExchange, *, wait_s: float, json: bool, drop_commits: bool = False
+) -> None:
+    replacing = NodeReplacer(cluster_dir.path, wait_s=wait_s, report=make_progress_printer(json=json))
+    asyncio.run(replacing.replace_node(exchange, drop_commits=drop_commits))
 
 
 def destroy(

@@ -7,11 +7,15 @@ import typer
 
 from flightmode.cli.cluster_request_helpers import submit_and_print
 from flightmode.cli.commands.switchover import Wait
-from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
+from flightmode.cli.options import AsJson, ConfigPath, DropCommits, TlsDirectory
+from flightmode.cli.output import err
 from flightmode.errors import NotConfirmed
 from flightmode.model.member import NodeKind
+from flightmode.model.status import Status
+from flightmode.operations.clients.api import fetch_freshest_status
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest, await_all_requests, operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.operations.nodes.only_copy_check import check_data_dispensable
 
 Node = Annotated[str, typer.Argument(help="The database node.", metavar="NODE")]
 
@@ -50,17 +54,28 @@ def reinit(
     tls: TlsDirectory = None,
     wait: Wait = 3600,
     json: AsJson = False,
+    drop_commits: DropCommits = False,
 ) -> None:
     """Copy the primary's data to a standby again, from scratch.
 
     Use it if the standby's data is damaged or too far behind. The old directory is kept next to the
-    new one. This node can't take over until the copy is complete.
+    new one, unless the copy needs its room and the primary has all its commits. This node can't take
+    over until the copy is complete. The command first says whether commits are lost.
     """
     cluster_dir = load_cluster_dir(config)
     name = cluster_dir.require_node(node)
+
+    async def fetch_status() -> Status:
+        async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
+            return (await fetch_freshest_status(cluster)).status
+
+    loss = check_data_dispensable(asyncio.run(fetch_status()), name, drop_commits=drop_commits, is_leaving=False)
+    err.print(loss, markup=False)
     if not yes and not typer.confirm(f"Copy all data to {name} again?", err=True):
         raise NotConfirmed("nothing was done")
-    _request_for_each_node(cluster_dir, tls, "/reinit", (name,), wait, json=json)
+    # An older release refuses a key that it does not know.
+    more = {"drop_commits": True} if drop_commits else {}
+    _request_for_each_node(cluster_dir, tls, "/reinit", (name,), wait, json=json, **more)
 
 
 def _database_nodes(cluster_dir: ClusterDir) -> tuple[str, ...]:
@@ -69,11 +84,18 @@ def _database_nodes(cluster_dir: ClusterDir) -> tuple[str, ...]:
 
 
 def _request_for_each_node(
-    cluster_dir: ClusterDir, tls: TlsDirectory, path: str, nodes: tuple[str, ...], wait: float, *, json: bool
+    cluster_dir: ClusterDir,
+    tls: TlsDirectory,
+    path: str,
+    nodes: tuple[str, ...],
+    wait: float,
+    *,
+    json: bool,
+    **more: bool,
 ) -> None:
     async def go() -> None:
         async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
-            requests = [OperatorRequest(path, {"node": cluster_dir.require_node(name)}, wait) for name in nodes]
+            requests = [OperatorRequest(path, {"node": cluster_dir.require_node(name), **more}, wait) for name in nodes]
             await await_all_requests(submit_and_print(cluster, each, json=json) for each in requests)
 
     asyncio.run(go())

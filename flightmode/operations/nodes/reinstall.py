@@ -34,6 +34,7 @@ from flightmode.operations.local.unfinished_node_replacements import (
     reinstall_record_path,
     write_record,
 )
+from flightmode.operations.nodes.only_copy_check import check_data_dispensable
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.operations.rollout.trust_new_ca import report_remaining_commands
 from flightmode.pki.revocation import revoke_node_certificates
@@ -63,7 +64,14 @@ _NONE = "none"
 
 
 async def begin_reinstall(
-    cluster_dir: ClusterDir, name: str, access: ClusterAccess, *, force: bool, wait_s: float, report: Report
+    cluster_dir: ClusterDir,
+    name: str,
+    access: ClusterAccess,
+    *,
+    force: bool,
+    wait_s: float,
+    report: Report,
+    drop_commits: bool = False,
 ) -> None:
     """Begin or resume a reinstall, and finish it.
 
@@ -77,6 +85,7 @@ async def begin_reinstall(
     status = None if record.exists() else await access.fetch_status(cluster_dir)
     if status is not None:
         check_replaceable(status, name, force=force)
+        report(check_data_dispensable(status, name, drop_commits=drop_commits, is_leaving=True))
         require_ca_key(cluster_dir, name)
     list_expiry_warnings(cluster_dir.config, cluster_dir.path.absolute(), cluster_dir.config.nodes)
     with _accept_new_host_key(cluster_dir, name):

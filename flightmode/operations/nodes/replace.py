@@ -45,6 +45,7 @@ from flightmode.operations.local.unfinished_node_replacements import (
     require_nothing_pending,
     write_record,
 )
+from flightmode.operations.nodes.only_copy_check import check_data_dispensable
 from flightmode.operations.nodes.reinstall import (
     begin_reinstall,
     check_new_machine,
@@ -104,7 +105,9 @@ class NodeReplacer:
         """Apply `change` to the text of flightmode.toml."""
         replace_file_text(self._path, change(read_config_text(self._path)))
 
-    async def replace_node(self, exchange: NodeExchange, target: Config | None = None) -> None:
+    async def replace_node(
+        self, exchange: NodeExchange, target: Config | None = None, *, drop_commits: bool = False
+    ) -> None:
         """Begin a replacement, and finish it.
 
         Nothing changes until the new machine has passed its checks.  The incoming node of an
@@ -125,6 +128,7 @@ class NodeReplacer:
         issue_node_credentials(new, exchange.name)
         self._check_certificates(new)
         status = await self._require_healthy_status(without={exchange.out, *begun})
+        self._report_progress(check_data_dispensable(status, exchange.out, drop_commits=drop_commits, is_leaving=True))
         heard = {node.name for node in status.nodes if node.heard}
         others = [name for name in new.config.nodes if name in heard]
         if not others:
@@ -170,7 +174,7 @@ class NodeReplacer:
         if gone:
             await self._finish_replacement(cluster_dir, gone)
 
-    async def reinstall(self, name: str, *, force: bool) -> None:
+    async def reinstall(self, name: str, *, force: bool, drop_commits: bool = False) -> None:
         """Reinstall that node at the same address.  Raises like `begin_reinstall` and `finish_pending`."""
         cluster_dir = self.cluster_dir
         if self._is_incoming_node(name):
@@ -178,7 +182,15 @@ class NodeReplacer:
         require_nothing_pending(
             cluster_dir, [reinstall_record_path(self._path, name), *list_tolerated_records(self._path, name)]
         )
-        await begin_reinstall(cluster_dir, name, self._access, force=force, wait_s=self._wait_s, report=self._report)
+        await begin_reinstall(
+            cluster_dir,
+            name,
+            self._access,
+            force=force,
+            drop_commits=drop_commits,
+            wait_s=self._wait_s,
+            report=self._report,
+        )
 
     async def _resume_after_reinstall(self, name: str) -> None:
         """Resume a replacement whose incoming machine was reinstalled,

@@ -2,7 +2,8 @@
 
 Each can be repeated after an interruption at any point.  A clone is built beside the data directory
 and renamed into place, and a rewind leaves a marker until it is done.  The directory that a clone
-replaces is kept under another name, because it may hold WAL that no other node has (I10).
+replaces is kept under another name, because it may hold WAL that no other node has (I10).  It is deleted
+only if it is proven to hold none, and the clone needs its room.
 """
 
 import secrets
@@ -23,16 +24,19 @@ from flightmode.errors import (
     SourceNotReady,
     shell_quote,
 )
+from flightmode.errors.node_reports import StandbyWasAhead
 from flightmode.model.lsn import Lsn
+from flightmode.model.old_data import AHEAD_SUFFIX, OldDataFate, OldDataJudge, has_room_for_copy
 from flightmode.polling import Poll
 from flightmode.postgres.datadir import (
     controldata,
+    old_data,
     preserve_wal_across_rewind,
     relocate_tablespaces,
     syncfs,
     timeline_history,
 )
-from flightmode.postgres.settings import MONITOR, REWIND, SIGNAL, SUPERUSER, PostgresConfig, peer_conninfo
+from flightmode.postgres.settings import MONITOR, REPLICATION, REWIND, SIGNAL, SUPERUSER, PostgresConfig, peer_conninfo
 from flightmode.postgres.sql import queries
 from flightmode.postgres.sql.connection import Connection, fetch_rows
 from flightmode.postgres.sql.login import connect
@@ -76,7 +80,7 @@ def _write_default_wal_sizes(config: PostgresConfig, conf: Path) -> None:
     durable_file_operations.write_durably(config, conf, "\n".join([conf.read_text(), *sizes, ""]))
 
 
-async def clone(config: PostgresConfig, member: str) -> None:
+async def clone(config: PostgresConfig, member: str, judge: OldDataJudge | None = None) -> None:
     """Clone `member` into `data_dir`, ready to start as its standby.
 
     Raises DataInTheWay if `data_dir` is a mount point or a link, which the clone can't replace.
@@ -87,19 +91,29 @@ async def clone(config: PostgresConfig, member: str) -> None:
     await run_in_thread(preserve_wal_across_rewind.remove_saved_segments, config.data_dir)
     beside = _sibling_path(config, "clone")
     await run_in_thread(durable_file_operations.create_empty_directory, config, beside)
-    theirs = await _check_room_for_clone(config, member)
+    fate = OldDataFate.KEPT
+    if judge is not None:
+        fate = await old_data.find_old_data_fate(config, judge, await _read_source_position(config, member))
+    theirs = await _make_room_for_clone(config, member, fate)
     mapped = await run_in_thread(relocate_tablespaces.prepare_clone_dirs, config, theirs)
     # Recreate the slot: the old one may be invalidated, and then retains no WAL.
     await run_as_postgres(config, build_program_argv.slot_argv(config, member, "drop-slot"), quiet=True)
     await run_as_postgres(config, build_program_argv.slot_argv(config, member, "create-slot"))
     await run_as_postgres(config, build_program_argv.basebackup_argv(config, member, beside, mapped))
     await run_in_thread(durable_file_operations.write_durably, config, beside / SIGNAL, "")
-    await run_in_thread(_replace_data_dir, config, beside)
+    await run_in_thread(_replace_data_dir, config, beside, AHEAD_SUFFIX if fate is OldDataFate.AHEAD else "")
     await run_in_thread(relocate_tablespaces.clean_up_clone_dirs, config.data_dir)
 
 
-async def _check_room_for_clone(config: PostgresConfig, member: str) -> list[str]:
-    """Check that the disk has room for a clone, and return the source's tablespace directories.
+async def _read_source_position(config: PostgresConfig, member: str) -> Lsn:
+    """Ask over a connection like the clone's own, so that no data is deleted for a source that refuses it."""
+    async with connect_to_peer(config, member, REPLICATION, replication="true", client_encoding="UTF8") as source:
+        ((_, _, position, _),) = await fetch_rows(source, "IDENTIFY_SYSTEM", within_s=_ANSWER_S)
+    return Lsn.parse(position)
+
+
+async def _make_room_for_clone(config: PostgresConfig, member: str, fate: OldDataFate) -> list[str]:
+    """See that the disk has room for a clone, and return the source's tablespace directories.
 
     A clone that fills the disk would be retried endlessly, and would load the primary.
     Raises NoRoomForCopy.
@@ -111,10 +125,18 @@ async def _check_room_for_clone(config: PostgresConfig, member: str) -> list[str
         # Clients may have used up the ordinary connections.  The clone itself needs none.
         _log.warning("could not check the disk space for a copy", why=str(error))
         return []
-    free = (await run_in_thread(shutil.disk_usage, config.data_dir.parent)).free
-    if needed > free:
-        text = f"a copy of {member} needs {needed / 1e9:.1f} GB, but {free / 1e9:.1f} GB are free"
-        raise NoRoomForCopy(f"{text} at {config.data_dir.parent}")
+    disk = await run_in_thread(shutil.disk_usage, config.data_dir.parent)
+    is_tight = fate is OldDataFate.OUTDATED and not has_room_for_copy(needed, disk.free, disk.total)
+    if is_tight and needed <= disk.free + await run_in_thread(old_data.measure_old_data, config):
+        await run_in_thread(old_data.delete_old_data, config, _sibling_path(config, "clone"))
+    elif needed > disk.free:
+        text = f"a copy of {member} needs {needed / 1e9:.1f} GB, but {disk.free / 1e9:.1f} GB are free"
+        text += f" at {config.data_dir.parent}"
+        if fate is OldDataFate.AHEAD:
+            raise StandbyWasAhead(f"{config.data_dir} may have commits that {member} lacks, so it stays; {text}")
+        if fate is OldDataFate.KEPT and await run_in_thread(config.data_dir.exists):
+            text += f"; the old data stays, because {member} is not proven to have all its commits"
+        raise NoRoomForCopy(text)
     return [str(place) for (place,) in found]
 
 
@@ -204,11 +226,11 @@ def _sibling_path(config: PostgresConfig, what: str) -> Path:
     return config.data_dir.with_name(f"{config.data_dir.name}.{what}")
 
 
-def _replace_data_dir(config: PostgresConfig, beside: Path) -> None:
+def _replace_data_dir(config: PostgresConfig, beside: Path, suffix: str = "") -> None:
     """Rename `beside` to the data directory, and keep the old one under another name (I10)."""
     data_dir, kept = config.data_dir, None
     if not durable_file_operations.is_empty(data_dir):
-        kept = durable_file_operations.set_data_dir_aside(data_dir)
+        kept = durable_file_operations.set_data_dir_aside(data_dir, suffix)
     elif data_dir.exists():
         data_dir.rmdir()
     beside.rename(data_dir)

@@ -6,13 +6,16 @@ It closes its connections after each check, because an open one prevents DROP DA
 import hashlib
 import os
 import re
+import shutil
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from flightmode.errors import PostgresError
 from flightmode.model.failover_readiness_results import CHOSEN_PER_MACHINE, NodeReadiness
+from flightmode.model.old_data import has_room_for_copy
 from flightmode.model.postgres_tuning import BUFFERS, FITTED
 from flightmode.postgres.health import collation_dependent_indexes, reindex_advisories
 from flightmode.postgres.memory_settings import settings_for_memory
@@ -20,6 +23,7 @@ from flightmode.postgres.proxy_library.installation import LIBRARY_NAME
 from flightmode.postgres.settings import LOG_LINE_PREFIX, PostgresConfig, managed_setting_names
 from flightmode.postgres.sql import queries
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
+from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 
 _ASK_S: Final = 2.0
 _SEARCHES_FOR_ALL: Final = 18
@@ -61,6 +65,7 @@ class ReadinessChecker:
 
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
+        self._disk = NonblockingReader()
         self._libraries: dict[str, tuple[str, ...]] = {}
         """The libraries of each database, least recently inspected first."""
         self._sorted_otherwise: dict[str, list[str]] = {}
@@ -95,7 +100,20 @@ class ReadinessChecker:
             newer_extensions=collation_dependent_indexes.format_index_names(self._newer_extensions),
             outdated_indexes=collation_dependent_indexes.format_index_names(self._outdated_indexes),
             has_server_library=_library_exists(str(place.own / "plugins" / LIBRARY_NAME), place),
+            has_room_for_copy=await self._check_copy_room(),
         )
+
+    async def _check_copy_room(self) -> bool | None:
+        disk = await self._disk.read("its room", partial(shutil.disk_usage, self._config.data_dir))
+        # The size query stats every file, so it runs only where it matters.
+        if has_room_for_copy(disk.used, disk.free, disk.total):
+            return True
+        try:
+            async with local_connection(self._config) as connection:
+                ((data_bytes,),) = await fetch_rows(connection, queries.SIZE, within_s=_ASK_S)
+        except PostgresError:
+            return None
+        return has_room_for_copy(data_bytes, disk.free, disk.total)
 
     async def _inspect_databases(self, databases: list[str]) -> None:
         """Read the libraries, indexes and extensions of some databases:

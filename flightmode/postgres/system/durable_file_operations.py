@@ -124,19 +124,19 @@ def create_empty_directory(config: PostgresConfig, path: Path) -> None:
     chown_to_postgres(config, path)
 
 
-def set_data_dir_aside(data_dir: Path) -> Path:
+def set_data_dir_aside(data_dir: Path, suffix: str = "") -> Path:
     """Rename a data directory that a clone replaces.
 
     It may hold WAL that no other node has (I10).
     """
     cancel_data_dir_swap(data_dir)
-    return data_dir.rename(set_aside_path(data_dir))
+    return data_dir.rename(set_aside_path(data_dir, suffix))
 
 
-def set_aside_path(data_dir: Path) -> Path:
+def set_aside_path(data_dir: Path, suffix: str = "") -> Path:
     """Return the path for a data directory that is replaced now."""
     stamp = time.strftime("%Y%m%dT%H%M%S", time.gmtime())
-    return data_dir.with_name(f"{data_dir.name}{_REPLACED}{stamp}")
+    return data_dir.with_name(f"{data_dir.name}{_REPLACED}{stamp}{suffix}")
 
 
 def cancel_data_dir_swap(data_dir: Path) -> None:

@@ -16,7 +16,7 @@ from tests.wait import WAIT_S
 class Waiting:
     """A fake Postgres whose clone never ends, as if the source's disk had stalled."""
 
-    async def clone(self, leader: str) -> None:
+    async def clone(self, leader: str, judge: object) -> None:
         await asyncio.Event().wait()
 
 

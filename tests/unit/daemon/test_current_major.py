@@ -87,7 +87,7 @@ async def test_settings_that_were_reloaded_reach_the_new_major(config: Config, t
 async def test_old_data_is_replaced_with_the_new_programs(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     used: list[int] = []
 
-    async def clone(with_: PostgresConfig, _: str) -> None:
+    async def clone(with_: PostgresConfig, _: str, judge: object) -> None:
         used.append(with_.pg_major)
 
     monkeypatch.setattr(initdb_clone_rewind, "clone", clone)

@@ -1,0 +1,97 @@
+"""Decides whether a node that does not lead has commits that the leader lacks (I10, S15)."""
+
+from dataclasses import replace
+from typing import Final
+
+from flightmode.decide.builders import make_decision
+from flightmode.model.action import Detach
+from flightmode.model.cluster_state import ClusterState
+from flightmode.model.decision import Decision
+from flightmode.model.decision_memory import DecisionMemory, UnmatchedWal
+from flightmode.model.longest_history import Copy, Piece, build_node_copy, find_only_on, find_shared_end
+from flightmode.model.lsn import Lsn
+from flightmode.model.member import MemberRecord
+from flightmode.model.old_data import OldDataFate
+from flightmode.model.postgres_state import DataDirectory, PostgresRunState
+from flightmode.model.timeline import TimelineHistory
+from flightmode.model.view import StoreView, View
+
+_AHEAD: Final = "FM633"
+_ENDLESS: Final = Lsn(1 << 63)
+
+
+def _find_abandoned_wal(history: TimelineHistory | None, end: Lsn, leader: MemberRecord) -> Piece | None:
+    """Return the WAL beyond a fork of the leader's history.  The leader's published position is too old to count."""
+    if history is None or leader.history is None:
+        return None
+    return find_only_on(build_node_copy("", history, end), [build_node_copy(leader.name, leader.history, _ENDLESS)])
+
+
+def may_have_only_copy(view: View, leader: MemberRecord) -> bool:
+    """Whether a rewind of this diverged node could destroy an acknowledged commit."""
+    return _find_abandoned_wal(view.server.history, _ENDLESS, leader) is not None
+
+
+def judge_old_data(
+    name: str, state: ClusterState, leader: MemberRecord, data: DataDirectory, own: Copy | None, leader_end: Lsn
+) -> OldDataFate:
+    """Judge the stopped directory of the node `name`.  With the first three arguments, this is an `OldDataJudge`."""
+    if data.system_identifier != state.system_identifier or leader.history is None:
+        return OldDataFate.KEPT
+    if data.unfinished is not None:
+        # A rewind begins only if it can lose nothing.
+        return OldDataFate.KEPT if name in state.passed_over else OldDataFate.OUTDATED
+    if own is None:
+        return OldDataFate.KEPT
+    if name in state.passed_over:
+        # Version 0.1.0 skipped no timeline number in a forced failover, and may have repeated one.
+        is_older = own.history.timeline < leader.history.timeline
+        is_ancestor = is_older and find_shared_end(own.history, leader.history, own.end) == own.end
+        return OldDataFate.OUTDATED if is_ancestor else OldDataFate.KEPT
+    only_here = find_only_on(own, [build_node_copy(leader.name, leader.history, leader_end)])
+    return OldDataFate.OUTDATED if only_here is None else OldDataFate.AHEAD
+
+
+def track_unmatched_wal(view: View, leader: MemberRecord | None) -> DecisionMemory:
+    """Watch whether the leader's records reach what this standby has replayed on the same timeline.
+
+    A healthy standby is ahead of one record, but not of a record that was made seconds later.
+    """
+    memory, server = view.memory, view.server
+    seen = memory.unmatched
+    if seen is not None and seen.is_proven:
+        return memory
+    if leader is None or leader.wall_s is None or leader.history != server.history:
+        seen = None
+    elif seen is None or seen.end <= leader.position:
+        seen = UnmatchedWal(server.replayed, leader.wall_s, view.now_s) if server.replayed > leader.position else None
+    elif min(leader.wall_s - seen.leader_wall_s, view.now_s - seen.since_s) > view.policy.member_fresh_s + 1:
+        seen = replace(seen, is_proven=True)
+    return memory if seen == memory.unmatched else replace(memory, unmatched=seen)
+
+
+def hold_unmatched_wal(view: View) -> Decision | None:
+    """Detach a standby whose leader writes other WAL at its positions: streaming would overwrite its own."""
+    seen = view.memory.unmatched
+    if seen is None or not seen.is_proven:
+        return None
+    why = f"this standby has WAL up to {seen.end} that the primary has lost: it keeps its data, and does not follow"
+    detach = () if view.server.following is None else (Detach(view.memory.term),)
+    return make_decision(view, "following: ahead", why, *detach, problem=f"{_AHEAD}: {why}")
+
+
+def describe_only_copy(store: StoreView, member: MemberRecord) -> str | None:
+    """Say what only this node's data directory has, by the records.  Empty: nothing.  None: it is unknown."""
+    state = store.state
+    leader = None if state is None else store.find_member(state.leader)
+    if member.run is PostgresRunState.ABSENT:
+        return ""
+    if (member.problem or "").startswith(_AHEAD):
+        return f"WAL up to {member.position}, which the primary has lost"
+    if leader is None or leader.history is None or member.system_identifier != leader.system_identifier:
+        return None
+    if (piece := _find_abandoned_wal(member.history, member.position, leader)) is not None:
+        return f"the WAL from {piece.begin} to {piece.end}, which is not in the history of {leader.name}"
+    # A stopped server publishes only a lower bound of its position.
+    is_known = member.history is not None and leader.run is PostgresRunState.PRIMARY
+    return "" if is_known and _find_abandoned_wal(member.history, _ENDLESS, leader) is None else None

@@ -1,0 +1,31 @@
+"""What becomes of the data directory that a clone replaces (I10)."""
+
+from collections.abc import Callable
+from enum import StrEnum
+from typing import Final
+
+from flightmode.model.longest_history import Copy
+from flightmode.model.lsn import Lsn
+from flightmode.model.postgres_state import DataDirectory
+
+AHEAD_SUFFIX: Final = "-ahead"
+"""Ends the name of a kept directory with commits that the cluster lacks.  The alarm lasts while it exists."""
+_SPARE: Final = 0.05
+
+
+def has_room_for_copy(data_bytes: int, free_bytes: int, disk_bytes: int) -> bool:
+    """Whether a second copy fits.  It also brings WAL, and a node with a full disk can't take over."""
+    return data_bytes + _SPARE * disk_bytes <= free_bytes
+
+
+class OldDataFate(StrEnum):
+    OUTDATED = "outdated"
+    """The leader has each acknowledged commit of it.  It is deleted if the clone needs its room."""
+    KEPT = "kept"
+    """That is not proven, or a person has given its commits up."""
+    AHEAD = "ahead"
+    """It is kept, and nobody has given its commits up."""
+
+
+OldDataJudge = Callable[[DataDirectory, Copy | None, Lsn], OldDataFate]
+"""Takes the directory, its WAL if that can be read, and the leader's position now."""

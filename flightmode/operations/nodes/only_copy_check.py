@@ -1,0 +1,41 @@
+"""Says what the cluster loses with a node's data, before `reinit` or `node replace` acts."""
+
+from flightmode.errors import RequestRefused
+from flightmode.errors.node_reports import StandbyWasAhead
+from flightmode.model.plural import format_count
+from flightmode.model.status import Status
+
+
+def check_data_dispensable(status: Status, name: str, *, drop_commits: bool, is_leaving: bool) -> str:
+    """Return the sentence for the person.  `is_leaving`: the machine goes, with the directories that it keeps.
+
+    Raises RequestRefused if the node answers with commits that the primary lacks, unless `drop_commits`.
+    """
+    node = next((each for each in status.nodes if each.name == name), None)
+    if node is None or not node.heard:
+        last = f" It last reported {node.only_here}." if node is not None and node.only_here else ""
+        return f"{name} does not answer, so it is unknown whether it has commits that the primary lacks.{last}"
+    if node.kind == "witness":
+        return _describe_witness(status, name)
+    kept = [f"the commits in {each}" for each in node.kept_ahead if is_leaving]
+    lost = " and ".join(filter(None, (node.only_here, *kept)))
+    silent = "".join(
+        f" What {each.name} has is unknown: it does not answer." for each in status.nodes if not each.heard
+    )
+    if lost and not drop_commits:
+        text = f"nothing was done: {name} has {lost}.{silent} Save those commits, or add --drop-commits"
+        raise RequestRefused(text, hint=StandbyWasAhead.hint)
+    if lost:
+        return f"The cluster gives up what {name} has: {lost}.{silent}"
+    if node.only_here is None:
+        return f"It is unknown whether {name} has commits that the primary lacks.{silent}"
+    return f"No acknowledged commit is lost with the data of {name}.{silent}"
+
+
+def _describe_witness(status: Status, name: str) -> str:
+    logs = None if status.witness_wal is None else status.witness_wal.older_logs
+    if logs is None:
+        return f"It is unknown whether {name} has WAL that the primary lacks."
+    if logs:
+        return f"{name} leaves with {format_count(logs, 'older log')} of WAL: see `flightmode explain FM692`."
+    return f"No acknowledged commit is lost with the WAL of {name}."

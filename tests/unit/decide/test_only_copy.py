@@ -1,0 +1,101 @@
+"""A node keeps the commits that its leader lacks, and nothing else keeps it from a new copy (I10)."""
+
+from dataclasses import replace
+
+import pytest
+
+from flightmode.decide import decide
+from flightmode.decide.only_copy import describe_only_copy, judge_old_data
+from flightmode.errors import RequestRefused
+from flightmode.model.longest_history import build_node_copy
+from flightmode.model.lsn import Lsn
+from flightmode.model.member import MemberRecord
+from flightmode.model.old_data import OldDataFate
+from flightmode.model.status import Status, StatusNode
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.operations.nodes.only_copy_check import check_data_dispensable
+from tests.unit.decide.views import (
+    AMS,
+    FRA,
+    HERE,
+    NOW_S,
+    ON_3,
+    PRIMARY,
+    SOLO,
+    STANDBY,
+    STOPPED_STANDBY,
+    WALL_S,
+    follower,
+    member,
+    seen,
+    store,
+    verbs,
+)
+
+FAR = Lsn(HERE + 9000)
+DATA = STOPPED_STANDBY.data
+
+
+def forked(timeline: int, at: int) -> MemberRecord:
+    history = TimelineHistory(timeline, (*ON_3.ancestors, TimelineSwitch(3, Lsn(at))))
+    return member(AMS, PRIMARY, history=history, position=FAR)
+
+
+@pytest.mark.parametrize(
+    ("leader", "leader_end", "passed_over", "fate"),
+    [
+        (member(AMS, PRIMARY, position=Lsn(1)), HERE, (), "outdated"),
+        (member(AMS, PRIMARY), HERE - 8, (), "ahead"),
+        (forked(4, HERE - 8), FAR, (), "outdated"),
+        (forked(5, HERE - 8), FAR, (), "ahead"),
+        (forked(5, HERE), FAR, (), "outdated"),
+        (forked(5, HERE), FAR, ("fra",), "outdated"),
+        (forked(4, HERE - 8), FAR, ("fra",), "kept"),
+        (member(AMS, PRIMARY), FAR, ("fra",), "kept"),
+    ],
+)
+def test_only_proven_data_is_outdated(
+    leader: MemberRecord, leader_end: int, passed_over: tuple[str, ...], fate: str
+) -> None:
+    assert DATA is not None
+    state, own = replace(SOLO, passed_over=passed_over), build_node_copy("fra", ON_3, HERE)
+    assert judge_old_data("fra", state, leader, DATA, own, Lsn(leader_end)) == fate
+    assert judge_old_data("fra", state, leader, DATA, None, FAR) is OldDataFate.KEPT
+    assert judge_old_data("fra", state, leader, replace(DATA, system_identifier="1"), own, FAR) is OldDataFate.KEPT
+
+
+@pytest.mark.parametrize(("timeline", "action"), [(4, "Rewind"), (5, "Clone")])
+def test_wal_behind_a_skipped_number_is_not_rewound(timeline: int, action: str) -> None:
+    etcd = store(SOLO, members=(seen(forked(timeline, HERE - 8)),))
+    assert verbs(decide(follower(store=etcd, server=replace(STOPPED_STANDBY, history=ON_3)))) == [action]
+    assert (decide(follower(store=etcd)).memory.task_stage == "clone") == (action == "Clone")
+    assert bool(describe_only_copy(etcd, member(FRA, STANDBY))) == (action == "Clone")
+
+
+@pytest.mark.parametrize(("later", "is_ahead"), [(HERE, False), (HERE - 8, True)])
+def test_a_standby_that_stays_ahead_on_one_timeline_stops_following(later: int, is_ahead: bool) -> None:
+    memory = follower().memory
+    for after_s, position in ((0, HERE - 80), (1, HERE - 80), (5, later), (9, FAR)):
+        leader = seen(member(AMS, PRIMARY, position=Lsn(position), wall_s=WALL_S + after_s), ago_s=-after_s)
+        decision = decide(follower(store=store(SOLO, members=(leader,)), memory=memory, now_s=NOW_S + after_s))
+        memory = decision.memory
+    assert verbs(decision) == ["Detach"] * is_ahead
+    assert bool(describe_only_copy(store(), member(FRA, STANDBY, problem=decision.problem))) == is_ahead
+
+
+def check(node: StatusNode, *, drop_commits: bool = False, is_leaving: bool = True) -> str:
+    status = Status(nodes=(node, StatusNode("wit", "witness")))
+    return check_data_dispensable(status, "fra", drop_commits=drop_commits, is_leaving=is_leaving)
+
+
+def test_a_command_says_what_it_loses_and_needs_the_option() -> None:
+    fra = StatusNode("fra", heard=True, only_here="")
+    keeps = replace(fra, kept_ahead=("postgres.old-1-ahead",))
+    for ahead in (keeps, replace(fra, only_here="some WAL")):
+        with pytest.raises(RequestRefused, match="--drop-commits"):
+            check(ahead)
+        assert "gives up" in check(ahead, drop_commits=True)
+    assert "No acknowledged commit is lost" in check(keeps, is_leaving=False)
+    assert "What wit has is unknown" in check(fra)
+    assert "fra does not answer, so it is unknown" in check(replace(fra, heard=False))
+    assert "unknown whether fra" in check(replace(fra, only_here=None))
