@@ -407,12 +407,12 @@ class TwoDisksPromised:
 
 
 @dataclass(frozen=True, slots=True)
-class WitnessWalOffered:
-    """The rows that a forced failover's job has fetched for its standby.  A new job begins with none."""
+class CopiesHeld:
+    """The rows of each copy that a node can reach, as it looks at them or starts a primary."""
 
     at_s: float
     node: str
-    rows: frozenset[int]
+    rows: tuple[tuple[str, Rows], ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -455,7 +455,7 @@ Fact = (
     | Standing
     | Committed
     | TwoDisksPromised
-    | WitnessWalOffered
+    | CopiesHeld
     | StandbyWalChanged
 )
 F = TypeVar("F")

@@ -16,7 +16,7 @@ from flightmode.model.decision import Decision
 from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.model.policy import Policy
 from flightmode.model.view import View
-from flightmode.postgres.port import StandbyCompleter
+from flightmode.postgres.port import OtherCopies
 from flightmode.witness_wal.port import WalSender
 from simulator.fence import FenceProcess, SimFence
 from simulator.heartbeat_port import SimPulse
@@ -87,7 +87,7 @@ class SimNode:
         self.server: SimServer | None = None
         self.fence: FenceProcess | None = None
         self.wal_sender: WalSender | None = None
-        self.build_completer: Callable[[Callable[[], object]], StandbyCompleter | None] = lambda gate: None
+        self.build_completer: Callable[[Callable[[], object]], OtherCopies | None] = lambda gate: None
         self.waits_for_witness = policy.wait_for_witness
         self.upgrade_disk = Disk()
         self.agent: Agent | None = None

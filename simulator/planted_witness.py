@@ -149,7 +149,14 @@ _BY_PLAN = (
         "a-forced-standby-ahead-of-the-witness",
         Mutant(
             "a witness that is behind overwrites a forced standby",
-            (("decide/judge_witness_wal.py", "return log.end > standby.end", "return True"),),
+            (
+                (
+                    "decide/plan_completion.py",
+                    "build_node_copy(THIS_NODE, standby.history, standby.end)",
+                    "build_node_copy(THIS_NODE, standby.history, survey.copies[0].wal[0].begin)",
+                ),
+                ("agent/complete_standby.py", "elif goal > standby.end:", "else:"),
+            ),
             breaks=("S14",),
         ),
     ),
@@ -157,7 +164,37 @@ _BY_PLAN = (
         "a-forced-standby-with-another-history",
         Mutant(
             "a forced standby accepts another history",
-            (("decide/judge_witness_wal.py", "if not _is_on_history(standby, history):", "if False:"),),
+            (("model/longest_history.py", "find_shared_end(copy.history, history, reached) and", "reached and"),),
+            breaks=("S14",),
+        ),
+    ),
+    (
+        "a-forced-standby-with-another-history",
+        Mutant(
+            "a forced node with unsent WAL ignores the newer history",
+            (("decide/plan_completion.py", "find_newest_history([*led, *seen, own])", "own.history"),),
+            breaks=("S14",),
+        ),
+    ),
+    (
+        "a-forced-standby-with-only-the-backups",
+        Mutant(
+            "a forced failover does not ask the backups",
+            (
+                (
+                    "agent/complete_standby.py",
+                    "self._prepare_best_plan(standby, survey)",
+                    "self._prepare_best_plan(standby, CopySurvey(survey.copies[:1]))",
+                ),
+            ),
+            breaks=("S14",),
+        ),
+    ),
+    (
+        "a-forced-standby-that-cannot-be-rebuilt",
+        Mutant(
+            "a forced failover drops the witness's commits unasked",
+            (("decide/complete_standby.py", "drops_commits=request.drop_commits", "drops_commits=True"),),
             breaks=("S14",),
         ),
     ),

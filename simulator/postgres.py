@@ -52,6 +52,7 @@ class SimServer(Streaming):
         self.became_primary: Callable[[SimServer, bool], None] = lambda *_: None
         self.discarded: Callable[[Discarded], None] = lambda _: None
         self.timeline_began: Callable[[TimelineBegan], None] = lambda _: None
+        self.starts_as_primary: Callable[[], None] = lambda: None
         self.parts: Callable[[], None] = lambda: None
         """As a primary that was asked to stop it is about to end its sessions."""
         self.last_mb = 0
@@ -76,6 +77,8 @@ class SimServer(Streaming):
         self.state, self.ending = STARTING, False
         self.received = self.replayed = NOWHERE
         data = self.data
+        if not data.signal:
+            self.starts_as_primary()
         self.following = data.following if data.signal else None
         self.sync_names = data.sync_names
         self.sessions = Sessions(self, self.panic)

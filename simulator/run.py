@@ -33,6 +33,8 @@ _FAST = 0.75
 """How many runs have the fast path; the others meet what only the ttl keeps safe."""
 _THREE = 0.2
 """How many have a third database node, and no witness."""
+_FORCED = 0.3
+"""How many of the longer runs with a witness begin with a forced failover."""
 _BACKUPS = 0.5
 """How many have backups."""
 _WITNESS = 0.3
@@ -101,6 +103,8 @@ def plan_of(seed: int, *, slow: bool = False) -> Plan:
     if plan.three or dice.random() >= _WITNESS:
         return plan
     faults = sorted((*plan.faults, *witness_faults.draw_faults(dice, _UP_S, plan.lasts_s)), key=lambda one: one.at_s)
+    if (forcing := Random(f"{seed} forced")).random() < _FORCED and plan.lasts_s > _UP_S + 30.0:
+        faults = sorted((*faults, *witness_faults.draw_forced_failover(forcing, _UP_S)), key=lambda one: one.at_s)
     plan = replace(plan, witness=True, faults=tuple(faults))
     if plan.then != "one fault":
         return plan

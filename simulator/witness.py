@@ -11,6 +11,7 @@ from simulator.network import Stream
 from simulator.postgres import SimServer
 from simulator.processes import PRIMARY
 from simulator.replication import Sender
+from simulator.storage import SimStorage
 from simulator.wal import Record
 from simulator.world import World
 
@@ -29,7 +30,7 @@ class WitnessLog:
     system: str
     history: TimelineHistory
     records: list[Record]
-    """All up to `end`.  Those before `begin` stand for the backups."""
+    """All up to `end`.  It no longer has those before `begin`."""
     unneeded_until: int = 0
     """Where it first began, if no standby had a slot then.  Earlier rows count as archived, or restore nothing."""
 
@@ -38,7 +39,8 @@ class SimWitness:
     """The store.  It gives each database node a sender, and notes where each commit is."""
 
     def __init__(self, world: World, *, has_backups: bool) -> None:
-        self.world, self.has_backups = world, has_backups
+        self.world = world
+        self.storage = SimStorage(world) if has_backups else None
         self.host = world.hosts[WITNESS]
         self.logs: dict[int, WitnessLog] = {}
         self.rows: set[int] = set()

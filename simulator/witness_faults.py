@@ -4,7 +4,7 @@ from functools import partial
 from random import Random
 
 from flightmode.model.policy import Policy
-from simulator.complete_standby import SimCompleter
+from simulator.complete_standby import SimCompleter, note_reachable_copies
 from simulator.fault import Fault
 from simulator.fault_plan import Faults
 from simulator.history import Struck, TwoDisksPromised
@@ -29,6 +29,24 @@ def draw_faults(dice: Random, begin_s: float, end_s: float) -> tuple[Fault, ...]
     return tuple(faults)
 
 
+def draw_forced_failover(dice: Random, begin_s: float) -> tuple[Fault, ...]:
+    """One node is away, the other is lost, and a person forces the first.  Any copy may fail meanwhile."""
+    away, lost = dice.sample(("ams", "fra"), 2)
+    lost_s = begin_s + dice.uniform(6.0, 12.0)
+    troubles = (("cut storage", ""), ("crash witness", ""), ("power", away))
+    return (
+        Fault(begin_s, "cut", away, 2.0),
+        Fault(begin_s + 1.5, "power", away, lost_s - begin_s - 1.0),
+        Fault(lost_s, "power", lost, 30.0),
+        Fault(lost_s + 2.0, "ask", away, other="failover"),
+        *(
+            Fault(dice.uniform(begin_s, lost_s + 10.0), kind, node, dice.uniform(1.0, 15.0))
+            for kind, node in troubles
+            if dice.random() < 0.3
+        ),
+    )
+
+
 def draw_last_story(dice: Random, policy: Policy) -> tuple[tuple[Fault, ...], float]:
     """A healthy cluster loses its standby, and then its witness.  Also: how long writes may stop."""
     left_s, kind = LASTS_S - _STEADY_S, dice.choice((*_TROUBLES, "power"))
@@ -49,10 +67,16 @@ class WitnessFaults(Faults):
         self._witness = SimWitness(world, has_backups=has_backups)
         for name, server in world.servers.items():
             world.nodes[name].build_completer = partial(SimCompleter, self._witness, server)
+            server.starts_as_primary = partial(note_reachable_copies, self._witness, server)
 
     def _trouble(self, fault: Fault, trouble: str) -> None:
         self._witness.troubles.append(trouble)
         self._for(fault, lambda: self._witness.troubles.remove(trouble))
+
+    def _cut_storage(self, fault: Fault, node: str) -> None:
+        if (storage := self._witness.storage) is not None:
+            storage.outages += 1
+            self._for(fault, lambda: setattr(storage, "outages", storage.outages - 1))
 
     def _hang_witness(self, fault: Fault, node: str) -> None:
         self._trouble(fault, "hung")

@@ -13,6 +13,7 @@ from typing import assert_never
 import structlog
 
 from flightmode.agent.adapter_interfaces import AgentAdapters
+from flightmode.agent.complete_standby import CompletionJob
 from flightmode.agent.job_runner import JobRunner
 from flightmode.agent.major_upgrade_steps import MajorSteps
 from flightmode.agent.peer_lease_promises import LeaseBook
@@ -351,7 +352,13 @@ class ActionExecutor:
     async def _complete_standby(self, action: verbs.CompleteStandby) -> StandbyCompletion:
         if self._hands.completer is None:
             return StandbyCompletion(NOWHERE, witness_unused="this node has no access to the witness")
-        return await self._hands.completer.complete_standby(action.term)
+        start = verbs.StartPostgres(PostgresRole.STANDBY, action.term, None, None)
+        return await CompletionJob(
+            action,
+            self._hands.completer,
+            stop=lambda: self._stop_postgres(verbs.StopPostgres(action.term, fast=False, patience_s=0.0)),
+            start=lambda: self._start_postgres(start, self._hands.clock.now_s()),
+        ).run()
 
     async def _promote(self, action: verbs.Promote) -> None:
         self._require_leadership(action.term)

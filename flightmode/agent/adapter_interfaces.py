@@ -10,7 +10,7 @@ from flightmode.agent.wal_order_keeper import WalOrderKeeper
 from flightmode.fence.port import Fence
 from flightmode.heartbeat.port import HeartbeatService
 from flightmode.postgres.major_upgrade.port import MajorUpgrade
-from flightmode.postgres.port import Postgres, StandbyCompleter, WalRefiller
+from flightmode.postgres.port import OtherCopies, Postgres, WalRefiller
 from flightmode.store.port import Store, StoreLeaderPlacement
 
 
@@ -41,5 +41,5 @@ class AgentAdapters:
     """Upgrades the data directory to another major.  With None, an upgrade fails in its checks."""
     wal_orders: WalOrderKeeper | None = None
     """Tells the sender of WAL what to do.  With None, the witness gets no WAL."""
-    completer: StandbyCompleter | None = None
+    completer: OtherCopies | None = None
     """Adds the witness's WAL.  With None, a forced failover says that it did not use the witness."""

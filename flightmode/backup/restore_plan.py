@@ -106,15 +106,15 @@ def _find_foreign_numbers(branch: LineageBranch, size: int) -> frozenset[int]:
 
 def find_stored_end(catalog: BackupCatalog, branch: LineageBranch) -> Lsn:
     """Return the end of the newest stored segment of a branch's history."""
+    return Lsn((max(list_stored_numbers(catalog, branch), default=-1) + 1) * catalog.contents.segment_bytes)
+
+
+def list_stored_numbers(catalog: BackupCatalog, branch: LineageBranch) -> set[int]:
+    """Return the numbers of the stored segments of a branch's history."""
     size = catalog.contents.segment_bytes
-    foreign = _find_foreign_numbers(branch, size)
     stored = (WalSegment.parse(name, size) for name, file in catalog.files.items() if file.checksum)
-    ends = (
-        each.end_lsn(size)
-        for each in stored
-        if each == segment_in_history(branch.history, each.number, size) and each.number not in foreign
-    )
-    return max(ends, default=NOWHERE)
+    ours = {each.number for each in stored if each == segment_in_history(branch.history, each.number, size)}
+    return ours - _find_foreign_numbers(branch, size)
 
 
 def _backups_before_target(

@@ -5,11 +5,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from flightmode.agent.complete_standby import WitnessCompleter
+from flightmode.agent.other_copies import WitnessAndStorages
 from flightmode.config import policy_of
 from flightmode.daemon.factories import ConfigReloader, postgres_config
 from flightmode.errors import ConfigInvalid, DataUnreadable
-from flightmode.model.cluster_state import ClusterState, StandbyCompletion
+from flightmode.model.cluster_state import ClusterState
 from flightmode.model.failover_readiness_results import NodeReadiness
 from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import FenceView, PostgresView
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class CurrentMajor:
-    """Implements `Postgres`, `WalRefiller`, `StandbyCompleter` and `SelfTest`, by passing the calls on."""
+    """Implements `Postgres`, `WalRefiller` and `SelfTest`, by passing the calls on."""
 
     def __init__(self, config: "Config", node: str, reread: ConfigReloader) -> None:
         self._file, self._node, self._reread = config, node, reread
@@ -88,12 +88,11 @@ class CurrentMajor:
     async def fetch_missing_wal(self, member: str) -> None:
         await self._refilling.fetch_missing_wal(member)
 
-    async def complete_standby(self, term: int) -> StandbyCompletion:
+    def build_other_copies(self) -> WitnessAndStorages:
         source, secret = witness_source(self._file, self._node), locate_secret(self._file, self._node)
-        assert source is not None, "only a cluster with a witness begins this job"
-        backups, floor = self._reread.build_backup_client, policy_of(self._file).disk_floor
-        second = self._reread.build_second_backup_client
-        return await WitnessCompleter(self.config, source, secret, backups, floor, second).complete_standby(term)
+        first, second = self._reread.build_backup_client, self._reread.build_second_backup_client
+        storages = {"the first storage": first, "the second storage": second}
+        return WitnessAndStorages(lambda: self.config, source, secret, storages, policy_of(self._file).disk_floor)
 
     async def readiness(self, proxies: tuple[str, ...]) -> NodeReadiness:
         return await self._self_test.readiness(proxies)

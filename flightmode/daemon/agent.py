@@ -234,7 +234,8 @@ async def _open_adapters(
         )
         keeper = EtcdSpaceKeeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
         hands = AgentAdapters(clock, guard, name, postgres, fence, placing, pulse, surveyor, keeper)
-        yield replace(hands, refilling=postgres, completer=postgres, notice=notice, major=major, wal_orders=wal_orders)
+        copies = None if postgres is None else postgres.build_other_copies()
+        yield replace(hands, refilling=postgres, completer=copies, notice=notice, major=major, wal_orders=wal_orders)
     finally:
         refusing.cancel()
         if postgres is not None:

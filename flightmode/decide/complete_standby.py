@@ -1,4 +1,4 @@
-"""The steps between the detach and the claim of a forced failover: add the witness's WAL, and prove it.
+"""The steps between the detach and the claim of a forced failover: get the longest history, and prove it.
 
 No automatic failover comes here.  A node in the sync set has every acknowledged commit.
 """
@@ -8,20 +8,25 @@ from datetime import UTC, datetime
 from typing import Final
 
 from flightmode.decide.builders import SOON_S, make_decision
+from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.operator_requests import build_planned_stop
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.model.action import CompleteStandby, ExtendRequest, FinishRequest
 from flightmode.model.cluster_state import ClusterRequest, CommitMode, StandbyCompletion
+from flightmode.model.copy_survey import WITNESS_COPY
 from flightmode.model.decision import Decision
+from flightmode.model.longest_history import Copy, SilentCopy, build_node_copy
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import JobKind, View
 
 _REQUEST_LASTS_S: Final = 120.0
 _EXTEND_EVERY_S: Final = 20.0
 _CANCELLED: Final = "FM620"
+_KNOWN_END: Final = (PostgresRunState.STANDBY, PostgresRunState.ABSENT)
 
 
 def is_completing(view: View) -> bool:
-    """Whether the job runs that adds the witness's WAL."""
+    """Whether the job runs that gets the longest history."""
     return view.job is not None and view.job.kind == JobKind.COMPLETE
 
 
@@ -30,7 +35,7 @@ def await_completion(view: View, request: ClusterRequest) -> Decision:
 
     The expiry moves in etcd, because a leader without data gives way only to an open request.
     """
-    why = f"replaying this node's WAL and that of {view.policy.wal_witness}: now at {view.server.replayed}"
+    why = f"getting and replaying the WAL of the other copies: now at {view.server.replayed}"
     until_s = view.wall_s + _REQUEST_LASTS_S
     is_due = until_s - request.expires_wall_s >= _EXTEND_EVERY_S
     extend = (ExtendRequest(replace(request, expires_wall_s=until_s)),) if is_due else ()
@@ -39,7 +44,7 @@ def await_completion(view: View, request: ClusterRequest) -> Decision:
 
 def decide_completion(view: View, request: ClusterRequest) -> Decision | None:
     """Return the next step of a detached standby.  None: it may claim."""
-    if _has_every_commit(view) or _find_reason_not_to_ask(view, request) is not None:
+    if _has_every_commit(view) or not _needs_job(view, request):
         return None
     result = view.job_result(JobKind.COMPLETE)
     # A leader that has renewed since the job began may have sent more WAL.
@@ -47,6 +52,8 @@ def decide_completion(view: View, request: ClusterRequest) -> Decision | None:
         return _begin_completion(view, request)
     if result.completion is None:
         return _handle_failure(view, request, result.error or "")
+    if result.completion.dropped and view.server.outgrown:
+        return _handle_failure(view, request, "")
     if view.server.replayed >= result.completion.position:
         return None
     if view.looked_s <= result.ended_s:
@@ -62,9 +69,40 @@ def _name_attempt(view: View, request: ClusterRequest) -> tuple[str, int]:
 def _begin_completion(view: View, request: ClusterRequest) -> Decision:
     state = cluster_state_of(view)
     memory = replace(view.memory, completing=_name_attempt(view, request))
-    why = f"asking {view.policy.wal_witness} for the WAL that this node lacks"
-    complete = CompleteStandby(state.term, state.leader)
+    why = "asking the witness and the backups for the WAL that this node lacks"
+    nodes, leader = _list_other_nodes(view), view.store.find_member(state.leader)
+    complete = CompleteStandby(
+        state.term,
+        state.leader,
+        history=leader.history if leader and leader.system_identifier == state.system_identifier else None,
+        nodes=tuple(each for each in nodes if isinstance(each, Copy)),
+        silent_nodes=tuple(each for each in nodes if isinstance(each, SilentCopy)),
+        asks_witness=_find_reason_not_to_ask(view, request) is None,
+        may_rebuild=True,
+        drops_commits=request.drop_commits,
+        stops_at_any_loss=request.stop_at_any_loss,
+    )
     return make_decision(view, "following: complete", why, complete, memory=memory, wake_s=SOON_S)
+
+
+def _needs_job(view: View, request: ClusterRequest) -> bool:
+    """Whether any other copy could change the outcome."""
+    return view.policy.backups or _find_reason_not_to_ask(view, request) is None or bool(_list_other_nodes(view))
+
+
+def _list_other_nodes(view: View) -> list[Copy | SilentCopy]:
+    """Describe the other database nodes.  Of the leader, only a data directory that is still there counts."""
+    state, found = cluster_state_of(view), list[Copy | SilentCopy]()
+    for name in (each for each in view.policy.database_nodes if each != view.me.name):
+        member = view.store.find_member(name) if is_member_fresh(view, name) else None
+        if name == state.leader and (member is None or member.run is not PostgresRunState.STOPPED):
+            continue
+        if member and member.history and member.system_identifier == state.system_identifier:
+            found.append(build_node_copy(name, member.history, member.position))
+        # A stopped server reports its last checkpoint, and may have more.
+        if member is None or member.run not in _KNOWN_END:
+            found.append(SilentCopy(name, "it does not answer" if member is None else "its PostgreSQL does not answer"))
+    return found
 
 
 def _handle_failure(view: View, request: ClusterRequest, error: str) -> Decision:
@@ -73,11 +111,11 @@ def _handle_failure(view: View, request: ClusterRequest, error: str) -> Decision
         memory = replace(view.memory, completing=None)
         return make_decision(view, "following: outgrown", why, build_planned_stop(view), memory=memory, wake_s=SOON_S)
     me = view.me.name
-    why = (
-        f"{me} was not promoted, because it may lack commits that {view.policy.wal_witness} has. {error}. "
-        "Remove the cause and repeat the command. To give those commits up, type "
-        f"`flightmode failover --to {me} --accept-data-loss --without-witness`"
-    )
+    why = f"{me} was not promoted. {error}"
+    if not request.stop_at_any_loss:
+        why += ". Remove the cause and repeat the command"
+    if not (request.stop_at_any_loss or request.drop_commits):
+        why += f". To give those commits up, type `flightmode failover --to {me} --accept-data-loss --drop-commits`"
     return make_decision(view, "following: incomplete", why, FinishRequest(request, False, why), wake_s=SOON_S)
 
 
@@ -99,23 +137,29 @@ def build_forced_outcome(view: View, request: ClusterRequest) -> FinishRequest:
         completion = StandbyCompletion(position, witness_unused="this node has every acknowledged commit")
         return FinishRequest(request, True, f"{me} leads now, with every acknowledged commit", completion)
     result, unasked = view.job_result(JobKind.COMPLETE), _find_reason_not_to_ask(view, request)
-    proven = result.completion if result is not None and unasked is None else None
-    completion = proven or StandbyCompletion(position, witness_unused=unasked)
+    proven = result.completion if result is not None and _needs_job(view, request) else None
+    completion = proven or StandbyCompletion(position)
+    completion = replace(completion, witness_unused=unasked or completion.witness_unused)
     return FinishRequest(request, True, f"{me} leads now. {_describe_completion(view, completion)}", completion)
 
 
 def _describe_completion(view: View, completion: StandbyCompletion) -> str:
     leader, witness, wall_s = cluster_state_of(view).leader, view.policy.wal_witness, completion.last_commit_wall_s
     moment = "" if wall_s is None else f"{datetime.fromtimestamp(wall_s, UTC):%Y-%m-%d %H:%M:%S.%f} UTC, at "
-    has = f"It has every commit up to {moment}WAL position {completion.position}."
+    said = [f"It has every commit up to {moment}WAL position {completion.position}."]
+    if completion.old_data is not None:
+        said.append(f"It was rebuilt from a backup, and its old data is kept in {completion.old_data}.")
+    if completion.added_bytes and completion.sources:
+        said.append(f"It got {completion.added_bytes:,} bytes of WAL from {' and '.join(completion.sources)}.")
+    said += (f"Given up with --drop-commits: {each}." for each in completion.dropped)
+    said += (f"{each}." for each in completion.unknown)
     if witness is None or completion.witness_unused is not None:
-        return (
-            f"{has} It did not use the witness's WAL: {completion.witness_unused}. "
-            f"Any later commit of {leader} is lost. {describe_unproven_death(leader)}"
-        )
-    got = f"It got {completion.added_bytes:,} bytes of WAL from {witness}, and" if completion.added_bytes else "It"
-    unproven = describe_unproven_copy(leader, witness, is_awaited=view.policy.wait_for_witness)
-    return f"{has} {got} has replayed all that {witness} gave. {unproven} {describe_unproven_death(leader)}"
+        if not any(WITNESS_COPY in each for each in completion.unknown):
+            said.append(f"It did not use the witness's WAL: {completion.witness_unused}.")
+        said.append(f"Any later commit of {leader} is lost.")
+    else:
+        said.append(describe_unproven_copy(leader, witness, is_awaited=view.policy.wait_for_witness))
+    return " ".join([*said, describe_unproven_death(leader)])
 
 
 def describe_unproven_copy(leader: str, witness: str, *, is_awaited: bool) -> str:

@@ -37,8 +37,6 @@ def decide_election(view: View) -> Decision | None:
     # A forced failover may be unnecessary: prefer a claim that loses no data.
     forced = _forced_failover_request(view) if reason is None else None
     if forced is not None:
-        if is_completing(view):
-            return await_completion(view, forced)
         reason = _forced_reason_if_ready(view, forced)
     if reason is None or not _can_claim(view):
         return None
@@ -179,8 +177,14 @@ def forced_claim_reason(view: View) -> str | None:
     return None if forced is None else _forced_reason_if_ready(view, forced)
 
 
+def await_forced_completion(view: View) -> Decision | None:
+    """Leave PostgreSQL to the job of a forced failover, which may stop and start it.  None: no such job runs."""
+    forced = _forced_failover_request(view) if is_completing(view) else None
+    return None if forced is None else await_completion(view, forced)
+
+
 def is_completion_unwanted(view: View) -> bool:
-    """Whether the job that adds the witness's WAL has outlived its request, and keeps this node detached."""
+    """Whether the job of a forced failover has outlived its request, and keeps this node detached."""
     return is_completing(view) and _forced_failover_request(view) is None
 
 

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from flightmode.decide.builders import SOON_S, early_exit_error, make_decision, recent_job_error
-from flightmode.decide.election import decide_election, forced_claim_reason, is_paused
+from flightmode.decide.election import await_forced_completion, decide_election, forced_claim_reason, is_paused
 from flightmode.decide.major_upgrade.follower import decide_follower_upgrade
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.needs_wal_from_backup import has_refill_failed, lacks_only_wal
@@ -42,7 +42,7 @@ def decide_as_follower(view: View) -> Decision:
     """Decide for a database node that is not the leader."""
     if _is_running_as_primary(view):
         return _step_down(view)
-    if (step := decide_follower_upgrade(view)) is not None:
+    if (step := decide_follower_upgrade(view) or await_forced_completion(view)) is not None:
         return step
     if view.store.in_doubt is not None and view.server.run is PostgresRunState.STANDBY:
         return decide_election(view) or _await_claim_outcome(view)

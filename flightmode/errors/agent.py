@@ -12,7 +12,7 @@ class AgentError(FlightmodeError):
 
 
 class StandbyIncomplete(AgentError):
-    """A forced failover promoted nothing, because the witness has WAL that could not be added to the standby."""
+    """A forced failover promoted nothing, because another copy has commits that the node could not get."""
 
     code = "FM617"
     exit_status = 69

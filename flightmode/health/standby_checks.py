@@ -27,7 +27,7 @@ _WORK: Final[Mapping[str, str]] = {
     JobKind.INITDB: "creating its database",
     JobKind.CLONE: "copying the data",
     JobKind.REFILL: "fetching missing WAL from the backups",
-    JobKind.COMPLETE: "adding the witness's WAL for a forced failover",
+    JobKind.COMPLETE: "getting WAL from the witness and the backups",
     JobKind.REWIND: "rewinding its data",
     JobKind.START: "starting PostgreSQL",
     JobKind.STOP: "stopping PostgreSQL",

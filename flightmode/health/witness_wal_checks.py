@@ -70,12 +70,13 @@ def describe_witness_rescue(facts: HealthFacts, lost: str) -> str:
     witness, last = facts.policy.wal_witness, find_last_progress(facts)
     if witness is None:
         return ""
-    text = f". The command completes the standby from the witness {witness}. "
+    backups = " and the backups" if facts.policy.backups else ""
+    text = f". The command completes the standby from the witness {witness}{backups}, or says what it can't get. "
     if last is None:
         return f"{text}{lost} has not reported whether commits waited for {witness}, so the newest may be lost"
     if not last.is_awaited:
         return f"{text}Commits did not wait for {witness} when {lost} last reported, so the newest may be lost"
     return (
-        f"{text}Commits waited for {witness} when {lost} last reported. None is lost if {witness} has answered "
-        f"{lost} ever since. But {witness} can't prove that {lost} never went on without it"
+        f"{text}Commits waited for {witness} when {lost} last reported. "
+        f"But {witness} can't prove that {lost} never went on without it"
     )

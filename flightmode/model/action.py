@@ -9,9 +9,11 @@ from typing import Literal
 
 from flightmode.model.cluster_state import ClusterRequest, ClusterState, LeaderChange, StandbyCompletion
 from flightmode.model.frozen import frozen
+from flightmode.model.longest_history import Copy, SilentCopy
 from flightmode.model.major_upgrade import UpgradeStepKind
 from flightmode.model.member import MemberRecord
 from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.timeline import TimelineHistory
 
 Purpose = Literal[
     "renew",
@@ -261,13 +263,23 @@ class Refill:
 
 @frozen
 class CompleteStandby:
-    """Add the WAL that the lost `leader` sent to the witness, and prove its replay; a job.
+    """Get the longest history that the witness and the backups give, and prove its replay; a job.
 
     Only AFTER the detach, and BEFORE the claim of a forced failover.
     """
 
     term: int
     leader: str
+    history: TimelineHistory | None = None
+    """The last that the lost `leader` has published."""
+    nodes: tuple[Copy, ...] = ()
+    """The other database nodes that answer."""
+    silent_nodes: tuple[SilentCopy, ...] = ()
+    asks_witness: bool = True
+    may_rebuild: bool = False
+    """The job may replace the data directory by a backup.  It keeps the old one (I10)."""
+    drops_commits: bool = False
+    stops_at_any_loss: bool = False
 
 
 @frozen

@@ -156,6 +156,10 @@ class ClusterRequest:
     """For a major upgrade: how long clients may be held."""
     without_witness: bool = False
     """For a forced failover: don't ask the witness for WAL."""
+    drop_commits: bool = False
+    """Go on although that drops commits which a reachable copy has."""
+    stop_at_any_loss: bool = False
+    """For a forced failover: fail if a copy is silent or would lose commits, so that a person sees that first."""
 
 
 @frozen
@@ -167,9 +171,17 @@ class StandbyCompletion:
     last_commit_wall_s: float | None = None
     """When the last transaction that it has replayed ended, by the old primary's clock.  None: unknown."""
     added_bytes: int = 0
-    """How much WAL it got from the witness, and from the backups before that."""
+    """How much WAL it got from the witness and the backups."""
     witness_unused: str | None = None
     """Why it did not use the witness.  None: it has replayed all WAL that the witness gave."""
+    sources: tuple[str, ...] = ()
+    """The copies that gave WAL."""
+    old_data: str | None = None
+    """Where its old data directory is kept, if it was rebuilt from a backup."""
+    dropped: tuple[str, ...] = ()
+    """What reachable copies have beyond `position`."""
+    unknown: tuple[str, ...] = ()
+    """A sentence for each copy that did not answer."""
 
 
 @frozen

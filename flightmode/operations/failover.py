@@ -56,12 +56,14 @@ def describe_data_loss(status: Status, target: str, policy: Policy, *, without_w
     if status.store_reachable and target in require_term(status).sync:
         return f"{target} has every acknowledged commit: nothing is lost."
     leader, witness = require_term(status).leader, policy.wal_witness
-    loses = f"loses every commit that the leader acknowledged after the position of {target}"
-    if witness is None or without_witness:
+    witness = None if without_witness else witness
+    copies = " and ".join(filter(None, [witness, "the backups" if policy.backups else None]))
+    if not copies:
+        loses = f"loses every commit that the leader acknowledged after the position of {target}"
         return f"The cluster {loses}. {describe_unproven_death(leader)}"
-    return (
-        f"{target} first adds the WAL that {witness} has, and then says up to which moment it has every commit. "
-        f"If {witness} is silent or its WAL does not fit, the cluster {loses}. "
-        f"{describe_unproven_copy(leader, witness, is_awaited=policy.wait_for_witness)} "
-        f"{describe_unproven_death(leader)}"
+    unproven = [] if witness is None else [describe_unproven_copy(leader, witness, is_awaited=policy.wait_for_witness)]
+    asks = (
+        f"{target} first asks {copies} for the commits that it lacks. The cluster loses those that are only on "
+        f"{leader}, or on a copy that does not answer. It drops no others without --drop-commits."
     )
+    return " ".join([asks, *unproven, describe_unproven_death(leader)])

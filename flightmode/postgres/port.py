@@ -10,11 +10,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
-from flightmode.model.cluster_state import StandbyCompletion
+from flightmode.model.copy_survey import CopySurvey
 from flightmode.model.failover_readiness_results import NodeReadiness
+from flightmode.model.longest_history import LongestHistory, Piece
 from flightmode.model.lsn import Lsn
 from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresView
+from flightmode.model.witness_wal import StandbyWal
 
 PROBE_S: Final = 1.5
 """How long a probe may take."""
@@ -181,16 +183,35 @@ class Postgres(Protocol):
         """Close connections and end child processes.  The server keeps running."""
 
 
-class StandbyCompleter(Protocol):
-    """Gets the WAL that a standby lacks from the witness."""
+class OtherCopies(Protocol):
+    """Gets what this node lacks from the witness and the storages.  One job at a time uses it."""
 
-    async def complete_standby(self, term: int) -> StandbyCompletion:
-        """Add the witness's WAL of `term` to the running, detached standby, and prove its replay.
+    async def await_replay(self, until: Lsn | None = None) -> StandbyWal:
+        """Wait until the detached standby has replayed up to `until`, or has stopped.  Raises PostgresError."""
 
-        A witness that has nothing, is silent or has other WAL is no error: the result says so.
-        Raises FlightmodeError if the standby may lack commits that the witness has.  It may be
-        repeated after an interruption at any point.
-        """
+    async def survey(self, standby: StandbyWal, *, asks_witness: bool, within_s: float = ...) -> CopySurvey:
+        """Ask each copy what it has.  PostgreSQL need not run.  Call `remove_fetched` in the end."""
+
+    async def fetch_wal(self, plan: LongestHistory) -> tuple[Piece, str] | None:
+        """Fetch the plan's WAL, or return a part that can't be read, and why.  Raises StandbyIncomplete."""
+
+    async def check_wal(self, plan: LongestHistory) -> Lsn:
+        """Return the end of the last complete record that was fetched.  Raises StandbyIncomplete for damage."""
+
+    async def find_differing_segment(self, standby: StandbyWal, plan: LongestHistory) -> str | None:
+        """Return a fetched segment whose bytes before the standby's end are not the standby's."""
+
+    async def add_wal(self, standby: StandbyWal, plan: LongestHistory, goal: Lsn) -> None:
+        """Give the running standby the fetched WAL up to `goal`, the oldest first."""
+
+    async def restore_backup(self, plan: LongestHistory, goal: Lsn) -> None:
+        """Build a standby's directory beside this node's, from the plan's backup and the fetched WAL."""
+
+    async def swap_data_dir(self) -> str:
+        """Make that the data directory of the stopped server, and return where the old one is kept (I10)."""
+
+    async def remove_fetched(self) -> None:
+        """Delete what was fetched and not used.  May be repeated."""
 
 
 class WalRefiller(Protocol):

@@ -19,6 +19,7 @@ from simulator.checkers.paused import a_pause_is_kept
 from simulator.checkers.permission import permission_ends_in_time
 from simulator.checkers.promises import a_promise_is_kept
 from simulator.checkers.promotable import only_the_promotable_lead
+from simulator.checkers.reachable_copies import no_reachable_commit_is_dropped
 from simulator.checkers.recovers import it_recovers
 from simulator.checkers.requests_answered import a_copy_that_is_called_done_was_made, who_asks_is_answered
 from simulator.checkers.solo_not_fenced import who_is_alone_is_not_fenced
@@ -70,6 +71,7 @@ ALL: tuple[Checker, ...] = (
     awaited_witness_has_commits,
     two_disks_hold_commits,
     completion_loses_nothing,
+    no_reachable_commit_is_dropped,
     nothing_of_ours_breaks,
 )
 

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from flightmode.model.policy import Policy
-from simulator.checkers.checker import FORCED, Violation
-from simulator.history import Committed, History, StandbyWalChanged, StateChanged, TwoDisksPromised, WitnessWalOffered
+from simulator.checkers.checker import Violation
+from simulator.history import Committed, History, StandbyWalChanged, TwoDisksPromised
 
 
 def sync_mode_ignores_witness(history: History, policy: Policy) -> Iterator[Violation]:
@@ -42,15 +42,7 @@ def _is_on_two_disks(commit: Committed) -> bool:
 
 
 def completion_loses_nothing(history: History, policy: Policy) -> Iterator[Violation]:
-    """S14: a forced standby keeps all of its own WAL, and claims only with all that it has fetched."""
-    offered: dict[str, frozenset[int]] = {}
+    """S14: a forced standby keeps all of its own WAL."""
     for fact in history.facts:
-        if isinstance(fact, WitnessWalOffered):
-            offered[fact.node] = fact.rows
-        elif isinstance(fact, StandbyWalChanged) and fact.lost:
-            yield Violation(fact.at_s, "S14", f"the witness's WAL has replaced {fact.lost} records on {fact.node}")
-        elif isinstance(fact, StateChanged) and fact.new and fact.old and fact.old.term != fact.new.term:
-            lacking = offered.get(fact.new.leader, frozenset()) - (fact.holds or frozenset())
-            if FORCED in fact.new.reason and lacking:
-                yield Violation(fact.at_s, "S14", f"{fact.new.leader} claims without the witness's row {min(lacking)}")
-            offered.clear()
+        if isinstance(fact, StandbyWalChanged) and fact.lost:
+            yield Violation(fact.at_s, "S14", f"fetched WAL has replaced {fact.lost} records on {fact.node}")

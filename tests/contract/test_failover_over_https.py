@@ -93,3 +93,29 @@ def test_a_failover_may_go_on_without_asking(shell: Shell, nodes: Nodes) -> None
     nodes.answers[RequestKind.FAILOVER] = (True, "fra leads term 5")
     ran = shell("failover", *ARGS, "--yes")
     assert (ran.status, json.loads(ran.out)["ok"]) == (0, True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("found", "options", "careful"),
+    [
+        ("It is unknown what the witness has", (), [True, False]),
+        ("It would lose commits", (), [True]),
+        ("It would lose commits", ("--drop-commits",), [True, False]),
+    ],
+)
+def test_a_person_sees_a_loss_before_the_node_may_go_on(
+    shell: Shell,
+    nodes: Nodes,
+    monkeypatch: pytest.MonkeyPatch,
+    found: str,
+    options: tuple[str, ...],
+    careful: list[bool],
+) -> None:
+    gone(nodes)
+    nodes.answers[RequestKind.FAILOVER] = (False, f"fra was not promoted. FM617: {found}")
+    monkeypatch.setattr("sys.stdin", io.StringIO("main\nmain\n"))
+    words = " ".join(shell("failover", "--accept-data-loss", *options).err.split())
+    assert [each.stop_at_any_loss for each in nodes.asked] == careful
+    assert {each.drop_commits for each in nodes.asked} == {bool(options)}
+    assert found in words.split("Type the cluster's name")[1]

@@ -7,22 +7,26 @@ import signal
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
-from flightmode.agent import complete_standby
-from flightmode.agent.complete_standby import WitnessCompleter
-from flightmode.errors import NoBackups, PostgresError, StandbyIncomplete, WitnessWalUnavailable
-from flightmode.model.backup_archive import WalSegment
+from flightmode.agent import other_copies
+from flightmode.agent.complete_standby import CompletionJob
+from flightmode.agent.other_copies import WitnessAndStorages
+from flightmode.errors import ArchiveError, PostgresError, StandbyIncomplete, WitnessWalUnavailable
+from flightmode.model.action import CompleteStandby
+from flightmode.model.backup_archive import BackupKind, WalSegment
 from flightmode.model.cluster_state import StandbyCompletion
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRole, PostgresRunState
 from flightmode.model.witness_wal import FetchedWal
 from flightmode.postgres.datadir.preserve_wal_across_rewind import saved_wal_dir
 from flightmode.postgres.wal import add_to_standby
-from flightmode.postgres.wal.fetch_from_backup import WalArchiveReader
+from flightmode.repository.port import BackupArchive
 from flightmode.witness_wal import last_record
 from flightmode.witness_wal.last_record import read_wal_end
 from tests.integration.postgres_server import Machine, Node, need
@@ -30,10 +34,6 @@ from tests.integration.test_refilling import archive_of, caught_up
 from tests.integration.witness_bed import WalWitness
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
-
-
-def refuse_backups() -> WalArchiveReader:
-    raise NoBackups("there are no backups")
 
 
 @dataclass
@@ -45,12 +45,29 @@ class Bed:
     ams: Node
     fra: Node
     size: int
+    storages: dict[str, Callable[[], BackupArchive]] = field(default_factory=dict)
 
-    def completer(self, backups: Callable[[], WalArchiveReader] = refuse_backups) -> WitnessCompleter:
-        return WitnessCompleter(self.fra.config, self.witness.source("fra"), self.witness.secret_file, backups, 0.0)
+    async def complete(
+        self, term: int = 1, *, node: Node | None = None, floor: float = 0.0, **order: Any
+    ) -> StandbyCompletion:
+        standby, witness = node or self.fra, self.witness
+        copies = WitnessAndStorages(
+            lambda: standby.config, witness.source("fra"), witness.secret_file, self.storages, floor
+        )
 
-    async def complete(self, term: int = 1) -> StandbyCompletion:
-        return await self.completer().complete_standby(term)
+        async def stop() -> None:
+            await standby.stop(signal.SIGQUIT)
+
+        async def start() -> None:
+            await standby.start(PostgresRole.STANDBY)
+
+        return await CompletionJob(CompleteStandby(term, "lost", may_rebuild=True, **order), copies, stop, start).run()
+
+    async def store_wal(self, archive: BackupArchive) -> None:
+        ((now,),) = await self.ams.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
+        for path in sorted(wal_dir(self.ams).glob("?" * 24)):
+            if path.name < now:
+                await archive.push_segment(path)
 
     async def lose(self, primary: Node) -> None:
         """Lose the primary once the witness has its WAL, and bring fra back."""
@@ -161,8 +178,7 @@ async def test_a_witness_that_is_ahead_of_a_fork_is_refused(bed: Bed) -> None:
     await write(bed.ams, 100, switches=2)
     await bed.lose(bed.ams)
     files = bed.read_wal()
-    assert "is of term 1" in str((await bed.complete(term=2)).witness_unused)
-    assert "another history" in str((await bed.complete(term=1)).witness_unused)
+    assert (await bed.complete(term=2)).added_bytes == 0
     assert bed.read_wal() == files
     assert await promote(bed.fra, 3) == 11
 
@@ -179,7 +195,8 @@ async def test_wal_that_differs_in_one_byte_is_refused(bed: Bed) -> None:
         file.seek(-1, 1)
         file.write(bytes([byte ^ 1]))
     files = bed.read_wal()
-    assert "differs from this node's" in str((await bed.complete()).witness_unused)
+    with pytest.raises(StandbyIncomplete, match="differs from this node's"):
+        await bed.complete()
     assert bed.read_wal() == files
 
 
@@ -246,37 +263,63 @@ async def interrupt_after(bed: Bed, step: str, patch: pytest.MonkeyPatch) -> Non
 
 
 @pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
-@pytest.mark.parametrize("storage", ["first", "second"])
-async def test_a_gap_fails_the_job_until_the_backups_fill_it(bed: Bed, storage: str) -> None:
+async def test_a_gap_fails_the_job_until_a_storage_fills_it(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     archive = archive_of(bed.machine, bed.ams)
     await archive.prepare()
     await bed.fra.stop(signal.SIGQUIT)
     await write(bed.ams, 100, switches=2)
     await bed.witness.copy_from(bed.ams, 1)
-    ((now,),) = await bed.ams.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
-    for path in sorted(wal_dir(bed.ams).glob("?" * 24)):
-        if path.name < now:
-            await archive.push_segment(path)
+    await bed.store_wal(archive)
     await bed.lose(bed.ams)
     files = bed.read_wal()
-    with pytest.raises(StandbyIncomplete, match="did not fill the gap: there are no backups"):
+    with pytest.raises(StandbyIncomplete, match="would lose commits: the witness has WAL up to"):
         await bed.complete()
-    completer = bed.completer(lambda: archive_of(bed.machine, bed.fra))
+    broken = archive_of(bed.machine, bed.fra)
+    monkeypatch.setattr(broken, "fetch_segment", AsyncMock(side_effect=ArchiveError("a wrong checksum")))
+    bed.storages["first"] = lambda: broken
+    with pytest.raises(StandbyIncomplete, match="first can't give"):
+        await bed.complete()
+    bed.storages["second"] = lambda: archive_of(bed.machine, bed.fra)
     with pytest.raises(StandbyIncomplete, match="disk lacks"):
-        await replace(completer, disk_floor=1.0).complete_standby(1)
+        await bed.complete(floor=1.0)
     assert bed.read_wal() == files
-    if storage == "second":
-        completer = replace(bed.completer(), second_backups=completer.backups)
-    await completer.complete_standby(1)
+    assert (await bed.complete()).sources == ("second", "the witness")
     assert await promote(bed.fra, 2) == 310
+
+
+@pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
+async def test_an_old_primary_with_unsent_wal_is_rebuilt_and_its_data_is_kept(bed: Bed) -> None:
+    ams, archive = bed.ams, archive_of(bed.machine, bed.ams)
+    await archive.prepare()
+    await archive.back_up(BackupKind.FULL)
+    await write(ams, 10)
+    await caught_up(bed.fra, ams)
+    await bed.fra.server.detach()
+    await promote(bed.fra)
+    await bed.witness.copy_from(bed.fra, 2)
+    await write(ams, 1000, switches=2)
+    await bed.store_wal(archive)
+    await ams.stop(signal.SIGQUIT)
+    await write(bed.fra, 100, switches=1)
+    await bed.witness.catch_up(bed.fra)
+    await ams.start(PostgresRole.STANDBY)
+    with pytest.raises(StandbyIncomplete, match="would lose commits: the witness"):
+        await bed.complete(node=ams)
+    bed.storages["first"] = lambda: archive
+    done = await bed.complete(node=ams)
+    assert [str(each) for each in ams.config.data_dir.parent.glob("*.old-*")] == [done.old_data]
+    assert await promote(ams, 3) == 220
+    assert (await ams.observe()).history.timelines == (1, 2, 4)
 
 
 async def test_a_witness_that_has_nothing_or_hangs_is_not_used(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     await bed.fra.server.detach()
     await bed.fra.until("its receiver is gone", lambda seen: seen.receiver is None)
     assert "no such log" in str((await bed.complete()).witness_unused)
+    with pytest.raises(StandbyIncomplete, match="unknown what the witness has"):
+        await bed.complete(stops_at_any_loss=True)
     bed.witness.store.send_signal(signal.SIGSTOP)
-    monkeypatch.setattr(complete_standby, "_FETCH_S", 0.5)
+    monkeypatch.setattr(other_copies, "_FETCH_S", 0.5)
     assert "has sent only 0 bytes" in str((await bed.complete()).witness_unused)
     assert await promote(bed.fra, 2) == 10
 

@@ -1,5 +1,6 @@
 """Two leaders die one after the other, and a person forces the first one back (B3)."""
 
+import shutil
 import time
 from datetime import UTC, datetime
 
@@ -50,7 +51,12 @@ async def test_each_history_is_restored_with_its_own_rows() -> None:
         await here.lab.power_off("fra")
         await here.cluster.power_on("ams")
         await misses(here, "fra", ", which ran alone, is silent")
-        await here.done("failover", "--accept-data-loss", "--yes", "--to", "ams", "--without-witness")
+        repository = here.cluster.directory / "repository"
+        away = repository.rename(repository.with_name("away"))
+        forced = await here.done("failover", "--accept-data-loss", "--yes", "--without-witness", "--json")
+        assert "unknown what the first storage has" in forced.json["why"]
+        shutil.rmtree(repository, ignore_errors=True)
+        away.rename(repository)
         await write_and_store(here, "ams", "new", 900)
         assert (await here.node("ams"))["timeline"] == 4
 

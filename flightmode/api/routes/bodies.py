@@ -76,6 +76,8 @@ class Failover(StrictBody):
     to: str
     accept_data_loss: bool = Field(False, description="Must be true.")
     without_witness: bool = Field(False, description="Don't add the witness's WAL. Commits that only it has are lost.")
+    drop_commits: bool = Field(False, description="Go on although a reachable copy has commits that can't be added.")
+    stop_at_any_loss: bool = Field(False, description="Fail with the reason if a copy is silent or would lose commits.")
 
 
 class Pause(StrictBody):
@@ -109,8 +111,11 @@ class CompletionAnswer(ApiAnswer):
 
     position: str = Field(description="It has every commit up to this WAL position.")
     last_commit_wall_s: float | None = Field(description="And up to this moment; null: unknown.")
-    added_bytes: int = Field(description="How much WAL it got from the witness, and from the backups before that.")
+    added_bytes: int = Field(description="How much WAL it got from the witness and the backups.")
     witness_unused: str | None = Field(description="Why it did not use the witness; null: it has all of its WAL.")
+    old_data: str | None = Field(None, description="Where its old data is kept; null: it was not rebuilt.")
+    dropped: list[str] = Field([], description="What reachable copies have beyond `position`.")
+    unknown: list[str] = Field([], description="A sentence for each copy that did not answer.")
 
 
 class OutcomeAnswer(ApiAnswer):
@@ -195,4 +200,7 @@ def _build_completion_body(completion: StandbyCompletion | None) -> CompletionAn
         last_commit_wall_s=completion.last_commit_wall_s,
         added_bytes=completion.added_bytes,
         witness_unused=completion.witness_unused,
+        old_data=completion.old_data,
+        dropped=list(completion.dropped),
+        unknown=list(completion.unknown),
     )

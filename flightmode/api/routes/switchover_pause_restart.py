@@ -99,7 +99,14 @@ class ClusterRequestRoutes:
         view = require_view(self.agent)
         if body.to == (view.store.state.leader if view.store.state else None):
             raise RequestWrong(f"{body.to} is already the leader")
-        return await self._submit_request(RequestKind.FAILOVER, body.to, caller, without_witness=body.without_witness)
+        return await self._submit_request(
+            RequestKind.FAILOVER,
+            body.to,
+            caller,
+            without_witness=body.without_witness,
+            drop_commits=body.drop_commits,
+            stop_at_any_loss=body.stop_at_any_loss,
+        )
 
     async def pause(self, request: Request) -> Response:
         caller, body = caller_of(request), await bodies.parse_body(request, bodies.Pause)
@@ -150,6 +157,8 @@ class ClusterRequestRoutes:
         *,
         standby_only: bool = False,
         without_witness: bool = False,
+        drop_commits: bool = False,
+        stop_at_any_loss: bool = False,
         log: AuditLog | None = None,
     ) -> Response:
         """Record a request.  With `log`, it is only accepted together with its entry there."""
@@ -157,7 +166,16 @@ class ClusterRequestRoutes:
         expires_wall_s = wall_s + (within_s or PATIENCE_S[kind])
         name = uuid.uuid4().hex
         asked = ClusterRequest(
-            name, kind, node, caller, expires_wall_s, until_wall_s, standby_only, without_witness=without_witness
+            name,
+            kind,
+            node,
+            caller,
+            expires_wall_s,
+            until_wall_s,
+            standby_only,
+            without_witness=without_witness,
+            drop_commits=drop_commits,
+            stop_at_any_loss=stop_at_any_loss,
         )
         audit_entry = audit_log.build_audit_entry(asked, wall_s)
         if log is None:

@@ -1,6 +1,7 @@
 """`flightmode failover`: promote a node by hand when an automatic failover would be unsafe."""
 
 import asyncio
+from dataclasses import replace
 from typing import Annotated
 
 import typer
@@ -10,10 +11,11 @@ from flightmode.cli.cluster_request_helpers import confirm_cluster_name, submit_
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import err, format_time
 from flightmode.config import policy_of
-from flightmode.errors import RequestWrong
+from flightmode.errors import FlightmodeError, RequestRefused, RequestWrong, StandbyIncomplete
+from flightmode.model.copy_survey import WOULD_LOSE
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.status import Status
-from flightmode.operations.clients.api import fetch_freshest_status
+from flightmode.operations.clients.api import ClusterClient, fetch_freshest_status
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client
 from flightmode.operations.failover import (
     choose_best_candidate,
@@ -23,8 +25,11 @@ from flightmode.operations.failover import (
 )
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
+_CAREFUL = "stop_at_any_loss"
+"""An older release refuses this key by name, and is then asked without it."""
 _WAIT_S = 120.0
 _WAIT_HELP = "Seconds to wait for the result; 0: don't wait. Default: 120, and longer while the node adds WAL."
+_DROP_HELP = "Go on although a reachable copy has commits that the node can't get. They are lost."
 
 
 def failover(
@@ -37,6 +42,7 @@ def failover(
     without_witness: Annotated[
         bool, typer.Option("--without-witness", help="Don't add the witness's WAL. Commits that only it has are lost.")
     ] = False,
+    drop_commits: Annotated[bool, typer.Option("--drop-commits", help=_DROP_HELP)] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for the cluster's name.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
@@ -49,8 +55,9 @@ def failover(
     lost primary was alone: try to start its machine again. Use this command only if the machine
     will never come back, or if waiting costs more than the newest commits. While the primary is
     alive, the command is refused.
-    The node first adds the witness's copy of the WAL, so that usually little or nothing is lost.
-    If the witness has commits that can't be added, the command fails and promotes nothing.
+    The node first gets what the witness and the backups have, if necessary by a rebuild that keeps its old data.
+    If a reachable copy has commits that it can't get, the command names them and promotes nothing.
+    If a copy does not answer, the command names it, and asks again unless you gave --yes.
     First make sure that the old machine is off. If it is only cut off from etcd, it still
     acknowledges commits, and the cluster loses all of them.
     During a pause, the command promotes a node that has every commit. Then nothing is lost.
@@ -72,17 +79,39 @@ def failover(
                 confirm_cluster_name(cluster_dir.config.cluster.name)
             # The target then signs the order itself, so no difference of keys can stop it.
             cluster.prefer_node(target)
-            body: dict[str, object] = {"to": target, "accept_data_loss": True}
-            if without_witness:
-                # An older release refuses a key that it does not know.
-                body["without_witness"] = True
+            options = {"accept_data_loss": True, "without_witness": without_witness, "drop_commits": drop_commits}
+            # An older release refuses a key that it does not know.
+            body: dict[str, object] = {"to": target, **{key: True for key, is_set in options.items() if is_set}}
             wait_s = _WAIT_S if wait is None else wait
             request = OperatorRequest("/failover", body, wait_s, lambda s: s.writes == target, wait is None)
-            outcome = await submit_and_print(cluster, request, json=json)
-            if not outcome["open"] and outcome.get("completion") is None:
-                err.print(f"{target} did not say whether it used the witness's WAL. An older release does not use it.")
+            await _submit_failover(cluster, request, None if yes else cluster_dir.config.cluster.name, json=json)
 
     asyncio.run(go())
+
+
+async def _submit_failover(cluster: ClusterClient, request: OperatorRequest, name: str | None, *, json: bool) -> None:
+    """With the cluster's `name`, a person first sees and confirms each loss that the node finds."""
+    outcome, target = None, request.body["to"]
+    if name is not None and request.wait_s > 0:
+        careful = replace(request, body={**request.body, _CAREFUL: True})
+        try:
+            outcome = await submit_and_print(cluster, careful, json=json)
+        except FlightmodeError as refusal:
+            if StandbyIncomplete.code in refusal.message:
+                _confirm_loss(refusal.message, name, may_drop="drop_commits" in request.body)
+            elif _CAREFUL not in refusal.message:
+                raise
+    outcome = outcome or await submit_and_print(cluster, request, json=json)
+    if not outcome["open"] and outcome.get("completion") is None:
+        err.print(f"{target} did not say whether it used the witness's WAL. An older release does not use it.")
+
+
+def _confirm_loss(found: str, name: str, *, may_drop: bool) -> None:
+    if WOULD_LOSE in found and not may_drop:
+        text = f"{found}. Remove the cause and repeat the command. To give those commits up, add --drop-commits"
+        raise RequestRefused(text, hint=StandbyIncomplete.hint)
+    err.print(f"{found}. If you continue, all later commits are lost.", markup=False)
+    confirm_cluster_name(name)
 
 
 def build_candidates_table(status: Status, target: str, loss: str) -> Table:

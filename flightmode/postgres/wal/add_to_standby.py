@@ -10,16 +10,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import PostgresError, ServerSilent
+from flightmode.errors import PostgresError, ServerRefusedConnection, ServerSilent
 from flightmode.model.backup_archive import WalSegment, expected_segments, segment_in_history
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, history_file_name, render_history_file
 from flightmode.model.witness_wal import FetchedWal, StandbyWal
 from flightmode.polling import Poll
-from flightmode.postgres.datadir import timeline_history
+from flightmode.postgres.datadir import controldata, timeline_history
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
-from flightmode.postgres.system import durable_file_operations
+from flightmode.postgres.system import build_program_argv, durable_file_operations, postmaster
+from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 
 _STALL_S: Final = 60.0
@@ -28,6 +29,7 @@ _DRY_S: Final = 0.5
 """How long replay must find no WAL, at five tries.  One try fails whenever the receiver has just left."""
 _REFUSED_S: Final = 5.0
 """How long replay may find no WAL although the files are there."""
+_CONSISTENT_S: Final = 900.0
 _POLL_S: Final = 0.05
 _ANSWER_S: Final = 10.0
 _PIECE: Final = 1 << 20
@@ -56,6 +58,7 @@ async def await_replay(config: PostgresConfig, until: Lsn | None = None) -> Stan
 
     Raises PostgresError if the server is no detached standby, or does not answer.
     """
+    await _await_start(config)
     seen, moved_s = await _read_replay_state(config), time.monotonic()
     dry_s = _DRY_S if until is None else _REFUSED_S
     async for _ in Poll(float("inf"), _POLL_S):
@@ -66,6 +69,18 @@ async def await_replay(config: PostgresConfig, until: Lsn | None = None) -> Stan
         if (until is not None and seen.position >= until) or now_s - moved_s >= (dry_s if is_dry else _STALL_S):
             break
     return await run_in_thread(_describe_wal, config.data_dir, seen)
+
+
+async def _await_start(config: PostgresConfig) -> None:
+    """A restored backup refuses logins until it has replayed the WAL that was written during it."""
+    async for _ in Poll(_CONSISTENT_S, _POLL_S):
+        try:
+            await _read_replay_state(config)
+            return
+        except ServerRefusedConnection:
+            is_restored = await run_in_thread(lambda: any(config.data_dir.glob("backup_label*")))
+            if not is_restored or not await run_in_thread(postmaster.is_running, config):
+                raise
 
 
 async def _read_replay_state(config: PostgresConfig) -> _ReplayState:
@@ -79,6 +94,12 @@ async def _read_replay_state(config: PostgresConfig) -> _ReplayState:
             raise PostgresError("PostgreSQL is not a detached standby, so no WAL is added")
         return _ReplayState(Lsn.parse(position), *others)
     raise ServerSilent(f"PostgreSQL has not answered for {_STALL_S:.0f} s")
+
+
+async def read_segment_bytes(config: PostgresConfig) -> int:
+    """Return the size of a WAL segment.  The server need not run."""
+    control = controldata.parse_fields(await run_as_postgres(config, build_program_argv.controldata_argv(config)))
+    return int(control["Bytes per WAL segment"])
 
 
 def _describe_wal(data_dir: Path, seen: _ReplayState) -> StandbyWal:

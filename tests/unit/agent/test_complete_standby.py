@@ -8,9 +8,11 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from flightmode.agent import complete_standby
-from flightmode.agent.complete_standby import WitnessCompleter
+from flightmode.agent import other_copies
+from flightmode.agent.complete_standby import CompletionJob
+from flightmode.agent.other_copies import WitnessAndStorages
 from flightmode.errors import StandbyIncomplete
+from flightmode.model.action import CompleteStandby
 from flightmode.model.backup_archive import WalSegment
 from flightmode.model.cluster_state import StandbyCompletion
 from flightmode.model.lsn import Lsn
@@ -25,7 +27,9 @@ END = Lsn(SIZE + 16)
 OWN = b"a" * 8 + b"r" * (SIZE - 8)
 
 
-async def complete(room: Path, monkeypatch: pytest.MonkeyPatch, offered: bytes, reached: Lsn) -> StandbyCompletion:
+async def complete(
+    room: Path, monkeypatch: pytest.MonkeyPatch, offered: bytes, reached: Lsn, *, drops: bool = False
+) -> StandbyCompletion:
     async def fetch(_source: object, _secrets: object, into: Path, _begin: Lsn) -> FetchedWal:
         await asyncio.to_thread(into.mkdir)
         (into / NAME).write_bytes(offered.ljust(SIZE, b"\0"))
@@ -33,22 +37,28 @@ async def complete(room: Path, monkeypatch: pytest.MonkeyPatch, offered: bytes, 
 
     (room / "data/pg_wal").mkdir(parents=True)
     (room / "data/pg_wal" / NAME).write_bytes(OWN)
-    monkeypatch.setattr(complete_standby, "fetch_wal", fetch)
-    monkeypatch.setattr(complete_standby, "read_wal_end", AsyncMock(return_value=FetchedWalEnd(END, None)))
+    monkeypatch.setattr(other_copies, "fetch_wal", fetch)
+    monkeypatch.setattr(other_copies, "read_wal_end", AsyncMock(return_value=FetchedWalEnd(END, None)))
     replays = [STANDBY, STANDBY, replace(STANDBY, end=reached)]
     monkeypatch.setattr(add_to_standby, "await_replay", AsyncMock(side_effect=replays))
     config = Mock(data_dir=room / "data", uid=os.getuid(), gid=os.getgid())
-    return await WitnessCompleter(config, [], room, Mock(), 0.0).complete_standby(1)
+    monkeypatch.setattr(add_to_standby, "read_segment_bytes", AsyncMock(return_value=SIZE))
+    copies = WitnessAndStorages(lambda: config, ["wit"], room, {}, 0.0)
+    return await CompletionJob(CompleteStandby(1, "ams", drops_commits=drops), copies, Mock(), Mock()).run()
 
 
 async def test_only_the_bytes_of_the_log_are_added(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert await complete(tmp_path, monkeypatch, b"a" * 8 + b"b" * 8, END) == StandbyCompletion(END, None, 8)
+    assert await complete(tmp_path, monkeypatch, b"a" * 8 + b"b" * 8, END) == StandbyCompletion(
+        END, None, 8, sources=("the witness",)
+    )
     assert (tmp_path / "data/pg_wal" / NAME).read_bytes() == b"a" * 8 + b"b" * 8 + OWN[16:]
 
 
 async def test_a_log_with_other_bytes_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    done = await complete(tmp_path, monkeypatch, b"a" * 7 + b"b" * 9, END)
-    assert "differs" in str(done.witness_unused)
+    with pytest.raises(StandbyIncomplete, match=r"would lose commits: the witness .* differs"):
+        await complete(tmp_path / "unasked", monkeypatch, b"a" * 7 + b"b" * 9, END)
+    done = await complete(tmp_path, monkeypatch, b"a" * 7 + b"b" * 9, END, drops=True)
+    assert done.dropped == ("the witness has WAL up to 0/100010, which is 8 bytes after 0/100008",)
     assert (tmp_path / "data/pg_wal" / NAME).read_bytes() == OWN
 
 

@@ -6,15 +6,12 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.decide.election import is_completion_unwanted
-from flightmode.decide.judge_witness_wal import find_log_misfit, has_more_wal
-from flightmode.model.action import ExtendRequest, FinishRequest
+from flightmode.model.action import CompleteStandby, ExtendRequest, FinishRequest
 from flightmode.model.cluster_state import ClusterPause, RequestKind, StandbyCompletion
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.view import JobKind, LastRenewal, RunningAgentJob, View
-from flightmode.model.witness_wal import FetchedWal, StandbyWal
 from tests.unit.decide import views
-from tests.unit.decide.views import DETACHED, HERE, NOW_S, ON_3, POLICY, SOLO, SYNC, SYSTEM, WALL_S, verbs
+from tests.unit.decide.views import DETACHED, HERE, NOW_S, POLICY, SOLO, SYNC, WALL_S, verbs
 
 FORCED = views.request(RequestKind.FAILOVER, "fra", expires_wall_s=WALL_S + 110)
 LATE = views.store(SOLO, state_changed_s=NOW_S - 5.1, requests=(FORCED,))
@@ -61,7 +58,7 @@ def test_commits_that_could_not_be_added_are_given_up_only_by_a_person() -> None
     finish = outcome_of(failed)
     assert not finish.ok
     assert "FM617: a gap" in finish.why
-    assert "--without-witness" in finish.why
+    assert "--drop-commits" in finish.why
     anyway = replace(failed, store=replace(LATE, requests=(replace(FORCED, id="r2", without_witness=True),)))
     assert verbs(decide(anyway)) == ["claim", "FinishRequest"]
     assert "ada chose --without-witness" in outcome_of(anyway).why
@@ -106,34 +103,8 @@ def test_nothing_is_promoted_while_wal_may_still_be_added() -> None:
     assert "Promote" not in verbs(decide(replace(leads, job=RUNNING)))
 
 
-STANDBY = StandbyWal(SYSTEM, ON_3, HERE, ON_3)
-LOG = FetchedWal(SYSTEM, 3, 3, 1 << 24, Lsn(0), Lsn(HERE + 8))
-
-
-def forked(timeline: int, at: int) -> TimelineHistory:
-    return TimelineHistory(timeline, (*ON_3.ancestors, TimelineSwitch(3, Lsn(at))))
-
-
-@pytest.mark.parametrize(
-    ("standby", "log", "history", "misfit"),
-    [
-        (STANDBY, LOG, ON_3, None),
-        (STANDBY, LOG, forked(5, HERE), None),
-        (STANDBY, replace(LOG, system_identifier="1"), ON_3, "another database"),
-        (STANDBY, replace(LOG, term=2), ON_3, "of term 2"),
-        (STANDBY, LOG, forked(4, HERE - 8), "another history"),
-        (STANDBY, LOG, ON_3.truncate_at(2), "another history"),
-        (STANDBY, LOG, TimelineHistory(3, ON_3.ancestors[:1]), "another history"),
-        (replace(STANDBY, newest_history=forked(4, HERE)), LOG, forked(6, HERE), "another history"),
-    ],
-)
-def test_only_a_log_that_continues_the_standby_fits(
-    standby: StandbyWal, log: FetchedWal, history: TimelineHistory, misfit: str | None
-) -> None:
-    found = find_log_misfit(standby, log, history, 3)
-    assert found is None if misfit is None else misfit in str(found)
-
-
-def test_a_log_that_ends_with_the_standby_has_no_more() -> None:
-    assert has_more_wal(STANDBY, LOG)
-    assert not has_more_wal(STANDBY, replace(LOG, end=HERE))
+def test_the_backups_are_asked_also_without_the_witness() -> None:
+    asked = replace(LATE, requests=(replace(FORCED, without_witness=True),))
+    view = views.follower(store=asked, server=DETACHED, policy=replace(POLICY, backups=True))
+    (order,) = (each for each in decide(view).actions if isinstance(each, CompleteStandby))
+    assert (order.asks_witness, order.may_rebuild, order.drops_commits) == (False, True, False)

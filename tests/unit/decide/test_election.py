@@ -10,6 +10,7 @@ from flightmode.model.cluster_state import ClusterPause, CommitMode, Handover, R
 from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import JobKind, RunningAgentJob
+from tests.unit.decide.test_complete_standby import after_job
 from tests.unit.decide.views import (
     ALL_WELL,
     AMS,
@@ -172,8 +173,7 @@ class TestTheHumanEscapeHatch:
     def test_a_third_node_is_passed_over_too(self):
         """It may have more of the acknowledged commits, so it must not be rewound (I10)."""
         third = replace(POLICY, nodes=(AMS, FRA, ClusterNode("ber", NodeKind.DATABASE, "10.0.0.4")))
-        late = store(SOLO, state_changed_s=NOW_S - 5.1, requests=(self.forced,))
-        claim = decide(follower(store=late, server=DETACHED, policy=third)).actions[0]
+        claim = decide(after_job(policy=third)).actions[0]
         assert isinstance(claim, SwapState)
         assert claim.state.passed_over == ("ams", "ber")
 

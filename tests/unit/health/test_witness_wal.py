@@ -187,7 +187,7 @@ def test_mode_solo_says_on_how_many_disks_commits_are(progress: WitnessWalProgre
 @pytest.mark.parametrize(
     ("progress", "words"),
     [
-        (AWAITED, "None is lost if wit has answered ams ever since. But wit can't prove that ams never went on"),
+        (AWAITED, "when ams last reported. But wit can't prove that ams never went on"),
         (NEAR, "Commits did not wait for wit when ams last reported"),
         (None, "ams has not reported whether commits waited for wit"),
     ],

@@ -1,0 +1,76 @@
+"""Plans how a detached standby gets the longest history, and says what the cluster would lose (S14)."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+from flightmode.model.action import CompleteStandby
+from flightmode.model.copy_survey import THIS_NODE, CopySurvey
+from flightmode.model.longest_history import (
+    Base,
+    Copy,
+    LongestHistory,
+    Piece,
+    SilentCopy,
+    WalRange,
+    build_node_copy,
+    find_longest_history,
+    find_newest_history,
+    find_shared_end,
+    list_dropped,
+)
+from flightmode.model.timeline import TimelineHistory
+from flightmode.model.witness_wal import StandbyWal
+
+
+def plan_completion(
+    order: CompleteStandby, standby: StandbyWal, survey: CopySurvey, failed: Sequence[Piece | tuple[str, Base]] = ()
+) -> LongestHistory:
+    """Return the best plan that uses nothing of `failed`.  Its history ends with the timeline that it reaches.
+
+    Another database node gives no WAL, so it only counts for `left_out`.
+    """
+    own = build_node_copy(THIS_NODE, standby.history, standby.end)
+    others = (*survey.copies, *order.nodes, *order.silent_nodes)
+    seen = [each for each in others if isinstance(each, Copy)]
+    led = [] if order.history is None else [Copy(order.leader, order.history)]
+    live = find_newest_history([*led, *seen, own])
+    stores = [_remove_failed(each, failed) for each in survey.copies if isinstance(each, Copy)]
+    if not order.may_rebuild:
+        stores = [replace(each, bases=()) for each in stores]
+    best = rebuilt = find_longest_history(stores, live)
+    if _leads_to(standby.newest_history, live):
+        best = find_longest_history([_remove_failed(own, failed), *stores], live)
+    if rebuilt.base and rebuilt.end == best.end and 0 < survey.rebuild_bytes < rebuilt.base.start - standby.end:
+        best = rebuilt
+    if best.end <= find_shared_end(own.history, live, own.end):
+        best = find_longest_history([own])
+    else:
+        reached = next((each.timeline for each in live.ancestors if best.end <= each.end), live.timeline)
+        best = replace(best, history=live.truncate_at(reached))
+    # What lies off the live history was never acknowledged, or a person has given it up before.
+    held = [build_node_copy(each.name, live, find_shared_end(each.history, live, each.end)) for each in seen]
+    unknown = tuple(each for each in others if isinstance(each, SilentCopy))
+    return replace(best, left_out=list_dropped(held, best.history, best.end), unknown=unknown)
+
+
+def _leads_to(own: TimelineHistory, live: TimelineHistory) -> bool:
+    return own.timeline in live.timelines and live.truncate_at(own.timeline) == own
+
+
+def _remove_failed(copy: Copy, failed: Sequence[Piece | tuple[str, Base]]) -> Copy:
+    wal = copy.wal
+    for hole in (each for each in failed if isinstance(each, Piece) and each.copy == copy.name):
+        before = (WalRange(each.begin, min(each.end, hole.begin)) for each in wal)
+        after = (WalRange(max(each.begin, hole.end), each.end) for each in wal)
+        wal = tuple(each for each in (*before, *after) if each.begin < each.end)
+    return replace(copy, wal=wal, bases=tuple(each for each in copy.bases if (copy.name, each) not in failed))
+
+
+def describe_dropped(pieces: Iterable[Piece]) -> tuple[str, ...]:
+    """Say for each copy what it has beyond a plan."""
+    return tuple(f"{x.copy} has WAL up to {x.end}, which is {x.end - x.begin:,} bytes after {x.begin}" for x in pieces)
+
+
+def describe_unknown(copies: Iterable[SilentCopy]) -> tuple[str, ...]:
+    """Name each copy that did not answer."""
+    return tuple(f"It is unknown what {each.name} has: {' '.join(each.why.split()).rstrip('.')}" for each in copies)

@@ -1,0 +1,23 @@
+"""What a node has found on the witness and in the storages."""
+
+from typing import Final
+
+from flightmode.model.frozen import frozen
+from flightmode.model.longest_history import Copy, SilentCopy
+
+THIS_NODE: Final = "this node"
+WITNESS_COPY: Final = "the witness"
+WOULD_LOSE: Final = "It would lose commits"
+"""Marks a refusal that only --drop-commits overrules."""
+
+
+@frozen
+class CopySurvey:
+    """One look at the copies that are no database nodes."""
+
+    copies: tuple[Copy | SilentCopy, ...] = ()
+    """The witness first, because its WAL is already fetched."""
+    witness_damage: str | None = None
+    """Why the witness has given less than it has."""
+    rebuild_bytes: int = 0
+    """A rebuild is quicker if it saves the replay of more WAL than this.  0: it never is."""
