@@ -24,6 +24,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir, read_config_text
 from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, read_admissions, write_admissions
 from flightmode.pki.deputy_certificates import issue_deputy_certificate
 from flightmode.pki.private_files import make_private_directory, read_private_text, replace_file_text, write_private
+from flightmode.process import durable_write
 
 _POLL_S = 1.0
 
@@ -136,8 +137,8 @@ def remove_person(cluster_dir: ClusterDir, key: str) -> None:
     write_admissions(secrets, read_admissions(secrets) | {key: DeputyAdmission((), time.time())})
     replace_file_text(cluster_dir.path, changed)
     for directory in (secrets, *cluster_dir.home.glob("nodes/*/secrets")):
-        (directory / addresses_secret_name(key)).unlink(missing_ok=True)
-    _certificate_path(cluster_dir, key).unlink(missing_ok=True)
+        durable_write.remove_file(directory / addresses_secret_name(key))
+    durable_write.remove_file(_certificate_path(cluster_dir, key))
 
 
 def addresses_of(cluster_dir: ClusterDir, key: str) -> Sequence[str]:

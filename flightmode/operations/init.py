@@ -3,7 +3,6 @@
 import asyncio
 import os
 import re
-import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -25,7 +24,7 @@ from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.gitignore import ignore_secrets
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.pki import CertificateAuthority, app_certificates, create_missing_secrets
-from flightmode.pki.private_files import APPS, CLIENTS, write_private, write_public
+from flightmode.pki.private_files import APPS, CLIENTS, make_private_directory, write_private, write_public
 from flightmode.pki.revocation import issue_node_certificate
 from flightmode.postgres.adopt.obstacles import AdoptableServer, inspect_for_adoption
 from flightmode.postgres.system.environment import ENVIRONMENT, render_environment_file
@@ -94,9 +93,16 @@ def create_cluster_dir(
     given["api"] = dict(OF_NEW_CLUSTERS)
     if any(each["kind"] == NodeKind.WITNESS for each in nodes.values()):
         given["witness"] = {"wait_in_solo": True}
-    config, edits = _write_initial_config(directory, given, extra)
-    _save_adopted_files(directory, found)
-    _issue_credentials(directory, config, renew=False)
+    text = render_sample_config(given, extra.guesses)
+    config, edits = _check_initial_config(directory / _TOML, text, given)
+    with _convert_os_errors(directory):
+        make_private_directory(directory)
+        ignore_secrets(directory)
+        extra.write_files(directory)
+        _save_adopted_files(directory, found)
+        _issue_credentials(directory, config, text.encode(), renew=False)
+        # It comes last, so the same command finishes a directory that a power cut has left half made.
+        write_public(directory / _TOML, text)
     return NewClusterDir(directory / _TOML, config, (*found.get("notes", ()), *edits))
 
 
@@ -104,17 +110,17 @@ def reissue_certificates(directory: Path) -> NewClusterDir:
     """Issue new certificates from the directory's CA.  Raises BundleMissing, ConfigMissing, PlaceUnusable."""
     config = load_cluster_dir(directory / _TOML).config
     refuse_copy_conflicts(config, directory / _TOML)
-    _issue_credentials(directory, config, renew=True)
+    with _convert_os_errors(directory):
+        _issue_credentials(directory, config, (directory / _TOML).read_bytes(), renew=True)
     return NewClusterDir(directory / _TOML, config)
 
 
-def _issue_credentials(directory: Path, config: Config, *, renew: bool) -> None:
-    with _convert_os_errors(directory):
-        _issue_certificates(directory, config, renew=renew)
-        if not renew:
-            # An older cluster gets its key from `read_or_create_order_keys`.
-            create_missing_secrets(directory / "secrets", (ORDER_KEY,))
-        _copy_files_to_node_dirs(directory, config)
+def _issue_credentials(directory: Path, config: Config, toml: bytes, *, renew: bool) -> None:
+    _issue_certificates(directory, config, renew=renew)
+    if not renew:
+        # An older cluster gets its key from `read_or_create_order_keys`.
+        create_missing_secrets(directory / "secrets", (ORDER_KEY,))
+    _copy_files_to_node_dirs(directory, config, toml)
 
 
 def build_node_settings(databases: list[str], witness: str) -> dict[str, dict[str, Any]]:
@@ -178,21 +184,18 @@ def _adoption_settings(
 
 def _save_adopted_files(directory: Path, found: Mapping[str, Any]) -> None:
     """Save the adopted server's client CAs and environment, which every database node needs."""
-    with _convert_os_errors(directory):
-        if found.get("clients_ca"):
-            write_public(directory / CLIENTS, found["clients_ca"])
-        if found.get("environment"):
-            create_missing_secrets(directory / "secrets")
-            text = render_environment_file(found["environment"])
-            write_private(directory / "secrets" / ENVIRONMENT, text)
+    if found.get("clients_ca"):
+        write_public(directory / CLIENTS, found["clients_ca"])
+    if found.get("environment"):
+        create_missing_secrets(directory / "secrets")
+        write_private(directory / "secrets" / ENVIRONMENT, render_environment_file(found["environment"]))
 
 
-def _write_initial_config(directory: Path, given: Mapping[str, Any], extra: ExtraSettings) -> tuple[Config, list[str]]:
-    """Write flightmode.toml and the caller's files.  Also returns the missing edits."""
-    path = directory / _TOML
+def _check_initial_config(path: Path, text: str, given: Mapping[str, Any]) -> tuple[Config, list[str]]:
+    """Parse the text of a new flightmode.toml.  Also returns the missing edits."""
     if path.exists():
         raise FilesAlreadyExist(f"{path} already exists", hint=f"flightmode check --config {shell_quote(path)}")
-    text, edits = render_sample_config(given, extra.guesses), []
+    edits = []
     try:
         config = parse_config(text)
     except ConfigInvalid as wrong:
@@ -204,11 +207,6 @@ def _write_initial_config(directory: Path, given: Mapping[str, Any], extra: Extr
         # An entry gets its certificate later, when `provision` first asks for it.
         config = parse_config(render_sample_config({key: value for key, value in given.items() if key != "entry"}))
         edits = [f"Edit {path}: {each}" for each in wrong.problems]
-    with _convert_os_errors(directory):
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        ignore_secrets(directory)
-        path.write_text(text, encoding="utf-8")
-        extra.write_files(directory)
     return config, edits
 
 
@@ -243,13 +241,13 @@ def _issue_certificates(directory: Path, config: Config, *, renew: bool) -> None
     authority.issue_client(OPERATOR).save(directory / "operator", "client")
 
 
-def _copy_files_to_node_dirs(directory: Path, config: Config) -> None:
+def _copy_files_to_node_dirs(directory: Path, config: Config, toml: bytes) -> None:
     """Give every node flightmode.toml and the secrets that it needs."""
     create_missing_secrets(directory / "secrets")
     for name, node in config.nodes.items():
-        named = list_named_secrets(directory, read_named_files(config, directory / _TOML, name))
+        named = list_named_secrets(directory, read_named_files(config, directory / _TOML, name, toml))
         copy_secrets_to_node_dir(directory, name, node.kind, named)
-        shutil.copy(directory / _TOML, directory / "nodes" / name / _TOML)
+        write_public(directory / "nodes" / name / _TOML, toml)
 
 
 def inspection_to_json(found: AdoptableServer) -> dict[str, Any]:

@@ -96,10 +96,13 @@ class CertificateAuthority:
     def save(self, directory: Path) -> None:
         """Write `ca.crt` and `ca.key` (0600); make the directory if need be."""
         make_private_directory(directory)
-        write_private(directory / "ca.key", _key_pem(self.key))
-        write_public(directory / "ca.crt", self.pem)
         if self.before:
             write_public(directory / BEFORE, self.before)
+        # A first CA counts once it has its key, and a later one once its certificate has changed.
+        if not (directory / "ca.key").exists():
+            write_public(directory / "ca.crt", self.pem)
+        write_private(directory / "ca.key", _key_pem(self.key))
+        write_public(directory / "ca.crt", self.pem)
 
     @property
     def common_name(self) -> str:

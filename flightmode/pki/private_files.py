@@ -2,12 +2,12 @@
 
 import os
 import stat
-import tempfile
 from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FileMissing, FileUnsafe, shell_quote
 from flightmode.model.text_file import decode_text_file
+from flightmode.process import durable_write
 
 APPS: Final = "apps.crt"
 """The file beside `ca.crt` with the applications' CA, which etcd doesn't trust."""
@@ -18,37 +18,22 @@ CLIENTS: Final = "clients.crt"
 
 def write_private(path: Path, content: bytes | str) -> None:
     """Write a file atomically with mode 0600, so that a reader never sees a part of it."""
-    _write_atomically(path, content, 0o600)
+    durable_write.write_file(path, content, 0o600)
 
 
 def write_public(path: Path, content: bytes | str) -> None:
     """Write a file atomically with mode 0644."""
-    _write_atomically(path, content, 0o644)
+    durable_write.write_file(path, content, 0o644)
 
 
 def replace_file_text(path: Path, text: str) -> None:
     """Replace a file's text atomically, and keep its mode."""
-    _write_atomically(path, text, stat.S_IMODE(path.stat().st_mode))
-
-
-def _write_atomically(path: Path, content: bytes | str, mode: int) -> None:
-    data = content.encode() if isinstance(content, str) else content
-    handle, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
-    try:
-        with os.fdopen(handle, "wb") as file:
-            os.fchmod(file.fileno(), mode)
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        os.replace(name, path)
-    except BaseException:
-        os.unlink(name)
-        raise
+    durable_write.write_file(path, text, stat.S_IMODE(path.stat().st_mode))
 
 
 def make_private_directory(path: Path) -> None:
     """Create a directory for private files.  A new one gets mode 0700."""
-    path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    durable_write.make_directory(path, 0o700)
 
 
 def read_private_text(path: Path) -> str:

@@ -15,6 +15,7 @@ import os.path
 from shlex import join, quote
 
 from flightmode.config import Config, locations_of
+from flightmode.model.durable_shell import render_durable_move, render_durable_write
 from flightmode.postgres.settings import CONF, HBA, OPEN, SUPERUSER, member_slot_name
 from flightmode.provision.desired_state import AGENT, ETCD, FENCE, STAND_IN, UNITS, DesiredHost
 from flightmode.provision.host_facts import ADOPTION, DebianCluster
@@ -73,8 +74,7 @@ def _render_disable_autostart(old: DebianCluster) -> str:
     It avoids root, who would follow any link there.
     """
     start = quote(start_conf_path(old))
-    write = 'echo disabled > "$0.flightmode" && sync "$0.flightmode" && mv -fT "$0.flightmode" "$0"'
-    write += ' && sync "$(dirname "$0")"'
+    write = render_durable_write("echo disabled", '"$0"', '"$0.flightmode"')
     return f'runuser -u "$(stat -c %U "$(dirname {start})")" -- sh -c {quote(write)} {start}'
 
 
@@ -85,9 +85,10 @@ def _render_rollback(wanted: DesiredHost) -> str:
     slot.  PostgreSQL deletes slots whose name ends in .tmp (slot.c, StartupReplicationSlots).
     """
     slots = f"pg_replslot/{member_slot_name('')}*"
+    edit = render_durable_write(f'cp -p "$conf" "$conf"~ && sed "/^include .{CONF}.$/d" "$conf"', '"$conf"')
     return f"""cd {quote(wanted.data_dir)} || exit
-for slot in {slots}; do [ ! -e "$slot" ] || mv -T "$slot" "$slot.tmp"; done
-[ ! -e postgresql.conf ] || sed -i --follow-symlinks "/^include .{CONF}.$/d" postgresql.conf"""
+for slot in {slots}; do [ ! -e "$slot" ] || {render_durable_move('"$slot"', '"$slot.tmp"')}; done
+[ ! -e postgresql.conf ] || {{ conf=$(realpath postgresql.conf) && {edit}; }}"""
 
 
 def start_guard_step(wanted: DesiredHost, old: DebianCluster) -> ProvisionStep:
@@ -114,8 +115,9 @@ ExecStartPre=-/bin/sh -c {quote_argument(before)}
     command = f"""set -e
 mkdir -p {" ".join(quote(os.path.dirname(path)) for path in (fence, agent, its))}
 [ -e {TRIAL} ] || ! systemctl is-active --quiet {quote(old.unit_name)} || {stale}
-tee {fence} {agent} >/dev/null
-printf %s {quote(for_old)} > {quote(its)}
+{render_durable_write("cat", fence)}
+{render_durable_write(f"cat {fence}", agent)}
+{render_durable_write(f"printf %s {quote(for_old)}", quote(its))}
 systemctl daemon-reload
 """
     return ProvisionStep(f"start {old.unit_name} at boot until Flightmode serves", command, for_ours.encode())

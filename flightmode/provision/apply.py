@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from flightmode.config import Config
 from flightmode.errors import FlightmodeError, HostRefused, HostUnfit, StepFailed
+from flightmode.model.durable_shell import render_durable_moves, render_flushed
 from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.provision.adopt_obstacles import list_adoption_obstacles
 from flightmode.provision.clock_check import (
@@ -247,7 +248,9 @@ async def _run_step(
         (file,) = step.files
         await _upload_file(file, file.path, remote)
         return ""
-    command, stdin, within_s = step.command, step.stdin, STEP_WITHIN_S
+    # A reboot flushes by itself, and would end a command that still waits for the disk.
+    command = step.command if step.reboots else render_flushed(step.command)
+    stdin, within_s = step.stdin, STEP_WITHIN_S
     if step.files:
         command = await upload_drafts(step.files, remote)
     if step.release:
@@ -269,7 +272,7 @@ async def upload_drafts(files: Sequence[DesiredFile], remote: RemoteHost) -> str
     """Upload all files as drafts before any is replaced. Returns the command that renames them."""
     for each in files:
         await _upload_file(each, _draft_path(each), remote)
-    return " && ".join(shlex.join(["mv", "-fT", _draft_path(each), each.path]) for each in files)
+    return render_durable_moves({shlex.quote(_draft_path(each)): shlex.quote(each.path) for each in files})
 
 
 async def _upload_file(file: DesiredFile, path: str, remote: RemoteHost) -> None:

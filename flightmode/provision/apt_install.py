@@ -3,6 +3,8 @@
 import shlex
 from collections.abc import Sequence
 
+from flightmode.model.durable_shell import render_flush
+
 
 def install_command(packages: Sequence[str]) -> str:
     """Return a shell command that installs the packages.
@@ -33,7 +35,9 @@ def locked_apt_command(*verbs: str) -> str:
 
 def render_update_retry(update: str) -> str:
     """Repeat an update for a minute, because the lock on the lists has no time-out of its own."""
-    return f"n=0; until {update}; do n=$((n+1)); [ $n -lt 12 ] || exit 1; sleep 5; done"
+    retry = f"n=0; until {update}; do n=$((n+1)); [ $n -lt 12 ] || exit 1; sleep 5; done"
+    # apt does not flush its lists, and the repair of a cut installation needs them.
+    return f"{retry}; {render_flush('/var/lib/apt')}"
 
 
 def render_with_dpkg_lock(script: str) -> str:
@@ -41,5 +45,8 @@ def render_with_dpkg_lock(script: str) -> str:
     first = "set -e; export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1"
     # dpkg does not wait for its lock, which Debian's own upgrades may hold for minutes; apt does.
     unlocked = f"apt-get {OPTIONS} -q -y install >/dev/null 2>&1 || true"
-    whole = "; ".join((first, _FIRST_BOOT, unlocked, "dpkg --configure -a", script))
+    # After a power cut, a package may be half unpacked, or unpacked without those that it needs.
+    repair = f"apt-get {OPTIONS} -q -y --fix-broken --no-remove --no-install-recommends install"
+    finished = f'if ! dpkg --configure -a || [ -n "$(dpkg --audit)" ]; then {repair}; fi'
+    whole = "; ".join((first, _FIRST_BOOT, unlocked, finished, script))
     return f"flock -w 600 /run/flightmode-packages.lock sh -c {shlex.quote(whole)}"

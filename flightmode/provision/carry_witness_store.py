@@ -12,6 +12,7 @@ from shlex import quote
 from typing import Final
 
 from flightmode.errors import WitnessWalUnavailable
+from flightmode.model.durable_shell import render_durable_move
 from flightmode.remote.ssh import SSH_ERRORS, SshHost, SshInput, SshOutput
 from flightmode.timeouts import limit_time
 
@@ -45,7 +46,7 @@ async def carry_witness_store(witness: SshHost, store_dir: Path, primary: SshHos
         files, is_whole = await _stream_files(witness, _render_pack(store_dir), primary, draft, most_bytes)
         if not files:
             raise WitnessWalUnavailable("it has none" if is_whole else f"{primary.name} has no room for it")
-        moved = await primary.run(f"rm -rf {kept} && mv -T {draft} {kept} && sync -f {kept}")
+        moved = await primary.run(f"rm -rf {kept} && {render_durable_move(draft, kept, is_tree=True)}")
         if moved.status != 0:
             raise WitnessWalUnavailable(f"{primary.name} can't keep it: {moved.err.strip()}")
     finally:

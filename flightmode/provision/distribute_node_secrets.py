@@ -2,7 +2,7 @@
 
 import hashlib
 import os.path
-import shutil
+import stat
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Final
@@ -17,6 +17,7 @@ from flightmode.notify.build_channels import HEARTBEAT_SECRET
 from flightmode.pki.passwords import BOTH
 from flightmode.pki.private_files import make_private_directory, write_private
 from flightmode.postgres.system.environment import ENVIRONMENT
+from flightmode.process import durable_write
 from flightmode.provision.read_config_referenced_files import read_named_files
 from flightmode.provision.secret_catalog import ALL_SECRETS, NOT_SECRET, SecretHolder, find_secret
 
@@ -62,9 +63,9 @@ def remove_private_copies(home: Path, node: str, names: Iterable[str]) -> None:
         original, copy = home / "secrets" / name, home / "nodes" / node / "secrets" / name
         if not _are_readable(original, copy) or copy.samefile(original):
             continue
-        if (content := copy.read_bytes()) != original.read_bytes():
+        if not is_blank(copy) and (content := copy.read_bytes()) != original.read_bytes():
             write_private(original.with_name(f"{name}.{node}-{hashlib.sha256(content).hexdigest()[:8]}"), content)
-        copy.unlink(missing_ok=True)
+        durable_write.remove_file(copy)
 
 
 def list_copy_conflicts(home: Path, node: str, named: Collection[str]) -> Iterator[str]:
@@ -74,7 +75,7 @@ def list_copy_conflicts(home: Path, node: str, named: Collection[str]) -> Iterat
     """
     originals, copies = home / "secrets", home / "nodes" / node / "secrets"
     for original, copy in ((originals / name, copies / name) for name in (ENVIRONMENT, *named)):
-        if _are_readable(original, copy) and copy.read_bytes() != original.read_bytes():
+        if _are_readable(original, copy) and not is_blank(copy) and copy.read_bytes() != original.read_bytes():
             yield (
                 f"has a different copy of {original.name}. Put the right content into {original}. "
                 f"Then delete the copy: `rm {shell_quote(copy)}`"
@@ -109,16 +110,20 @@ def copy_secrets_to_node_dir(home: Path, name: str, kind: NodeKind, named: Colle
     """
     mine = home / "nodes" / name / "secrets"
     make_private_directory(mine.parent)
+    make_private_directory(mine)
     extra = named if kind is NodeKind.DATABASE else ()
     # The user may have edited these: see `list_copy_conflicts`.
-    kept = [each for each in (ENVIRONMENT, *extra) if (mine / each).exists()]
-
-    def left_out(_: str, names: list[str]) -> list[str]:
-        return [each for each in names if each in kept or not (_is_for_a_node(each, kind) or each in extra)]
-
-    shutil.copytree(home / "secrets", mine, dirs_exist_ok=True, ignore=left_out)
+    kept = [each for each in (ENVIRONMENT, *extra) if (mine / each).exists() and not is_blank(mine / each)]
+    for original in sorted((home / "secrets").iterdir()):
+        if original.name not in kept and (_is_for_a_node(original.name, kind) or original.name in extra):
+            durable_write.write_file(mine / original.name, original.read_bytes(), stat.S_IMODE(original.stat().st_mode))
     for each in list_withheld_secrets(kind):
-        (mine / each).unlink(missing_ok=True)
+        durable_write.remove_file(mine / each)
+
+
+def is_blank(path: Path) -> bool:
+    """Whether a file is empty or has only NUL bytes, as a power cut leaves one that was not flushed."""
+    return _are_readable(path) and not path.read_bytes().strip(b"\0")
 
 
 def _is_for_a_node(name: str, kind: NodeKind) -> bool:

@@ -23,7 +23,7 @@ from flightmode.pki import (
     read_private_text,
 )
 from flightmode.pki.deputy_certificate_allowlist import ADMISSIONS, read_admissions
-from flightmode.pki.passwords import API_TOKEN, read_secret
+from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY, read_secret
 from flightmode.pki.postgres_and_proxy_certificates import read_service_certificates
 from flightmode.pki.private_files import APPS, CLIENTS
 from flightmode.pki.renewal_hint import add_renewal_hint
@@ -35,6 +35,7 @@ from flightmode.provision.app_login_passwords import login_password_files
 from flightmode.provision.desired_state import HostBundle
 from flightmode.provision.distribute_node_secrets import (
     OF_THE_ENTRY,
+    is_blank,
     list_copy_conflicts,
     list_named_secrets,
     list_private_secrets,
@@ -46,6 +47,8 @@ from flightmode.repository.pgbackrest_settings import PASSPHRASE, RENEWALS, all_
 from flightmode.repository.status_page_bucket import read_access_key
 
 APP_SECRET = "app"
+_NO_DRAFTS = "[!.]*"
+"""An interrupted write leaves a hidden file."""
 
 
 def load_host_bundle(config: Config, toml: Path, name: str) -> HostBundle:
@@ -70,7 +73,7 @@ def load_host_bundle(config: Config, toml: Path, name: str) -> HostBundle:
 def _load_node_bundle(config: Config, toml: Path, name: str, named: Collection[str]) -> HostBundle:
     home = toml.parent
     mine = home / "nodes" / name
-    files = {f"tls/{path.name}": path.read_bytes() for path in sorted((mine / "tls").glob("*"))}
+    files = {f"tls/{path.name}": path.read_bytes() for path in sorted((mine / "tls").glob(_NO_DRAFTS))}
     if not {"tls/ca.crt", "tls/node.crt", "tls/node.key"} <= files.keys():
         text = f"{mine}/tls must contain ca.crt, node.crt and node.key"
         raise BundleMissing(text, hint=f"flightmode init {shell_quote(home)} --renew")
@@ -82,15 +85,14 @@ def _load_node_bundle(config: Config, toml: Path, name: str, named: Collection[s
     remove_private_copies(home, name, private if is_database else (*private, *named))
     # The operator edits these in secrets/, so a node's copy may be outdated.
     edited = (*OF_THE_ENTRY, CERTIFICATE_SECRET, API_TOKEN, ORDER_KEY, HEARTBEAT_SECRET, *named)
-    files |= {
-        f"secrets/{path.name}": path.read_bytes()
-        for path in sorted((mine / "secrets").glob("*"))
-        if path.name not in edited and not path.match(addresses_secret_name("*"))
-    }
+    copies = (
+        path for path in sorted((mine / "secrets").glob(_NO_DRAFTS)) if not path.match(addresses_secret_name("*"))
+    )
+    # A copy may be missing: the user has deleted it, or `init` made this node as the witness.
+    needed = (*SECRETS, ENVIRONMENT) if is_database else (HEARTBEAT_KEY,)
+    for secret in (*(path.name for path in copies if path.name not in edited), *needed):
+        files |= _read_node_secret(mine / "secrets" / secret, home / "secrets" / secret)
     if is_database:
-        # A copy may be missing: the user has deleted it, or `init` made this node as the witness.
-        shared = (home / "secrets" / each for each in (*SECRETS, ENVIRONMENT) if f"secrets/{each}" not in files)
-        files |= {f"secrets/{path.name}": path.read_bytes() for path in shared if path.exists()}
         files |= _read_backup_secrets(config, home / "secrets") | _add_client_cas(home, files["tls/ca.crt"])
         files |= login_password_files(config, home) | _read_api_token(config, home / "secrets")
         files[f"secrets/{ORDER_KEY}"] = read_or_create_order_keys(home).render_file().encode()
@@ -106,6 +108,15 @@ def _load_node_bundle(config: Config, toml: Path, name: str, named: Collection[s
         withheld=(*private, *map(addresses_secret_name, removed)),
         conflicts=tuple(list_copy_conflicts(home, name, named)),
     )
+
+
+def _read_node_secret(copy: Path, original: Path) -> dict[str, bytes]:
+    """Return the node's copy, or the original if the copy is missing or blank.  Raises BundleMissing."""
+    path = original if original.exists() and (not copy.exists() or is_blank(copy)) else copy
+    if path.name in SECRETS and is_blank(path):
+        text = f"{path} is empty. Restore it from your copy of this directory, or from a node's /etc/flightmode/secrets"
+        raise BundleMissing(text, hint="flightmode regain --help")
+    return {f"secrets/{path.name}": path.read_bytes()} if path.exists() else {}
 
 
 def _read_api_token(config: Config, secrets: Path) -> dict[str, bytes]:
@@ -230,7 +241,7 @@ def _load_app_bundle(config: Config, toml: Path, name: str) -> HostBundle:
             text = f"{name} has no certificate in {tls}, and issuing one needs {home}/ca"
             raise BundleMissing(text)
         app_certificates.renew_app_certificate(home, name)
-    files = {f"tls/{path.name}": path.read_bytes() for path in sorted(tls.glob("*"))}
+    files = {f"tls/{path.name}": path.read_bytes() for path in sorted(tls.glob(_NO_DRAFTS))}
     secret = home / "secrets" / APP_SECRET
     if not secret.exists():
         raise BundleMissing(f"{secret} is missing")

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.config import Config
+from flightmode.model.durable_shell import render_durable_move
 from flightmode.model.extension_catalog import extension_packages
 from flightmode.provision.apt_install import OPTIONS, UPDATE, render_update_retry, render_with_dpkg_lock
 from flightmode.provision.step import ProvisionStep
@@ -173,7 +174,7 @@ if [ -n "$lacking" ] && ! get indextargets --no-release-info | grep -qx "Release
     write() {{
         to=$etc/$1; shift
         printf '%s\\n' '# Made by flightmode provision.' "$@" > "$to~"
-        chmod 644 "$to~"; sync "$to~"; mv "$to~" "$to"
+        chmod 644 "$to~"; {render_durable_move('"$to~"', '"$to"')}
     }}
     write {_PIN} 'Package: *' "Pin: release n=$suite" 'Pin-Priority: 100' '' \\
         'Package: {_TAKEN}' "Pin: release n=$suite" 'Pin-Priority: 500'

@@ -4,6 +4,8 @@ import re
 from shlex import quote
 from typing import Final
 
+from flightmode.model.durable_shell import render_durable_move, render_flush
+
 DIRECTORY: Final = "/usr/lib/locale"
 LIST: Final = "/etc/locale.gen"
 _NAME: Final = re.compile(r"([a-z]{2,3}_[A-Z]{2})(?:\.([\w-]+))?(@[a-z]+)?", re.ASCII)
@@ -33,10 +35,11 @@ def build_locale_command(name: str, definition: str, charmap: str) -> str:
     """
     place, entry = quote(f"{DIRECTORY}/{name}"), quote(f"{name} {charmap}")
     generate = f"localedef -i {quote(definition)} -f {quote(charmap)} {place}.new"
+    move = render_durable_move(f"{place}.new", place, is_tree=True)
     return (
-        f"umask 022 && {{ [ -d {place} ] || {{ {generate} && mv -T {place}.new {place}; }}; }} && "
+        f"umask 022 && {{ [ -d {place} ] || {{ {generate} && {move}; }}; }} && "
         f"{{ grep -qsxF {entry} {LIST} || printf '\\n%s\\n' {entry} >> {LIST}; }} && "
-        f"sync {place}/* {place} {LIST}"
+        f"{render_flush(LIST)}"
     )
 
 

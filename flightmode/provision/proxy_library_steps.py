@@ -14,6 +14,7 @@ from shlex import join
 from typing import Final
 
 from flightmode.config import Config
+from flightmode.model.durable_shell import render_durable_move
 from flightmode.model.host_process_releases import RELEASES
 from flightmode.postgres.proxy_library.cache_dir import ROOTS_CACHE
 from flightmode.postgres.proxy_library.installation import LIBRARY_NAME
@@ -30,7 +31,12 @@ COMPILER: Final = ("gcc", "libc6-dev")
 _GET_COMPILER: Final = (
     f"if ! command -v gcc >/dev/null || [ ! -e /usr/include/stdlib.h ]; then {install_command(COMPILER)}; fi"
 )
-_PACKED: Final = ("errors/*.py", "postgres/proxy_library/*.py", "postgres/proxy_library/*.[ch]")
+_PACKED: Final = (
+    "errors/*.py",
+    "process/durable_write.py",
+    "postgres/proxy_library/*.py",
+    "postgres/proxy_library/*.[ch]",
+)
 _MAIN: Final = b"from flightmode.postgres.proxy_library.install import main\nmain()\n"
 
 
@@ -49,7 +55,7 @@ def _find_bin_dir(config: Config, major: int) -> str:
 def pack_builder() -> bytes:
     """Return the builder as a zip file that Python can run.  The same sources give the same bytes."""
     package = Path(__file__).parents[1]
-    files = {"__main__.py": _MAIN, "flightmode/__init__.py": b"", "flightmode/postgres/__init__.py": b""}
+    files = {"__main__.py": _MAIN} | {f"flightmode/{each}__init__.py": b"" for each in ("", "postgres/", "process/")}
     for path in sorted(path for pattern in _PACKED for path in package.glob(pattern)):
         files[path.relative_to(package.parent).as_posix()] = path.read_bytes()
     packed = io.BytesIO()
@@ -94,9 +100,8 @@ draft=$(mktemp {RELEASES}/.coming.XXXXXX)
 cat > "$draft"
 [ "$(stat -c %s "$draft")" -eq {len(pack_builder())} ]
 chmod 644 "$draft"
-sync "$draft"
 {_GET_COMPILER}
-mv -T "$draft" {BUILDER}
+{render_durable_move('"$draft"', BUILDER)}
 {_builder_command("install", wanted.library_bin_dir, wanted.postgres_user)}"""
     return ProvisionStep(BUILD_LIBRARY, command, pack_builder(), before_turns=True)
 

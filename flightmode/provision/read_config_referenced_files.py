@@ -13,12 +13,13 @@ from flightmode.model.text_file import decode_text_file
 from flightmode.pki.private_files import check_private
 
 
-def read_named_files(config: Config, toml: Path, machine: str) -> tuple[NamedFile, ...]:
+def read_named_files(config: Config, toml: Path, machine: str, unsaved: bytes = b"") -> tuple[NamedFile, ...]:
     """Read all of them.  A missing or bad one is no error yet, because a host may have its own.
 
     The paths come from the text: `config` no longer tells relative ones from absolute ones.
+    `unsaved` is the content of a flightmode.toml that is not written yet.
     """
-    table, found = tomllib.loads(decode_text_file(toml.read_bytes())), []
+    table, found = tomllib.loads(decode_text_file(unsaved or toml.read_bytes())), []
     for pattern, use in COPIED_TO_THE_HOSTS.items():
         for keys, written in find_settings(table, pattern) if use.is_used(config) else ():
             source = os.path.abspath(toml.parent / written.replace("{node}", machine))

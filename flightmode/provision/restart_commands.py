@@ -2,6 +2,7 @@
 
 from shlex import quote
 
+from flightmode.model.durable_shell import render_durable_write
 from flightmode.provision.desired_state import AGENT, PROXY, STAND_IN, DesiredHost
 from flightmode.provision.symlink_safe_commands import render_as_user
 from flightmode.provision.systemd_units import PROGRAM
@@ -85,10 +86,11 @@ def render_python_reexec(script: str) -> str:
     which imports the old release again.  The script is the only new file that it runs.  The line is
     added here and not at installation, because the installed release may be an earlier one.
     It takes the Python from the script's `#!` line: a resolved path would name no release where
-    /opt is a link.  `sed -i` replaces the file atomically.
+    /opt is a link.
     """
     line, path = quote(_REEXEC), quote(script)
-    return f"{{ grep -qxF {line} {path} || sed -i {quote(f'1a {_REEXEC}')} {path}; }}"
+    edit = render_durable_write(f"cp -p {path} {path}~ && sed {quote(f'1a {_REEXEC}')} {path}", path)
+    return f"{{ grep -qxF {line} {path} || {edit}; }}"
 
 
 def proxy_takeover_command() -> str:

@@ -11,6 +11,7 @@ from shlex import quote
 from flightmode.machine.pending_update_queries import STALE
 from flightmode.model import app_paths, cache
 from flightmode.model.drill_fault import ENTRY_RUNNER, NODE_RUNNER
+from flightmode.model.durable_shell import render_durable_move
 from flightmode.model.host_process_releases import RELEASES
 from flightmode.model.node_users import PROXY_USER
 from flightmode.provision import nat, ufw_and_firewalld
@@ -156,9 +157,9 @@ def move_data_aside_command(data_dir: str, user: str) -> str:
     It skips the directory of a Debian server that came back after a failed adoption.
     """
     data = quote(data_dir)
-    rename = """kept=$data.of-$(date +%Y%m%dT%H%M%S)
-mv -T "$data" "$kept" &&
-    { [ ! -e "$data.unfinished" ] || mv -T "$data.unfinished" "$kept.unfinished"; }"""
+    rename = f"""kept=$data.of-$(date +%Y%m%dT%H%M%S)
+{render_durable_move('"$data"', '"$kept"')} &&
+    {{ [ ! -e "$data.unfinished" ] || {render_durable_move('"$data.unfinished"', '"$kept.unfinished"')}; }}"""
     return f"""set -e
 [ -e {data} ] || exit 0
 real=$(realpath {data})

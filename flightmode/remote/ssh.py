@@ -19,6 +19,8 @@ from typing import Any, Self, TypeAlias
 from cryptography.utils import CryptographyDeprecationWarning
 
 from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, KeyUnusable, SudoRefused, shell_quote
+from flightmode.model.durable_shell import render_durable_move
+from flightmode.process import durable_write
 from flightmode.remote.port import RemoteCommandResult
 
 with warnings.catch_warnings():
@@ -158,7 +160,7 @@ class SshHost:
         draft, directory = shlex.quote(f"{path}.flightmode-new"), shlex.quote(os.path.dirname(path))
         write = (
             f"umask 077 && cat > {draft} && chown {shlex.quote(owner)} {draft} && "
-            f"chmod {mode:04o} {draft} && sync {draft} && mv -fT {draft} {shlex.quote(path)}"
+            f"chmod {mode:04o} {draft} && {render_durable_move(draft, shlex.quote(path))}"
         )
         # As root it would follow whatever a link there leads to: its owner could have any file.
         whose = f'whose=$(stat -c %U {directory}) && runuser -u "$whose" --'
@@ -194,7 +196,8 @@ def forget_host_key(known_hosts: Path, host: str, port: int) -> bool:
     where = _known_hosts_name(host, port)
     lines = known_hosts.read_text().splitlines(keepends=True)
     left = [line for line in lines if line.split(" ", 1)[0] != where]
-    known_hosts.write_text("".join(left))
+    if left != lines:
+        durable_write.write_file(known_hosts.resolve(), "".join(left), 0o644)
     return len(left) != len(lines)
 
 
@@ -226,8 +229,8 @@ class _HostKeyPinner(asyncssh.SSHClient):
     def pin(self) -> None:
         """Only once the host has proven that the key is its own."""
         if self._shown is not None and not self._is_known:
-            with self._login.known_hosts.open("a") as file:
-                file.write(f"{self._where} {self._shown.export_public_key().decode().strip()}\n")
+            key = self._shown.export_public_key().decode().strip()
+            durable_write.append_text(self._login.known_hosts, f"{self._where} {key}\n")
 
 
 def _known_hosts_name(host: str, port: int) -> str:

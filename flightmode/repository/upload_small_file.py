@@ -14,6 +14,7 @@ from typing import IO, Final
 from flightmode import process
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveUnreachable
+from flightmode.model.durable_shell import render_durable_write
 from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest_settings import ArchiveConfig
 from flightmode.repository.run_pgbackrest import classify_error
@@ -21,13 +22,11 @@ from flightmode.timeouts import limit_time
 
 _SILENT_S: Final = 60.0
 """A thread can't be cancelled, so it must give up by itself."""
-_WRITE: Final = """set -e
+_WRITE: Final = f"""set -e
 umask 027
 mkdir -p "$1"
-cat > "$2"
-sync "$2"
-mv -fT "$2" "$3"
-sync "$1" "$1/.." """
+{render_durable_write("cat", '"$3"', '"$2"')}
+sync "$1/.." """
 
 
 async def upload(config: ArchiveConfig, name: str, content: bytes | IO[bytes], within_s: float) -> None:

@@ -10,6 +10,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki import BEFORE, CertificateAuthority, write_private, write_public
 from flightmode.pki.app_certificates import load_or_create_apps_ca
 from flightmode.pki.private_files import APPS
+from flightmode.process import durable_write
 
 _NAME_LETTERS: Final = 16
 """A common name has at most 64 characters."""
@@ -37,7 +38,7 @@ def create_authorities(cluster_dir: ClusterDir, record: RenewalRecord) -> None:
 def forget_old_authorities(home: Path) -> None:
     """Leave only the new CAs in what the machines and the operator trust.  May be repeated."""
     for folder in ("ca/apps", "ca"):
-        (home / folder / BEFORE).unlink(missing_ok=True)
+        durable_write.remove_file(home / folder / BEFORE)
     trusted = {"ca.crt": CertificateAuthority.load(home / "ca").pem, APPS: load_or_create_apps_ca(home).pem}
     for name, pem in trusted.items():
         for path in (*home.glob(f"*/*/tls/{name}"), *home.glob(f"operator/{name}")):

@@ -47,6 +47,7 @@ from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
 from flightmode.pki import CertificateAuthority, read_secret
 from flightmode.pki.password_change_log import RENEWAL_BEGINS, record_password_change
 from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY, generate_secret, read_old_and_new_password
+from flightmode.process import durable_write
 from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.desired_state import ETCD, DesiredHost
 from flightmode.provision.plan import HostPlan
@@ -170,7 +171,7 @@ class SecretRenewal:
         await self._check_old_secrets_fail()
         if not is_open:
             forget_left_secrets(self.cluster_dir.path, self.record.began_wall_s)
-            (self.cluster_dir.home / RENEWAL_RECORD).unlink()
+            durable_write.remove_file(self.cluster_dir.home / RENEWAL_RECORD)
         return left
 
     def _list_all_steps(self) -> Iterator[RenewalStep]:

@@ -3,6 +3,8 @@
 from pathlib import Path
 from typing import Final
 
+from flightmode.process import durable_write
+
 _WHY: Final = "# Flightmode's keys and passwords must stay out of git.\n"
 _ALL_BUT_SETTINGS: Final = "/*\n!/.gitignore\n!/flightmode.toml\n"
 """This also covers files whose names the user chooses, such as `app.secrets_file`."""
@@ -28,5 +30,4 @@ def ignore_secrets(directory: Path) -> None:
     if _WHY.encode() in before:
         return
     rules = _ONLY_OURS if any(directory.iterdir()) else _ALL_BUT_SETTINGS
-    with path.open("a") as file:
-        file.write(("\n" if before else "") + _WHY + rules)
+    durable_write.append_text(path, ("\n" if before else "") + _WHY + rules)

@@ -14,6 +14,7 @@ from pathlib import Path
 from flightmode.errors import RequestWrong, shell_quote
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki import BEFORE, write_private
+from flightmode.process import durable_write
 
 _ROOM = "leaving"
 
@@ -38,7 +39,7 @@ def drain_record_path(path: Path, name: str) -> Path:
 
 def write_record(record: Path, text: str) -> None:
     """Write a record atomically and durably."""
-    record.parent.mkdir(mode=0o700, exist_ok=True)
+    durable_write.make_directory(record.parent, 0o700)
     write_private(record, text)
 
 
@@ -85,7 +86,7 @@ def forget_left_secrets(path: Path, renewal_began_wall_s: float) -> None:
         except ValueError:
             left_wall_s = record.stat().st_mtime
         if left_wall_s < renewal_began_wall_s:
-            record.unlink()
+            durable_write.remove_file(record)
 
 
 def old_ca_path(path: Path) -> Path:
@@ -101,14 +102,14 @@ def read_skipped_nodes(path: Path) -> list[str]:
 def record_skipped_nodes(path: Path, names: Collection[str]) -> None:
     """Write down that all machines but these trust the new authority."""
     for name in {*read_skipped_nodes(path)} - {*names}:
-        _lost_record_path(path, name).unlink()
+        durable_write.remove_file(_lost_record_path(path, name))
     for name in names:
         write_record(_lost_record_path(path, name), "")
 
 
 def mark_replaced(path: Path, name: str) -> None:
     """Record that a lost node was replaced by a machine that trusts the new CA."""
-    _lost_record_path(path, name).unlink(missing_ok=True)
+    durable_write.remove_file(_lost_record_path(path, name))
 
 
 def list_tolerated_records(path: Path, *going: str) -> tuple[Path, ...]:

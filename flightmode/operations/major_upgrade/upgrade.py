@@ -25,6 +25,7 @@ from flightmode.operations.major_upgrade.downtime_and_rollback_messages import (
 )
 from flightmode.operations.major_upgrade.remote_node_calls import MajorUpgradeNodes, MajorUpgradeState, PrimaryVersion
 from flightmode.pki.private_files import replace_file_text
+from flightmode.process import durable_write
 
 _POLL_S: Final = 0.3
 
@@ -103,9 +104,9 @@ class MajorUpgradeCommand:
 
     def _save_manual_tasks(self, left: tuple[str, ...]) -> None:
         if left:
-            self.todo_path.write_text("".join(f"{escape_unprintable(x)}\n" for x in left), "utf-8")
+            durable_write.write_file(self.todo_path, "".join(f"{escape_unprintable(x)}\n" for x in left), 0o644)
         else:
-            self.todo_path.unlink(missing_ok=True)
+            durable_write.remove_file(self.todo_path)
 
     @property
     def _retry_command(self) -> str:

@@ -38,6 +38,7 @@ from flightmode.operations.nodes.only_copy_check import check_data_dispensable
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.operations.rollout.trust_new_ca import report_remaining_commands
 from flightmode.pki.revocation import revoke_node_certificates
+from flightmode.process import durable_write
 from flightmode.provision.apply import plan_all_hosts, run_plans
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
@@ -118,7 +119,7 @@ def _accept_new_host_key(cluster_dir: ClusterDir, name: str) -> Iterator[None]:
     try:
         yield
     except BaseException:
-        known.write_text(before)
+        durable_write.write_file(known, before, 0o644)
         raise
 
 
@@ -148,7 +149,7 @@ async def finish_reinstall(
     mark_replaced(cluster_dir.path, name)
     record_left_secrets(cluster_dir.path, name)
     warn_of_left_secrets(name, report)
-    record.unlink()
+    durable_write.remove_file(record)
     report_lost_nodes(cluster_dir, lost, report)
 
 

@@ -68,6 +68,7 @@ from flightmode.pki import CertificateAuthority
 from flightmode.pki.private_files import replace_file_text
 from flightmode.pki.revocation import issue_node_certificate, revoke_node_certificates
 from flightmode.polling import Poll
+from flightmode.process import durable_write
 from flightmode.provision.apply import plan_all_hosts, run_plans
 from flightmode.provision.desired_state import ETCD, UNITS
 from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir, refuse_copy_conflicts
@@ -163,13 +164,13 @@ class NodeReplacer:
             else:
                 # Another node replaces it after all.  The machine that answers now may have a fresh disk.
                 record_left_secrets(self._path, record.stem)
-                record.unlink()
+                durable_write.remove_file(record)
         gone = self._list_outgoing_nodes(cluster_dir)
         for record in list_replace_records(self._path):
             if record.stem not in gone:
                 # The record is written before flightmode.toml, so nothing else has changed yet.
                 await self._refuse_reverted_config(record.stem, gone)
-                record.unlink()
+                durable_write.remove_file(record)
                 self._report_progress(f"{record.stem} stays: its replacement had not started")
         if gone:
             await self._finish_replacement(cluster_dir, gone)
@@ -288,7 +289,7 @@ class NodeReplacer:
             await end_drains(cluster_dir, name, again="", wait_s=self._wait_s, report=self._report)
             mark_replaced(self._path, name)
             # Delete the record first: a resumed run would need the node's directory.
-            replace_record_path(self._path, name).unlink()
+            durable_write.remove_file(replace_record_path(self._path, name))
             shutil.rmtree(self._path.parent / "nodes" / name, ignore_errors=True)
             for part in load_all_hooks(RolloutHooks):
                 for folder in part.list_machine_dirs(self._path.parent, name):

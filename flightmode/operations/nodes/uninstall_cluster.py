@@ -17,6 +17,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.local.unfinished_node_replacements import list_reinstall_records, list_replace_records
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
+from flightmode.process import durable_write
 from flightmode.provision.apply import run_plans
 from flightmode.provision.desired_state import AUTHORITY, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
@@ -81,7 +82,7 @@ async def destroy_cluster(
     for record in (*list_replace_records(toml), *list_reinstall_records(toml)):
         # The cluster is gone, so the replacement can never be finished.
         report(f"{record.stem} was being replaced: if its old machine still runs, it was left untouched")
-        record.unlink()
+        durable_write.remove_file(record)
     steps = {each.name: [step.title for step in each.steps] for each in plans}
     return DestroyResult(steps, kept, [each for each in known if each.name in without])
 

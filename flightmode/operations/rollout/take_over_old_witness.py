@@ -21,6 +21,7 @@ from flightmode.errors import (
     RequestWrong,
     WitnessWalUnavailable,
 )
+from flightmode.model.durable_shell import render_durable_move
 from flightmode.model.printable import escape_unprintable
 from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.operations.clients.ssh import connect_to_hosts, ssh_login_of
@@ -43,7 +44,8 @@ from flightmode.remote.system_python import module_source_argv
 _NO_LOGIN: Final = (HostUnreachable, HostRefused, HostKeyChanged)
 _LOOK_S: Final = 30.0
 _KEEP_ETCD_DATA: Final = ProvisionStep(
-    "move etcd's old data aside", f"[ ! -e {ETCD_DATA} ] || mv -T {ETCD_DATA} {ETCD_DATA}.old-$(date +%Y%m%dT%H%M%S)"
+    "move etcd's old data aside",
+    f"[ ! -e {ETCD_DATA} ] || " + render_durable_move(ETCD_DATA, f"{ETCD_DATA}.old-$(date +%Y%m%dT%H%M%S)"),
 )
 
 

@@ -5,7 +5,6 @@ power cut, a log can end in NUL bytes, and the server refuses it.  Source: Redis
 """
 
 import mmap
-import os
 import re
 import shutil
 import subprocess
@@ -14,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.pki.private_files import write_private
+from flightmode.process import durable_write
 
 DAMAGED: Final = "damaged"
 """This file marks data that has lost more than its last writes."""
@@ -32,7 +32,7 @@ def repair_data_files(directory: Path, program: str) -> Iterator[str]:
     if not files and (files := _rebuild_manifest(directory)):
         yield f"{directory / _MANIFEST} was unreadable, and is written again"
     if not files or any(each.suffix == ".rdb" and _is_snapshot_damaged(each, program) for each in files):
-        kept = directory.rename(_clear_place_for_damaged(directory))
+        durable_write.rename(directory, kept := _clear_place_for_damaged(directory))
         yield f"the data has no readable snapshot, so the server starts without data. The files are in {kept}"
         return
     yield from _cut_logs(directory, [each for each in files if each.suffix == ".aof"])
@@ -81,6 +81,8 @@ def _cut_logs(directory: Path, logs: Sequence[Path]) -> Iterator[str]:
         if not is_only_tail or any(map(_size_bytes, later)):
             write_private(directory / DAMAGED, "")
             kept = shutil.copytree(directory, _clear_place_for_damaged(directory))
+            for each in (*kept.iterdir(), kept, kept.parent):
+                durable_write.sync_path(each)
             yield f"{log} has lost more than its end, so the other server's data comes first. A copy is in {kept}"
         yield f"cutting {_size_bytes(log) - end} unreadable bytes off {log}"
         # The later logs go first, so that an interruption leaves no hidden gap.
@@ -125,7 +127,7 @@ def _size_bytes(path: Path) -> int:
 def _truncate(path: Path, size_bytes: int) -> None:
     with path.open("ab") as file:
         file.truncate(size_bytes)
-        os.fsync(file.fileno())
+        durable_write.sync_file(file)
 
 
 def _clear_place_for_damaged(directory: Path) -> Path:

@@ -20,6 +20,7 @@ from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.exports.dump_rewriter import ScriptRewriter, list_warnings
 from flightmode.parts.exports.materialized_view_check import build_hash_script
 from flightmode.parts.exports.source_database_properties import FACTS, ExportFacts, parse_facts
+from flightmode.process import durable_write
 from flightmode.provision import psql_commands
 from flightmode.remote.ssh import SSH_ERRORS, Process, SshHost
 
@@ -76,15 +77,8 @@ def write_file_atomically(path: Path, *, overwrite: bool) -> Iterator[IO[bytes]]
             what = "exists: choose another name, or add --overwrite"
             text = f"{path} {what if path.is_file() else 'is not a regular file'}"
             raise ExportFailed(text, hint=f"ls -ld {shell_quote(path)}")
-        handle, draft = tempfile.mkstemp(dir=path.parent, prefix=".export-", suffix=".partial")
-        try:
-            with os.fdopen(handle, "wb") as file:
-                yield file
-                file.flush()
-                os.fsync(handle)
-            os.replace(draft, path)
-        finally:
-            Path(draft).unlink(missing_ok=True)
+        with durable_write.replacing(path) as file:
+            yield file
     except OSError as error:
         text = f"{path} can't be written: {error.strerror}"
         raise ExportFailed(text, hint=f"df -h {shell_quote(path.parent)}") from None

@@ -12,6 +12,7 @@ from typing import Final
 from flightmode.errors import DataUnreadable
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.run_program import run_as_postgres
+from flightmode.process import durable_write
 
 _POLYNOMIAL: Final = 0x82F63B78
 _WORD: Final = struct.Struct("=I")
@@ -41,8 +42,7 @@ def _overwrite_pg_control(path: Path, identifier: int) -> None:
     changed = replace_identifier(path.read_bytes(), identifier)
     with path.open("r+b") as file:
         file.write(changed)
-        file.flush()
-        os.fsync(file.fileno())
+        durable_write.sync_file(file)
 
 
 def read_system_identifier(data_dir: Path) -> str | None:

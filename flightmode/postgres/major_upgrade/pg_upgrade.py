@@ -23,6 +23,7 @@ from flightmode.postgres.sql.login import FOR_OPERATOR
 from flightmode.postgres.system import build_program_argv, durable_file_operations, postmaster
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
+from flightmode.process import durable_write
 
 _SESSIONS: Final = (
     "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 "
@@ -197,7 +198,7 @@ async def fsync_data_dir(config: PostgresConfig) -> None:
 def reenable_old_directory(data_dir: Path) -> None:
     """Undo the rename by which pg_upgrade keeps the old directory from starting."""
     with suppress(FileNotFoundError):
-        (data_dir / "global" / "pg_control.old").rename(data_dir / "global" / "pg_control")
+        durable_write.rename(data_dir / "global" / "pg_control.old", data_dir / "global" / "pg_control")
 
 
 def kill_leftover_processes(config: PostgresConfig, space: UpgradeWorkspace) -> None:

@@ -13,6 +13,7 @@ from typing import Final
 
 from flightmode.errors import PostgresCommandFailed
 from flightmode.postgres.proxy_library.installation import PostgresInstallation, run_tool
+from flightmode.process import durable_write
 
 _FROM_APT: Final = re.compile(r"\(PostgreSQL\) (?P<major>\d+)\S* \((?:Debian|Ubuntu) (?P<package_version>[^)]+)\)")
 # The server's headers include theirs.
@@ -58,7 +59,8 @@ def _fetch_headers(package: str, version: str, home: Path) -> None:
             _download_with_new_lists(package, version, work)
         for archive in work.glob("debs/*.deb"):
             run_tool("dpkg-deb", "--extract", archive, work / "unpacked")
-        (work / "unpacked/usr/include").rename(home)
+        run_tool("sync", "-f", work)
+        durable_write.rename(work / "unpacked/usr/include", home)
 
 
 def _download_with_new_lists(package: str, version: str, work: Path) -> None:

@@ -14,6 +14,7 @@ from flightmode.postgres.proxy_library.build import compile_library, has_current
 from flightmode.postgres.proxy_library.cache_dir import default_cache_dir, lock_cache_dir
 from flightmode.postgres.proxy_library.installation import LIBRARY_NAME, PostgresInstallation, read_installation
 from flightmode.postgres.proxy_library.trial_login import try_login
+from flightmode.process import durable_write
 
 _DRAFT: Final = f"{LIBRARY_NAME}_draft.so"
 _WAY_OUT: Final = "To go on without the library, set proxy.server_library = false"
@@ -34,20 +35,9 @@ def install_library(postgres: PostgresInstallation, user: str, cache: Path) -> N
             try_login(postgres.bin_dir, _DRAFT, user)
             postgres.library.parent.mkdir(mode=0o755, exist_ok=True)
             postgres.library.parent.chmod(0o755)
-            _flush(draft)
-            draft.rename(postgres.library)
-            _flush(postgres.library.parent, postgres.modules_dir)
+            durable_write.rename(draft, postgres.library)
         finally:
             draft.unlink(missing_ok=True)
-
-
-def _flush(*paths: Path) -> None:
-    for path in paths:
-        descriptor = os.open(path, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
 
 
 def _become_owner(*paths: Path) -> None:

@@ -12,6 +12,7 @@ from typing import Final
 from flightmode.postgres.proxy_library.build import compile_library, compute_build_id, has_current_library
 from flightmode.postgres.proxy_library.cache_dir import default_cache_dir, lock_cache_dir
 from flightmode.postgres.proxy_library.installation import PostgresInstallation, read_installation
+from flightmode.process import durable_write
 
 # Each of these would follow a link, and then use the original's directories.
 _COPIED_PROGRAMS: Final = ("postgres", "pg_ctl", "pg_config")
@@ -44,7 +45,7 @@ def bin_dir_with_library(bin_dir: Path, flags: Sequence[str] = (), cache: Path |
                 compile_library(postgres, unfinished, cache, flags)
             else:
                 _copy_program(original, unfinished, postgres.modules_dir, modules_dir)
-            unfinished.rename(copy)
+            durable_write.rename(unfinished, copy)
     return home / postgres.bin_dir.relative_to(prefix)
 
 

@@ -46,6 +46,7 @@ from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWritePosition
 from flightmode.postgres.wal.tablespace_records import TablespaceGate, read_replay_start
 from flightmode.postgres.wal.waldump import SegmentReader
+from flightmode.process import durable_write
 from flightmode.process.file_lock import try_lock_file
 from flightmode.process.symlink_safe_path import GuardedPath
 
@@ -317,10 +318,7 @@ class ScratchServer:
     def _move_unstored_segments(self) -> None:
         """Put the witness's segments where the steward finds them.  A checkpoint would have removed them."""
         for each in self.spool.glob(f"*{UNSTORED}"):
-            with each.open("rb") as file:
-                os.fsync(file.fileno())
-            each.rename(self.data_dir / "pg_wal" / each.stem)
-            durable_file_operations.sync_directory(self.data_dir / "pg_wal")
+            durable_write.rename(each, self.data_dir / "pg_wal" / each.stem)
 
     def check_can_replace(self) -> None:
         """Raise DataInTheWay if this node's data directory can't be renamed."""

@@ -5,13 +5,13 @@ import glob
 import os
 import secrets
 import shutil
-import tempfile
 import time
 from contextlib import suppress
 from pathlib import Path
 
 from flightmode.errors import DataDirModeUnsafe, shell_quote
 from flightmode.postgres.settings import PostgresConfig
+from flightmode.process import durable_write
 from flightmode.process.symlink_safe_path import GuardedPath
 
 _SPARE = "flightmode.spare"
@@ -21,6 +21,9 @@ _REPLACED = ".old-"
 """Separates the directory's name from the timestamp in the name of a replaced data directory."""
 NEXT = ".next"
 """Ends the name of a restored directory that is about to replace the data directory."""
+
+remove = durable_write.remove_file
+sync_directory = durable_write.sync_directory
 
 
 def write_durably(config: PostgresConfig, path: Path, text: str, mtime_ns: int | None = None) -> None:
@@ -33,36 +36,30 @@ def write_durably(config: PostgresConfig, path: Path, text: str, mtime_ns: int |
     """
     if path.exists() and path.read_text() == text:
         return
-    path.parent.mkdir(parents=True, exist_ok=True)
+    durable_write.make_directory(path.parent)
     spare = config.data_dir / _SPARE
     try:
-        _write_atomically(config, path, text, mtime_ns)
+        write_for_postgres(config, path, text, mtime_ns)
     except OSError as failure:
         if failure.errno != errno.ENOSPC or path.parent != spare.parent or not spare.exists():
             raise
         spare.unlink()
-        _write_atomically(config, path, text, mtime_ns)
+        write_for_postgres(config, path, text, mtime_ns)
     if path.parent == config.data_dir and not spare.exists():
         with suppress(OSError):
             # The spare file can't be recreated while the disk is full.
-            _write_atomically(config, spare, secrets.token_hex(_SPARE_BYTES // 2))
+            write_for_postgres(config, spare, secrets.token_hex(_SPARE_BYTES // 2))
 
 
-def _write_atomically(config: PostgresConfig, path: Path, text: str, mtime_ns: int | None = None) -> None:
-    number, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
-    try:
-        with os.fdopen(number, "w") as file:
-            file.write(text)
-            file.flush()
-            if mtime_ns is not None:
-                os.utime(file.fileno(), ns=(mtime_ns, mtime_ns))
-            os.fsync(file.fileno())
-        chown_to_postgres(config, Path(name))
-        Path(name).replace(path)
-    except OSError:
-        Path(name).unlink()
-        raise
-    sync_directory(path.parent)
+def write_for_postgres(config: PostgresConfig, path: Path, text: str | bytes, mtime_ns: int | None = None) -> None:
+    """Replace a file by one of PostgreSQL's user, with mode 0600."""
+    with durable_write.replacing(path) as file:
+        file.write(text.encode() if isinstance(text, str) else text)
+        file.flush()
+        if mtime_ns is not None:
+            os.utime(file.fileno(), ns=(mtime_ns, mtime_ns))
+        if os.geteuid() == 0:
+            os.fchown(file.fileno(), config.uid, config.gid)
 
 
 def reset_future_mtime(path: Path) -> None:
@@ -72,21 +69,6 @@ def reset_future_mtime(path: Path) -> None:
     """
     if path.exists() and path.stat().st_mtime > time.time():
         os.utime(path)
-
-
-def remove(path: Path) -> None:
-    """Remove it durably, if it is there."""
-    if path.exists():
-        path.unlink()
-        sync_directory(path.parent)
-
-
-def sync_directory(path: Path) -> None:
-    number = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(number)
-    finally:
-        os.close(number)
 
 
 def chown_to_postgres(config: PostgresConfig, path: Path) -> None:

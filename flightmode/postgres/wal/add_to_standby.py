@@ -22,6 +22,7 @@ from flightmode.postgres.sql.connection import fetch_rows, local_connection
 from flightmode.postgres.system import build_program_argv, durable_file_operations, postmaster
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
+from flightmode.process import durable_write
 
 _STALL_S: Final = 60.0
 """How long replay may stand still although it has WAL.  A reader can hold it up for 30 s."""
@@ -174,9 +175,7 @@ def install_segment(config: PostgresConfig, place: Path, segment: WalSegment, si
         file.flush()
         os.fchmod(file.fileno(), 0o600)
         durable_file_operations.chown_to_postgres(config, fetched)
-        os.fsync(file.fileno())
-    fetched.replace(own)
-    durable_file_operations.sync_directory(own.parent)
+    durable_write.rename(fetched, own)
 
 
 def _wal_dir(config: PostgresConfig) -> Path:

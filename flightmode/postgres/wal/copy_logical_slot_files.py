@@ -9,7 +9,6 @@ until its consumer has advanced.
 import os
 import struct
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any, Final
 
 import psycopg
@@ -107,7 +106,7 @@ async def _fetch_missing_segments(
             ((content,),) = await fetch_rows(source, _FILE, (f"pg_wal/{name}", size), within_s=_WITHIN_S)
             if content is None or len(content) != size:
                 return False
-            await run_in_thread(_write_durably, config, path, bytes(content))
+            await run_in_thread(durable_file_operations.write_for_postgres, config, path, bytes(content))
     return True
 
 
@@ -137,27 +136,14 @@ def _write_slot_files(config: PostgresConfig, copies: list[_SlotCopy], most: int
     new = [copy for copy in copies if copy.name not in here][: max(0, most - len(here))]
     for copy in new:
         if copy.snapshot is not None:
-            _write_durably(config, config.data_dir / copy.snapshot_name, copy.snapshot)
+            durable_file_operations.write_for_postgres(config, config.data_dir / copy.snapshot_name, copy.snapshot)
         # PostgreSQL removes a leftover *.tmp at its next start (StartupReplicationSlots).
         half = slots / f"{copy.name}.tmp"
         durable_file_operations.create_empty_directory(config, half)
-        _write_durably(config, half / "state", copy.state)
+        durable_file_operations.write_for_postgres(config, half / "state", copy.state)
         half.rename(slots / copy.name)
         durable_file_operations.sync_directory(slots)
     if new:
         known.write({**known.read(), **dict.fromkeys(copy.name for copy in new)})
         known.write_caught_up_slots(known.read_caught_up_slots() | {copy.name for copy in new})
     return [copy.name for copy in new]
-
-
-def _open_private(path: str, flags: int) -> int:
-    return os.open(path, flags, 0o600)
-
-
-def _write_durably(config: PostgresConfig, path: Path, content: bytes) -> None:
-    with open(path, "wb", opener=_open_private) as file:
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    durable_file_operations.chown_to_postgres(config, path)
-    durable_file_operations.sync_directory(path.parent)

@@ -9,7 +9,6 @@ archived later, by the node that has led since.
 """
 
 import asyncio
-import os
 import re
 import shutil
 import struct
@@ -33,6 +32,7 @@ from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal.ask_leader_about_wal import LeaderQueries
 from flightmode.postgres.wal.sync_standby_logical_slots import segment_number
+from flightmode.process import durable_write
 from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("postgres.refilling")
@@ -265,8 +265,7 @@ def _verify_and_install(config: PostgresConfig, lack: _MissingWal) -> None:
             raise ArchiveError(f"{path.name} in the backups is not a complete segment")
         # PostgreSQL uses 0600, but pgBackRest makes files readable by the group.
         path.chmod(0o600)
-        with path.open("rb") as file:
-            os.fsync(file.fileno())
+        durable_write.sync_path(path)
     written = _valid_wal_bytes(wal / cut, Lsn(lack.segments[1].number * size), lack.replayed)
     if not all(_have_same_prefix(wal / name, place / name, end) for name, end in ((whole, size), (cut, written))):
         raise ArchiveError(f"{whole} or {cut} differs between the backups and this node")

@@ -6,6 +6,7 @@ and after a power loss a file may exist without its content.  Two operators may 
 
 import shlex
 
+from flightmode.model.durable_shell import render_durable_move, render_durable_write, render_flush
 from flightmode.model.host_process_releases import AGAIN, CURRENT, RELEASES
 from flightmode.provision.host_facts import COMPLETE
 
@@ -62,14 +63,14 @@ if ! whole "$home"; then
     "$home/bin/python3" -I -c "import flightmode._native"
     "$home/bin/flightmode-fence" --version >/dev/null
     "$home/bin/flightmode-wal" --help >/dev/null
-    sync -f "$home"
-    : > "$home/{COMPLETE}"
-    sync -f "$home"
+    {render_flush('"$home"')}
+    {render_durable_write(":", f'"$home"/{COMPLETE}')}
 fi
-ln -sfn "$home" {RELEASES}/.next
-mv -T {RELEASES}/.next {CURRENT}
+# The switch comes last: nothing repeats this script after it.
 ln -sfn {CURRENT}/bin/flightmode /usr/local/bin/flightmode
-sync -f {RELEASES}
+{render_flush("/usr/local/bin")}
+ln -sfn "$home" {RELEASES}/.next
+{render_durable_move(f"{RELEASES}/.next", CURRENT)}
 used=$(cat /proc/[0-9]*/cmdline /proc/[0-9]*/maps 2>/dev/null | tr '\\0' '\\n' |
     grep -aoE '{RELEASES}/[^/ ]+' | sort -u)
 for each in {RELEASES}/*; do

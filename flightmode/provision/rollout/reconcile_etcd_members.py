@@ -17,6 +17,7 @@ from typing import TypeVar
 from flightmode.config import Config
 from flightmode.errors import RequestRefused, RequestUnfinished, StoreUnknown
 from flightmode.model.api_and_ssh_address import bracket_ipv6
+from flightmode.model.durable_shell import render_durable_move
 from flightmode.model.plural import format_count
 from flightmode.polling import Poll
 from flightmode.provision.desired_state import ETCD, ETCD_DROP_INS, STATE, DesiredFile, Ownership
@@ -218,7 +219,7 @@ known=$(systemctl show --property=LoadState --value {ETCD})
 [ "$known" = not-found ] || systemctl stop {ETCD}
 [ -e {ETCD_DATA}/member ] || exit 0
 aside={ETCD_DATA}.old-$(date +%Y%m%dT%H%M%S)
-mv -T {ETCD_DATA} "$aside"
+{render_durable_move(ETCD_DATA, '"$aside"')}
 echo "$aside"
 """
     return HostPlan(name, (), (ProvisionStep("move etcd's old data aside", command, tells=True),))

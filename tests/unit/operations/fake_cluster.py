@@ -235,7 +235,7 @@ class Machine:
                 looked += "release /opt/flightmode/0.1.0\n"
             looked += self.world.facts.get(name, "")
             return RemoteCommandResult(0, f"{looked}clock {time.time()}\nend\n", "")
-        if command.startswith("mv ") and "secrets/" in command:
+        if "mv -fT " in command and "secrets/" in command:
             self.world.note(f"{name} has new passwords")
         if name in self.world.broken and ("does not stop" in command or "step-down" in command):
             return RemoteCommandResult(1, "", "Read-only file system")

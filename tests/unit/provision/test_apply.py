@@ -6,6 +6,7 @@ import time
 import pytest
 
 from flightmode.errors import HostUnreachable, StepFailed
+from flightmode.model.durable_shell import render_flushed
 from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.provision.apply import gather_facts, run_plans
 from flightmode.provision.desired_state import DesiredFile, Ownership
@@ -40,7 +41,11 @@ class Host:
         await asyncio.sleep(0)
         self.shared["busy"] -= 1
         self.ran.append(command)
-        return RemoteCommandResult(1, "", "no room") if command == self.fails else RemoteCommandResult(0, "", "")
+        return (
+            RemoteCommandResult(1, "", "no room")
+            if command == render_flushed(self.fails)
+            else RemoteCommandResult(0, "", "")
+        )
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         self.ran.append(path)
@@ -122,8 +127,8 @@ async def test_nobody_waits_for_a_host_that_has_failed() -> None:
     with pytest.raises(StepFailed, match="ams: install: status 1: no room"):
         async with asyncio.timeout(WAIT_S):
             await run_plans(plans, {"ams": bad, "wit": good}, RELEASE, lambda step: None)
-    assert bad.ran == ["apt-get install"]
-    assert good.ran == ["systemctl restart agent"]
+    assert bad.ran == [render_flushed("apt-get install")]
+    assert good.ran == [render_flushed("systemctl restart agent")]
 
 
 async def test_what_comes_last_begins_when_nothing_else_is_left_anywhere() -> None:
@@ -148,7 +153,7 @@ async def test_what_comes_last_begins_when_nothing_else_is_left_anywhere() -> No
     ]
     hosts = {"ams": Noting(shared), "fra": Noting(shared)}
     await run_plans(plans, hosts, RELEASE, lambda step: None)
-    assert order[-1] == "last"
+    assert order[-1] == render_flushed("last")
     assert len(order) == 22
     with pytest.raises(StepFailed):
         async with asyncio.timeout(WAIT_S):
@@ -158,7 +163,7 @@ async def test_what_comes_last_begins_when_nothing_else_is_left_anywhere() -> No
                 RELEASE,
                 lambda step: None,
             )
-    assert order[-1] == "slow 3"
+    assert order[-1] == render_flushed("slow 3")
 
 
 KEY = Ownership(0o600, "postgres:postgres")
@@ -174,7 +179,7 @@ async def test_files_that_belong_together_are_all_there_before_one_is_replaced()
     (*drafts, placed) = host.ran
     paths = [file.path for file in PAIR]
     assert drafts == [f"{path}.flightmode-draft" for path in paths]
-    assert placed == " && ".join(f"mv -fT {path}.flightmode-draft {path}" for path in paths)
+    assert " && ".join(f"mv -fT {path}.flightmode-draft {path}" for path in paths) + " && sync " in placed
 
 
 async def test_a_link_that_is_lost_between_them_has_replaced_none() -> None:

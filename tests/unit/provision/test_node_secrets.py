@@ -11,6 +11,7 @@ import pytest
 import tomlkit
 
 from flightmode.daemon.check_command_checks import check_secrets
+from flightmode.errors import BundleMissing
 from flightmode.model import staging_site
 from flightmode.model.member import NodeKind
 from flightmode.operations.alert_recipients import remove_person
@@ -52,6 +53,16 @@ def as_an_older_init(toml: Path) -> None:
 def test_a_new_witness_gets_no_password(toml: Path) -> None:
     assert in_directory(toml, "wit") == on_host(toml, "wit") == OF_A_WITNESS
     assert in_directory(toml, "ams") == on_host(toml, "ams") == {*SECRETS, "order-key"}
+
+
+def test_a_blank_copy_never_hides_its_original(toml: Path) -> None:
+    config, originals = load_cluster_dir(toml).config, toml.parent / "secrets"
+    for node, name, content in (("ams", "app", b""), ("fra", "rewind", bytes(33)), ("wit", "heartbeat", b"")):
+        write_private(toml.parent / "nodes" / node / "secrets" / name, content)
+        assert load_host_bundle(config, toml, node).files[f"secrets/{name}"] == (originals / name).read_bytes()
+    write_private(originals / "heartbeat", "")
+    with pytest.raises(BundleMissing, match="heartbeat is empty"):
+        load_host_bundle(config, toml, "wit")
 
 
 def test_an_older_directory_sends_none_either(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:

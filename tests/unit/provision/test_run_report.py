@@ -42,7 +42,7 @@ class Installing:
     """A host on which only the installation of packages takes time."""
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
-        await asyncio.sleep(0.2 if command == INSTALL else 0.0)
+        await asyncio.sleep(0.2 if INSTALL in command else 0.0)
         return RemoteCommandResult(0, "", "")
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:

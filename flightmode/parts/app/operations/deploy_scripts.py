@@ -10,6 +10,7 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.config.derive_entry_site import health_check_path, site_of
 from flightmode.model.app_paths import PROJECT_LINK, AppInstance
+from flightmode.model.durable_shell import render_durable_move, render_durable_write, render_flush
 from flightmode.parts.app.operations import health_check, static_scripts
 from flightmode.parts.app.operations.build_command_wrapper import wrap_command
 from flightmode.parts.app.operations.install_scripts import install_packages, install_tools, prune_pythons
@@ -112,7 +113,7 @@ cat > "$draft"
 echo "{sha256}  $draft" | sha256sum --check --quiet
 chgrp {at.user} "$draft"
 chmod 640 "$draft"
-mv "$draft" {at.archives_dir}/{release}"""
+{render_durable_move('"$draft"', f"{at.archives_dir}/{release}")}"""
 
 
 def build_release(config: Config, release: str, plan: BuildPlan | None = None) -> str:
@@ -131,11 +132,8 @@ install -d -m 750 -o {at.user} -g {at.user} {home} {at.cache_dir}
 {_run_in_sandbox(config, at.build_unit, release, script, lines, f"rm -rf {home}")}
 chown -hR root:{at.user} {home}
 chmod -R u=rwX,g=rX,o= {home}
-sync -f {home}
-cp {at.last_python_file} {at.root}/draft
-sync {at.root}/draft
-mv {at.root}/draft {at.built_markers_dir}/{release}
-sync {at.built_markers_dir}"""
+{render_flush(home)}
+{render_durable_write(f"cat {at.last_python_file}", f"{at.built_markers_dir}/{release}", f"{at.root}/draft")}"""
 
 
 def _refuse_old_run_script(at: AppInstance) -> str:
@@ -198,8 +196,7 @@ def switch_release(config: Config, release: str) -> str:
     return f"""rm -f {at.passed_marker}
 [ ! -L {at.current_link} ] || ln -sfn "$(readlink {at.current_link})" {at.previous_link}
 ln -sfn {at.releases_dir}/{release} {at.current_link}.new
-mv -T {at.current_link}.new {at.current_link}
-sync {at.root}
+{render_durable_move(f"{at.current_link}.new", at.current_link)}
 {static_scripts.publish_current_release(at.root)}
 since=$(date +%s)
 units=$({list_units_command(at)})
@@ -215,7 +212,7 @@ def stop_app(config: Config) -> str:
     at = config.app.instance
     return f"""systemctl stop {join(list_app_units(config))}
 rm -f {at.passed_marker} {at.current_link}
-sync {at.root}"""
+{render_flush(at.root)}"""
 
 
 def check_health(
@@ -245,8 +242,4 @@ def _measure_free_mb(at: AppInstance) -> str:
 
 
 def _write_atomically(at: AppInstance, path: str, text: str) -> str:
-    draft, directory = f"{at.root}/draft", path.rpartition("/")[0]
-    return f"""printf '%s\\n' {quote(text)} > {draft}
-sync {draft}
-mv {draft} {path}
-sync {directory}"""
+    return render_durable_write(f"printf '%s\\n' {quote(text)}", path, f"{at.root}/draft")

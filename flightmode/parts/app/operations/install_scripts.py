@@ -10,6 +10,7 @@ from typing import Final
 from packaging.specifiers import SpecifierSet
 
 from flightmode.model.app_paths import AppInstance
+from flightmode.model.durable_shell import render_durable_move, render_durable_write
 from flightmode.parts.app.project import build_failures
 from flightmode.parts.app.project.build_plan import BuildPlan, PackageInstaller
 from flightmode.parts.app.project.lock_files import LOCK_FILES
@@ -53,10 +54,9 @@ def _install_uv(root: str) -> str:
     nice {uv}.new/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \\
         --only-binary :all: --no-deps --require-hashes --requirement {uv}.new/wanted ||
         {{ rm -rf {uv}.new; echo {quote(f"{build_failures.NO_UV} {locked.version}")}; exit 1; }}
-    sync {uv}.new/bin/uv
-    mv {uv}.new/bin/uv {uv}
+    {render_durable_move(f"{uv}.new/bin/uv", uv)}
     rm -rf {uv}.new
-    echo {described} > {uv}.installed
+    {render_durable_write(f"echo {described}", f"{uv}.installed")}
 fi"""
 
 
@@ -99,8 +99,8 @@ if ! find_python; then
         [ -d "$each" ] && [ ! -L "$each" ] && [ ! -e "{home}/${{each##*/}}" ] || continue
         rm -rf "$each/.complete"
         touch "$each/.complete"
-        sync -f "$each"
-        mv -T "$each" "{home}/${{each##*/}}"
+        to={home}/${{each##*/}}
+        {render_durable_move('"$each"', '"$to"', is_tree=True)}
     done
     rm -rf {draft}
     find_python || {fail}

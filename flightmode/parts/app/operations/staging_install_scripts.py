@@ -8,6 +8,7 @@ from flightmode.config import Config
 from flightmode.config.derive_staging_config import derive_staging_config
 from flightmode.config.derived_values import jobs_of
 from flightmode.model.app_paths import STAGING
+from flightmode.model.durable_shell import render_flush
 from flightmode.model.host_process_releases import CURRENT
 from flightmode.parts.app.provision.environment import render_environment_file
 from flightmode.parts.app.provision.staging_site_isolation import (
@@ -90,6 +91,7 @@ WantedBy=multi-user.target
 
 LOAD: Final = f"""systemctl daemon-reload
 systemctl enable --quiet $({LIST_UNITS})
+{render_flush(f"{UNITS} /opt")}
 systemctl restart {FIREWALL_UNIT}"""
 """Makes the written units and the copy's rule count."""
 

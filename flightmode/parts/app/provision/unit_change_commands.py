@@ -6,6 +6,7 @@ A change keeps the previous files in `BEFORE` until it has ended, so it can alwa
 from typing import Final
 
 from flightmode.model import app_paths
+from flightmode.model.durable_shell import render_durable_move
 from flightmode.provision.desired_state import UNITS
 
 NEXT: Final = f"{app_paths.DIRECTORY}/next"
@@ -26,8 +27,7 @@ mkdir -m 700 {NEXT}
 mkdir -m 700 {BEFORE}.draft
 [ ! -e {app_paths.ENVIRONMENT} ] || cp -p {app_paths.ENVIRONMENT} {BEFORE}.draft
 for unit in $({INSTALLED}); do cp -p "{UNITS}/$unit" {BEFORE}.draft; done
-sync {BEFORE}.draft/*
-mv -T {BEFORE}.draft {BEFORE}
+{render_durable_move(f"{BEFORE}.draft", BEFORE, is_tree=True)}
 """
 """Saves the present files, unless an interrupted change did so.  Makes room for the new ones."""
 
@@ -36,7 +36,7 @@ systemctl reset-failed $units 2>/dev/null
 systemctl restart $units || true"""
 """The check that follows says more about a unit that does not start."""
 
-END: Final = f"mv -T {BEFORE} {BEFORE}.draft && rm -rf {BEFORE}.draft {NEXT}"
+END: Final = f"{render_durable_move(BEFORE, f'{BEFORE}.draft', is_tree=True)} && rm -rf {BEFORE}.draft {NEXT}"
 """Renames first, because a half deleted `BEFORE` would be restored as it is."""
 
 
@@ -53,8 +53,7 @@ done
 for file in *; do
     case $file in *.service) to={UNITS}/$file ;; *) to={app_paths.ENVIRONMENT} ;; esac
     cp -p "$file" "$to.flightmode-draft"
-    sync "$to.flightmode-draft"
-    mv -fT "$to.flightmode-draft" "$to"
+    {render_durable_move('"$to.flightmode-draft"', '"$to"')}
 done
 systemctl daemon-reload
 systemctl enable --quiet *.service

@@ -14,6 +14,7 @@ from flightmode.operations.init import reissue_certificates
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.parts.drills.disaster.copy_config import is_copy_name
 from flightmode.pki import CertificateAuthority, create_missing_secrets
+from flightmode.process import durable_write
 
 _TOML: Final = "flightmode.toml"
 
@@ -36,7 +37,8 @@ def make_directory(name: str, toml: str) -> ClusterDir:
         home.mkdir(mode=0o700, parents=True)
         CertificateAuthority.create(name).save(home / "ca")
         create_missing_secrets(home / "secrets", (ORDER_KEY,))
-        (home / _TOML).write_text(toml)
+        durable_write.write_file(home / _TOML, toml, 0o644)
+        durable_write.sync_directory(home.parent)
     except OSError as wrong:
         text = f"can't write to {home}: {wrong.strerror}. XDG_STATE_HOME chooses another place"
         raise DirectoryUnwritable(text, hint=f"ls -ld {shell_quote(home.parent)}") from None

@@ -17,6 +17,7 @@ from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.config.derived_values import bootstrap_node_name
 from flightmode.model.config_referenced_file import NamedFile
+from flightmode.model.durable_shell import render_durable_write, render_flush
 from flightmode.model.member import NodeKind
 from flightmode.model.node_users import NODE_GROUP
 from flightmode.operations.backups.restore_from_either_storage import READS_SECOND
@@ -64,7 +65,7 @@ StandardError=append:{_LOG}
 
 def claim_command(name: str) -> str:
     """Return a command that marks a machine as this copy's.  It fails if another was first."""
-    return f"mkdir {ETC} && echo {shlex.quote(name)} > {MARK} && sync {MARK} {ETC}"
+    return f"mkdir {ETC} && " + render_durable_write(f"echo {shlex.quote(name)}", MARK)
 
 
 def render_firewall_rules(copy: Config, storage: Backup | None = None) -> str:
@@ -124,8 +125,8 @@ def add_drill_steps(
 def _firewall_step(copy: Config) -> ProvisionStep:
     """The fence is PostgreSQL's parent, and does not start without the rules."""
     home = f"{UNITS}/{FENCE}.d"
-    drop_in = f"mkdir -p {home} && printf %s {shlex.quote(_DROP_IN)} > {home}/drill.conf"
-    command = f"cat > {_RULES} && {drop_in} && sync {_RULES} {home}/drill.conf {home}"
+    drop_in = render_durable_write(f"printf %s {shlex.quote(_DROP_IN)}", f"{home}/drill.conf")
+    command = f"{render_durable_write('cat', _RULES)} && mkdir -p {home} && {drop_in}"
     return ProvisionStep("keep PostgreSQL from calling other machines", command, render_firewall_rules(copy).encode())
 
 
@@ -141,7 +142,7 @@ def _restore_step(
     # What production has set with ALTER SYSTEM came with the data, and overrides flightmode.toml.
     silenced = "".join(f"\n{key} = {quote_conf_value(value)}" for key, value in SILENCED.items())
     auto = shlex.quote(str(data_dir / "postgresql.auto.conf"))
-    silence = f"printf '%s\\n' {shlex.quote(silenced)} >> {auto} && sync {auto}"
+    silence = f"printf '%s\\n' {shlex.quote(silenced)} >> {auto} && {render_flush(auto)}"
     # The restore trusts the operator's file, and one that was put on the spare by hand.
     trusted = {name: each for name, each in ca_files.items() if each is not None}
     by_hand = {name: shlex.quote(locate_on_host(each)) for name, each in trusted.items()}

@@ -2,7 +2,6 @@
 
 import fcntl
 import json
-import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -10,6 +9,7 @@ from typing import Final
 
 from flightmode.errors import FaultRefused
 from flightmode.model.time_units import DAY_S
+from flightmode.process import durable_write
 from flightmode.process.file_lock import try_lock_file
 
 _KEPT: Final = 1000
@@ -83,14 +83,4 @@ class FaultLedger:
     def _append_drill_id(self, name: str, drill_id: str) -> None:
         """The id must survive a power cut, or the fault could be made again after the boot."""
         known = [*self._read_drill_ids(name).items(), (drill_id, self._wall_s())]
-        draft = self._directory / f"{name}.new"
-        with draft.open("w") as file:
-            json.dump(dict(known[-_KEPT:]), file)
-            file.flush()
-            os.fsync(file.fileno())
-        draft.replace(draft.with_suffix(".json"))
-        directory = os.open(self._directory, os.O_RDONLY)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+        durable_write.write_file(self._directory / f"{name}.json", json.dumps(dict(known[-_KEPT:])), 0o644)

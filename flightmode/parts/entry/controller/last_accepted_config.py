@@ -12,6 +12,7 @@ from flightmode.model.haproxy import HaproxyPlan
 from flightmode.parts.entry.haproxy.validate import PROGRAM, validate_config
 from flightmode.parts.entry.rules.haproxy_config import render_haproxy_config
 from flightmode.pki.private_files import make_private_directory, write_private
+from flightmode.process import durable_write
 from flightmode.process.file_lock import try_lock_file
 from flightmode.store import codec
 
@@ -70,10 +71,9 @@ class EntryStateDir:
             await validate_config(candidate, self._program)
             # The plan comes first.  After a crash in between, it is rendered again.
             write_private(self._plan, codec.dump(plan))
-            candidate.replace(self.config)
+            durable_write.rename(candidate, self.config)
         else:
             write_private(self._plan, codec.dump(plan))
-        self._fsync_directory()
 
     async def validate_config(self) -> None:
         """Have HAProxy judge haproxy.cfg as it is.  Raises HaproxyRefuses."""
@@ -93,11 +93,3 @@ class EntryStateDir:
         """Leave the controller's problem for `--check`."""
         if problem != self.read_problem():
             write_private(self._problem, problem)
-
-    def _fsync_directory(self) -> None:
-        """Make the renames survive a loss of power."""
-        handle = os.open(self._path, os.O_RDONLY)
-        try:
-            os.fsync(handle)
-        finally:
-            os.close(handle)

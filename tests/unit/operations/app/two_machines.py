@@ -91,12 +91,12 @@ class Host:
 
     def _step(self, command: str) -> RemoteCommandResult:
         site = self.site
-        written = re.search(r"^printf '%s\\n' (.*) > \S+/draft$", command, re.MULTILINE)
+        written = re.search(r"^\(printf '%s\\n' (.*) > \S+/draft &&", command, re.MULTILINE)
         text = shlex.split(written[1])[0] if written else ""
         if "deploys.json" in command:
             self.record = text
             site.happened("")
-        elif found := re.search(r"^sync -f \S+/(\w+)$", command, re.MULTILINE):
+        elif found := re.search(r"^\(sync -f \S+/releases/(\w+)\)$", command, re.MULTILINE):
             if "build" in site.broken:
                 return RemoteCommandResult(1, "no such package", "")
             self.built.add(found[1])

@@ -12,6 +12,7 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.errors import AppChangeFailed, BuildFailed, DeployUnfinished, ReleaseUnhealthy
 from flightmode.model.app_paths import WEB_UNIT
+from flightmode.model.durable_shell import render_flushed
 from flightmode.model.entry_controller_settings import HAPROXY
 from flightmode.model.status import Status
 from flightmode.operations.clients.api import StatusAnswer
@@ -71,7 +72,7 @@ class World:
 
     def link(self, name: str) -> object:
         async def run(command: str, **_: object) -> RemoteCommandResult:
-            self.events += [NAMES[command]] if command in NAMES else []
+            self.events += [word for script, word in NAMES.items() if command == render_flushed(script)]
             return RemoteCommandResult(int(name == self.down and "Flightmode-probe" in command), "", "")
 
         async def put(path: str, _: bytes, *, mode: int, owner: str) -> None:

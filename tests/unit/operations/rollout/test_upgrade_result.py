@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import StepFailed
+from flightmode.model.durable_shell import render_flushed
 from flightmode.operations.checks import verify_running_releases
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import Caution, Report, ignore_progress
@@ -33,7 +34,7 @@ class Host:
     reaches_store: bool = True
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
-        if command == proxy_takeover_step().command:
+        if command == render_flushed(proxy_takeover_step().command):
             self.runs["proxy"] = self.installed
             return RemoteCommandResult(0, "", "")
         if "flightmode-wal list" in command and not self.reaches_store:

@@ -1,0 +1,43 @@
+"""Renders shell commands whose changes survive a power cut.  Pure.
+
+Paths are shell words, so the caller quotes them.  Each result is one subshell, because `set -e` ignores a failure
+in the middle of a bare `a && b`.  `process/durable_write.py` does the same in Python.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+_INSTALLED: Final = "/etc /opt /usr /usr/local /var/lib"
+"""Where packages, units and releases go.  Most hosts have one file system for all of them."""
+
+
+def render_durable_move(draft: str, path: str, *, is_tree: bool = False) -> str:
+    """Put a file, a link or a whole tree on the disk, and then give it its final name."""
+    return render_durable_moves({draft: path}, is_tree=is_tree)
+
+
+def render_durable_moves(paths: Mapping[str, str], *, is_tree: bool = False) -> str:
+    """Move several drafts with no flush between them, so that a key and its certificate change together."""
+    moves = " && ".join(f"mv -fT {draft} {path}" for draft, path in paths.items())
+    directories = " ".join(f'"$(dirname {path})"' for path in paths.values())
+    return f"(sync {'-f ' if is_tree else ''}{' '.join(paths)} && {moves} && sync {directories})"
+
+
+def render_durable_write(command: str, path: str, draft: str = "") -> str:
+    """Replace a file by a command's output.  apt and systemd ignore the default draft, whose name ends in `~`."""
+    draft = draft or f"{path}~"
+    return f"({command} > {draft} && {render_durable_move(draft, path)})"
+
+
+def render_flush(paths: str) -> str:
+    """Put everything on the disk that other programs have written to the file systems of these paths."""
+    return f"(sync -f {paths})"
+
+
+def render_flushed(script: str) -> str:
+    """Run a script, and succeed only when what it has installed or removed is on the disk.
+
+    pip, `systemctl enable` and the scripts of Debian's packages flush nothing.
+    """
+    one_of_each = f"$(stat -Lc '%d %n' {_INSTALLED} 2>/dev/null | sort -unk1,1 | cut -d' ' -f2)"
+    return f"( ( {script}\n); ended=$?; {render_flush(one_of_each)} && exit $ended)"
