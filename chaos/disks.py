@@ -30,8 +30,8 @@ _UNMOUNT_S = 10.0
 class Disks:
     """The disks of one run.  Only `nodes` get one."""
 
-    def __init__(self, scratch: Path, nodes: Sequence[str], size_mb: int = SIZE_MB) -> None:
-        self._size_mb = size_mb
+    def __init__(self, scratch: Path, nodes: Sequence[str], size_mb: int = SIZE_MB, kb_per_file: int = 256) -> None:
+        self._size_mb, self._kb_per_file = size_mb, kb_per_file
         self._images = {node: scratch / f"{node}.img" for node in nodes}
         self._where: dict[str, Path] = {}
         self._frozen: set[str] = set()
@@ -44,7 +44,7 @@ class Disks:
         with image.open("wb") as file:
             file.truncate(self._size_mb << 20)
         # Reserve no blocks for root.  Few inodes keep the immediate initialization short.
-        few = ["-i", str(256 << 10), "-E", "lazy_itable_init=0"]
+        few = ["-i", str(self._kb_per_file << 10), "-E", "lazy_itable_init=0"]
         run(["mkfs.ext4", "-q", "-F", "-m", "0", *few, str(image)])
         owner = home.stat()
         seed = home.with_name(f"{home.name}.seed")

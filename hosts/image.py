@@ -127,7 +127,7 @@ def _finish(root: Path, sources: list[tuple[str, str]]) -> None:
     (root / "etc" / "machine-id").write_text("")
     for key in (root / "etc" / "ssh").glob("ssh_host_*"):
         key.unlink()
-    # Nobody reads translations, and power goes here without taking what the kernel has to write.
+    # Nobody reads translations, and dpkg flushes only on a disk that can lose writes (`Machine.prepare`).
     (root / "etc" / "apt" / "apt.conf.d" / "90hosts").write_text('Acquire::Languages "none";\n')
     (root / "etc" / "dpkg" / "dpkg.cfg.d" / "hosts").write_text("force-unsafe-io\n")
     # The network is there before the host boots, as a provider's is; nobody waits for it.

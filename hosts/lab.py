@@ -9,11 +9,13 @@ import subprocess
 import threading
 import time
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType, TracebackType
 from typing import Self
 
+from chaos.disks import unmount_all
 from flightmode.demo.lab.cgroup import LabCgroups, remove_tree
 from flightmode.demo.lab.cleanup_record import LabRunRecord
 from flightmode.demo.lab.kill_processes import find_marked_pids, kill_until_none
@@ -21,7 +23,7 @@ from flightmode.demo.lab.namespace_lab import LabNetwork, create_network, namesp
 from flightmode.demo.lab.sweep import remove_dead_runs
 from hosts.commands import HostsFailed, run
 from hosts.image import image
-from hosts.machine import MARK, Disk, Machine, unmounted
+from hosts.machine import MARK, Disk, Machine
 
 _POLL_S = 0.1
 _SSH_POLL_S = 0.25
@@ -40,6 +42,7 @@ class Hosts:
         self._names = tuple(names)
         self._disks = disks or dict.fromkeys(names, Disk((image(),)))
         self._machines: dict[str, Machine] = {}
+        self._without_power: set[str] = set()
         self._forwarded = FORWARD.read_text()
         self._closing = threading.Event()
         self._tender = threading.Thread(target=self._tend, daemon=True)
@@ -114,10 +117,25 @@ class Hosts:
         """Power on those (or all), and wait until they can be reached."""
         chosen = [self._machines[name] for name in names or self._names]
         for machine in chosen:
+            if machine.name in self._without_power:
+                self._without_power.remove(machine.name)
+                self.heal(machine.name)
             if not machine.running:
                 machine.boot()
         for machine in chosen:
             machine.wait_for_ssh()
+
+    def cut_power(self, *names: str) -> None:
+        """Let those (or all) lose power together.  Until `boot` they are silent: no peer is told of a closed socket."""
+        chosen = [self._machines[name] for name in names or self._names]
+        for machine in chosen:
+            self.cut(machine.name)
+            self._without_power.add(machine.name)
+        with ThreadPoolExecutor(len(chosen)) as threads:
+            list(threads.map(Machine.kill, chosen))
+        for machine in chosen:
+            # The network namespace outlives the host, but a real kernel forgets its firewall.
+            run("ip", "netns", "exec", machine.namespace, "nft", "flush", "ruleset")
 
     def replace(self, name: str) -> None:
         """A fresh host of that name and address: an empty disk, other host keys."""
@@ -200,7 +218,8 @@ def remove(record: LabRunRecord) -> None:
             kill_until_none(partial(pids_in_namespace, namespace))
     kill_until_none(partial(find_marked_pids, f"{MARK}={record.scratch_dir}/"))
     for name in record.hosts:
-        unmounted(record.scratch_dir / name / "root")
+        unmount_all(record.scratch_dir / name / "root")
+        unmount_all(record.scratch_dir / name)
     for mirror in mirrors(record.run_id):
         remove_tree(mirror)
     tear_down(record)

@@ -7,6 +7,7 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from chaos.disks import Disks, unmount_all
 from hosts.commands import HostsFailed, run
 
 BOOTS_WITHIN_S = 60.0
@@ -16,6 +17,8 @@ MARK = "FLIGHTMODE_HOST"
 REBOOTS = 133
 """The exit status with which systemd-nspawn --keep-unit asks its parent for a restart."""
 _POLL_S = 0.1
+_DISK_MB = 40 << 10
+"""As on a small VPS.  The image is a sparse file."""
 
 
 @dataclass(frozen=True)
@@ -25,8 +28,8 @@ class Disk:
     layers: tuple[Path, ...]
     """An image, and before it the layers that lie on top of it."""
     syncs: bool = True
-    """False: fsync returns at once.  No test depends on it for its data, because a host's power
-    loss leaves this machine's page cache alone."""
+    """True: the host writes to a file system of its own, and a power loss takes all that it has not flushed.
+    False: fsync returns at once, and a power loss takes nothing.  That is faster."""
 
 
 @dataclass
@@ -47,6 +50,14 @@ class Machine:
     into: tuple[str, ...]
     supervisor: subprocess.Popen[bytes] | None = field(default=None, repr=False)
 
+    def __post_init__(self) -> None:
+        self._disks = Disks(self.home, [self.name] if self.disk.syncs else [], _DISK_MB, kb_per_file=128)
+
+    @property
+    def written(self) -> Path:
+        """The files that differ from its image."""
+        return self.home / "disk" / "upper"
+
     @property
     def root(self) -> Path:
         """Its file system."""
@@ -54,12 +65,10 @@ class Machine:
 
     def prepare(self) -> None:
         """A fresh disk, with the key of who may log in as root, as a provider puts it there."""
-        for room in ("root", "upper", "work"):
-            (self.home / room).mkdir(parents=True, exist_ok=True)
-        lower = ":".join(map(str, self.disk.layers))
-        where = f"lowerdir={lower},upperdir={self.home / 'upper'},workdir={self.home / 'work'}"
-        where += "" if self.disk.syncs else ",volatile"
-        run("mount", "-t", "overlay", "overlay", "-o", where, str(self.root))
+        for room in (self.root, self.written, self.written.with_name("work")):
+            room.mkdir(parents=True, exist_ok=True)
+        self._disks.put_under(self.name, self.written.parent)
+        self._mount_root()
         keys = self.root / "root" / ".ssh"
         keys.mkdir(mode=0o700, exist_ok=True)
         (keys / "authorized_keys").write_text(self.public_key)
@@ -68,6 +77,16 @@ class Machine:
         for kind in ("ed25519",):
             key = self.root / "etc" / "ssh" / f"ssh_host_{kind}_key"
             run("ssh-keygen", "-q", "-t", kind, "-N", "", "-C", self.name, "-f", str(key))
+        if self.disk.syncs:
+            # The image tells dpkg not to flush.
+            (self.root / "etc/dpkg/dpkg.cfg.d/hosts").unlink(missing_ok=True)
+            run("sync", "-f", str(self.written))
+
+    def _mount_root(self) -> None:
+        lower = ":".join(map(str, self.disk.layers))
+        where = f"lowerdir={lower},upperdir={self.written},workdir={self.written.with_name('work')}"
+        where += "" if self.disk.syncs else ",volatile"
+        run("mount", "-t", "overlay", "overlay", "-o", where, str(self.root))
 
     def boot(self) -> None:
         """Power on; returns at once."""
@@ -123,13 +142,21 @@ class Machine:
         return int(found[0])
 
     def kill(self) -> None:
-        """Power loss: the kernel ends the whole pid namespace with its init, at one instant."""
+        """Power loss.  Afterwards `root` shows what the next boot will find."""
         if not self.running:
             return
-        os.kill(self.init, signal.SIGKILL)
-        self._gone()
+        self._end_processes()
+        if self.disk.syncs:
+            # The disk dies first, because unmounting the overlay would flush it.
+            self._disks.die(self.name)
+            unmount_all(self.root)
+            self._disks.lose_power(self.name)
+            self._disks.mount(self.name)
+            self._mount_root()
 
-    def _gone(self) -> None:
+    def _end_processes(self) -> None:
+        """The kernel ends the whole pid namespace with its init, at one instant."""
+        os.kill(self.init, signal.SIGKILL)
         assert self.supervisor is not None
         try:
             self.supervisor.wait(timeout=20)
@@ -152,15 +179,11 @@ class Machine:
 
     def erase(self) -> None:
         """The disk is gone."""
-        self.kill()
-        unmounted(self.root)
+        if self.running:
+            self._end_processes()
+        unmount_all(self.root)
+        unmount_all(self.home)
 
     def console(self) -> str:
         path = self.home / "console.log"
         return path.read_text(errors="replace")[-1500:] if path.exists() else "(no console)"
-
-
-def unmounted(root: Path) -> None:
-    """No file system is mounted there any more."""
-    if root.is_mount():
-        run("umount", str(root))

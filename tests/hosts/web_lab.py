@@ -131,6 +131,8 @@ class Shop:
         (text,) = web_site.blocks("toml", self.page)
         page = tomlkit.parse(text).unwrap()
         page["entry"] |= {**entry, "acme_directory": self.pebble.directory}
+        if self.me.hosts.machines.keys() == set(NODES):
+            page.pop("provision", None)
         for name, machine in page.get("provision", {}).get("apps", {}).items():
             machine["host"] = self.address(name)
         page["entry"]["dns"] |= {**self.knot.settings, "ttl_s": TTL_S}
@@ -202,12 +204,14 @@ def new_shop() -> Iterator[Shop]:
 
 
 @contextmanager
-def lab(page: Path, machines: Sequence[str], layer: Path, records: Sequence[str], lifetime_s: int) -> Iterator[Shop]:
+def lab(
+    page: Path, machines: Sequence[str], layer: Path, records: Sequence[str], lifetime_s: int, *, syncs: bool = False
+) -> Iterator[Shop]:
     """Boot hosts with that layer, and start the DNS provider and the authority beside them."""
     installed, image = installation(), image_with_packages()
     layers = (layer, release_layer(installed, image), image)
     with ExitStack() as stack:
-        hosts = stack.enter_context(booted(dict.fromkeys(machines, Disk(layers, syncs=False))))
+        hosts = stack.enter_context(booted(dict.fromkeys(machines, Disk(layers, syncs))))
         room, here = hosts.scratch_dir, hosts.entrance
         knot = stack.enter_context(real_knot(room, free_port(), address=here, records=records))
         pebble = stack.enter_context(
