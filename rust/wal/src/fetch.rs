@@ -100,7 +100,7 @@ async fn open_log(source: &Source, log: Option<u64>, from: Lsn) -> io::Result<(S
 pub async fn fetch_log(options: &FetchOptions) -> io::Result<Value> {
     let mut log = ProvenLog::open(options, options.log, options.from).await?;
     let header = log.header.clone();
-    let begin = log.at;
+    let mut begin = log.at;
     let mut writer = SegmentWriter::create(&options.into, &header, begin)?;
     let mut problem = writer.copy_log(&mut log).await?;
     if problem.is_none() && options.log.is_none() {
@@ -111,6 +111,11 @@ pub async fn fetch_log(options: &FetchOptions) -> io::Result<Value> {
         };
     }
     writer.finish_segment()?;
+    if options.log.is_none() && options.from < begin {
+        if let Err(error) = add_earlier_logs(options, &writer, &mut begin).await {
+            eprintln!("flightmode-wal: an earlier log can't be read: {error}");
+        }
+    }
     sync_directory(&options.into)?;
     Ok(json!({
         "system_identifier": header.system_identifier,
@@ -121,6 +126,48 @@ pub async fn fetch_log(options: &FetchOptions) -> io::Result<Value> {
         "end": writer.end,
         "problem": problem,
     }))
+}
+
+/// Adds the segments before `begin` from older logs, and lowers `begin`.
+///
+/// After a long outage of the backups, a new primary no longer has all the WAL that they lack.
+async fn add_earlier_logs(options: &FetchOptions, written: &SegmentWriter<'_>, begin: &mut Lsn) -> io::Result<()> {
+    for older in read_summaries(&options.source).await?.iter().rev() {
+        let overlaps = older.begin.max(options.from) < *begin && *begin < older.end;
+        if overlaps && older.system_identifier == written.header.system_identifier {
+            let mut log = ProvenLog::open(options, Some(older.log), options.from).await?;
+            let first = log.at;
+            let fits = copy_until_overlap(&mut log, written, *begin).await;
+            if matches!(fits, Ok(true)) {
+                *begin = first;
+                continue;
+            }
+            for at in (first..log.at.min(*begin)).step_by(written.header.segment_bytes as usize) {
+                fs::remove_file(written.dir.join(written.header.segment_name(at)))?;
+            }
+            fits?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes the log's segments before `until`. Returns whether it goes on with the WAL that is written there.
+async fn copy_until_overlap(log: &mut ProvenLog, written: &SegmentWriter<'_>, until: Lsn) -> io::Result<bool> {
+    let (dir, header, end, file) = (written.dir, written.header, log.at, None);
+    let shared_end = header.find_shared_end(&log.header).min(written.end);
+    if until <= log.at || shared_end <= until {
+        return Ok(false);
+    }
+    let mut writer = SegmentWriter { dir, header, end, file };
+    while let Some(theirs) = log.read_wal().await? {
+        if writer.end == until {
+            let mut ours = vec![0; (shared_end - until).min(theirs.len() as u64) as usize];
+            File::open(dir.join(header.segment_name(until)))?.read_exact(&mut ours)?;
+            return Ok(theirs.starts_with(&ours));
+        }
+        writer.append(&theirs)?;
+    }
+    Ok(false)
 }
 
 /// Opens the log of an earlier term at the writer's end, if it has the same WAL and more.

@@ -69,6 +69,21 @@ impl Header {
             == (&other.system_identifier, other.timeline, &other.history)
     }
 
+    /// Up to where an older log's timeline belongs to this history. 0: nowhere.
+    pub fn find_shared_end(&self, older: &Self) -> Lsn {
+        if self.has_same_timeline(older) {
+            return Lsn::MAX;
+        }
+        match self.ancestors().strip_prefix(&older.ancestors()[..]) {
+            Some(later @ [(timeline, _), ..])
+                if *timeline == older.timeline && self.system_identifier == older.system_identifier =>
+            {
+                later.iter().map(|(_, end)| *end).min().unwrap_or(0)
+            }
+            _ => 0,
+        }
+    }
+
     /// Whether a log with this header, which has reached `end`, makes an older log needless.
     ///
     /// WAL after an ordinary fork was never acknowledged. A forced failover and a restore in place

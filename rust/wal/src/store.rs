@@ -79,12 +79,14 @@ impl Store {
     ///
     /// Another timeline's WAL stays: it may have lost commits.
     fn make_room(&mut self, header: &Header, keep_from: Lsn) -> io::Result<()> {
-        self.remove_needless_logs()?;
+        self.remove_needless_logs(keep_from)?;
         // A term that sends the WAL again must not need twice the room. A fetch joins the two logs.
         if let Some((newest, older)) = self.logs.split_last_mut() {
             let is_repeated = |log: &&mut Log| log.header.has_same_timeline(&newest.header) && !log.is_kept();
             for log in older.iter_mut().filter(is_repeated) {
-                log.trim(newest.end().saturating_sub(1))?;
+                if !has_earlier_wal(log, newest, keep_from) {
+                    log.trim(newest.end().saturating_sub(1))?;
+                }
             }
         }
         let is_on_timeline = |log: &Log| header.supersedes(Lsn::MAX, &log.header, log.end()) && !log.is_kept();
@@ -118,10 +120,20 @@ impl Store {
 
     /// Returns what is now safe from a power cut.
     pub fn flush(&mut self, writer: &Writer) -> io::Result<Progress> {
-        let older_logs = self.logs.len().saturating_sub(1);
-        let log = self.written_log(writer)?;
-        log.flush()?;
-        let (begin, end) = (log.begin(), log.end());
+        let newest = self.written_log(writer)?;
+        newest.flush()?;
+        let (mut begin, end) = (newest.begin(), newest.end());
+        let mut older_logs = self.logs.len() - 1;
+        if let Some((newest, older)) = self.logs.split_last() {
+            for log in older.iter().rev() {
+                let shared_end = log.end().min(newest.header.find_shared_end(&log.header));
+                // A fetch joins such a log to the newest.
+                if log.begin() < begin && begin < shared_end && !log.is_kept() {
+                    begin = log.begin();
+                    older_logs -= 1;
+                }
+            }
+        }
         Ok(Progress { begin, end, older_logs })
     }
 
@@ -130,22 +142,22 @@ impl Store {
         let newest = self.written_log(writer)?;
         newest.flush()?;
         newest.trim(keep_from)?;
-        self.remove_needless_logs()
+        self.remove_needless_logs(keep_from)
     }
 
     /// The newest log must be flushed.
-    fn remove_needless_logs(&mut self) -> io::Result<()> {
-        while let Some(index) = self.find_needless_log() {
+    fn remove_needless_logs(&mut self, keep_from: Lsn) -> io::Result<()> {
+        while let Some(index) = self.find_needless_log(keep_from) {
             self.logs.remove(index).remove()?;
         }
         Ok(())
     }
 
-    fn find_needless_log(&self) -> Option<usize> {
+    fn find_needless_log(&self, keep_from: Lsn) -> Option<usize> {
         let (newest, older) = self.logs.split_last()?;
         older.iter().position(|log| {
             let is_superseded = newest.header.supersedes(newest.end(), &log.header, log.end());
-            log.last_piece.is_none() || (is_superseded && !log.is_kept())
+            log.last_piece.is_none() || (is_superseded && !has_earlier_wal(log, newest, keep_from) && !log.is_kept())
         })
     }
 
@@ -181,6 +193,11 @@ impl Store {
         };
         Err(io::Error::new(io::ErrorKind::StorageFull, why))
     }
+}
+
+/// Whether an older log has needed WAL from before the newest, whose primary no longer had that.
+fn has_earlier_wal(older: &Log, newest: &Log, keep_from: Lsn) -> bool {
+    older.begin().max(keep_from) < older.end().min(newest.begin())
 }
 
 fn list_numbers(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {

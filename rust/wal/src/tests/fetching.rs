@@ -13,12 +13,23 @@ fn build_wal(end: Lsn, variant: u8) -> Vec<u8> {
     (0..end).map(|at| (at % 251) as u8 ^ variant).collect()
 }
 
-fn write_sealed_log(dir: &Scratch, term: u64, wal: &[u8], piece_bytes: u64) {
-    let (mut store, header) = (Store::new(&dir.0, None), build_header(term, 1, ""));
+fn build_options(dir: &Scratch) -> FetchOptions {
+    fs::write(dir.0.join("secret"), "secret").unwrap();
+    FetchOptions {
+        source: Source::Directory(dir.0.clone()),
+        secret_files: vec![dir.0.join("secret")],
+        log: None,
+        from: 0,
+        into: dir.0.join("fetched"),
+    }
+}
+
+fn write_sealed_log(dir: &Scratch, header: String, begin: Lsn, wal: &[u8], piece_bytes: u64) {
+    let mut store = Store::new(&dir.0, None);
     let mut sealer = LogSecret::derive(b"secret", header.as_bytes()).create_sealer().unwrap();
     let (writer, _) = store.open(header, 0).unwrap();
-    store.start(&writer, Start::Begin(0)).unwrap();
-    for (at, part) in (0..)
+    store.start(&writer, Start::Begin(begin)).unwrap();
+    for (at, part) in (begin..)
         .step_by(piece_bytes as usize)
         .zip(wal.chunks(piece_bytes as usize))
     {
@@ -38,16 +49,9 @@ async fn a_term_that_catches_up_hides_no_wal_and_is_spliced_with_no_other() {
     ];
     for (newest, term, wanted) in cases {
         let dir = Scratch::create();
-        fs::write(dir.0.join("secret"), "secret").unwrap();
-        write_sealed_log(&dir, 1, &older, QUARTER);
-        write_sealed_log(&dir, 2, newest, QUARTER / 2);
-        let options = FetchOptions {
-            source: Source::Directory(dir.0.clone()),
-            secret_files: vec![dir.0.join("secret")],
-            log: None,
-            from: 0,
-            into: dir.0.join("fetched"),
-        };
+        write_sealed_log(&dir, build_header(1, 1, ""), 0, &older, QUARTER);
+        write_sealed_log(&dir, build_header(2, 1, ""), 0, newest, QUARTER / 2);
+        let options = build_options(&dir);
         let told = fetch_log(&options).await.unwrap();
         assert_eq!((&told["term"], &told["end"]), (&term.into(), &wanted.len().into()));
         assert!(told["problem"].is_null());
@@ -55,5 +59,31 @@ async fn a_term_that_catches_up_hides_no_wal_and_is_spliced_with_no_other() {
             let file = fs::read(options.into.join(format!("00000001{number:016X}"))).unwrap();
             assert!(file.len() as u64 == SEGMENT && file.starts_with(part));
         }
+    }
+}
+
+#[tokio::test]
+async fn an_older_log_gives_the_earlier_wal_only_if_the_newest_continues_it() {
+    let cases = [
+        (1, "", 0, 0),
+        (2, "1\t0/100100\tx\n", 0, 0),
+        (2, "1\t0/100\tx\n", 0, SEGMENT),
+        (1, "", 1, SEGMENT),
+    ];
+    for (timeline, history, variant, begin) in cases {
+        let (dir, size) = (Scratch::create(), SEGMENT as usize);
+        let (older, newest) = (build_wal(SEGMENT + QUARTER, 0), build_wal(2 * SEGMENT, variant));
+        write_sealed_log(&dir, build_header(1, 1, ""), 0, &older, QUARTER);
+        write_sealed_log(
+            &dir,
+            build_header(2, timeline, history),
+            SEGMENT,
+            &newest[size..],
+            QUARTER,
+        );
+        let options = build_options(&dir);
+        assert_eq!(fetch_log(&options).await.unwrap()["begin"], begin);
+        let first = fs::read(options.into.join("000000010000000000000000")).ok();
+        assert!(first.as_deref() == (begin == 0).then_some(&older[..size]));
     }
 }

@@ -127,7 +127,7 @@ fn write_two_terms(store: &mut Store) {
             }
             if step % 3 == 1 {
                 let flushed = store.flush(&writer).unwrap();
-                let (begin, end) = (flushed.begin, flushed.end);
+                let (begin, end) = (flushed.begin.max(begin), flushed.end);
                 with_disk(|disk| disk.promise = Promise { term, begin, end });
             }
             with_disk(Disk::cut_power);

@@ -175,3 +175,21 @@ fn another_cluster_s_log_stays_although_its_timeline_is_an_ancestor() {
     store.trim(&writer, 0).unwrap();
     assert_eq!(list_terms(&dir), [5, 2]);
 }
+
+#[test]
+fn an_older_log_stays_while_it_has_needed_wal_from_before_the_newest() {
+    for header in [build_header(2, 1, ""), build_header(2, 2, "1\t0/300000\tx\n")] {
+        for (start, begin) in [(2 * SEGMENT, 0), (4 * SEGMENT, 4 * SEGMENT)] {
+            let dir = Scratch::create();
+            let mut store = Store::new(&dir.0, None);
+            write_log(&mut store, &build_header(1, 1, ""), Start::Begin(0), 3 * SEGMENT);
+            let writer = write_log(&mut store, &header, Start::Begin(start), 5 * SEGMENT);
+            store.trim(&writer, 0).unwrap();
+            assert_eq!(store.flush(&writer).unwrap().begin, begin);
+            assert!(Store::new(&dir.0, Some(1)).open(header.clone(), 0).is_err());
+            assert_eq!(read_logs(&dir.0).unwrap()[0].begin(), 0);
+            store.trim(&writer, start).unwrap();
+            assert_eq!(list_terms(&dir), [2]);
+        }
+    }
+}
