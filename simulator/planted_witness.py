@@ -24,7 +24,7 @@ _BY_PLAN = (
         "a-witness-stands-in-for-the-standby",
         Mutant(
             "the witness drops WAL that the standby lacks",
-            (("decide/wal_order.py", "view.server.position, *needed, ", "view.server.position, "),),
+            (("decide/wal_order.py", "[at for _, at in _list_standby_slots(view)]", "[]"),),
             breaks=("S13",),
         ),
     ),

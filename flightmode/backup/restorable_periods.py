@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.model.backup_archive import BackupReport, BaseBackup, LineageBranch, RehearsalReport, WalReport
+from flightmode.model.longest_history import Base, Copy, WalRange
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 
@@ -62,6 +63,15 @@ def usable_backups(branch: LineageBranch, backups: Iterable[BaseBackup]) -> tupl
         and each.stop <= branch.until
         and not any(gap.begin < each.stop and each.start < gap.end for gap in branch.gaps)
     )
+
+
+def list_restorable_copies(name: str, live: LineageBranch, backups: Iterable[BaseBackup]) -> tuple[Copy, ...]:
+    """Describe a storage by its newest usable backup and the WAL up to the next gap.  Empty without such a backup."""
+    newest = max(usable_backups(live, backups), key=lambda each: each.start, default=None)
+    if newest is None:
+        return ()
+    wal = WalRange(newest.start, min([live.until, *(gap.begin for gap in live.gaps if gap.end > newest.start)]))
+    return (Copy(name, live.history, (wal,), (Base(newest.start, newest.stop, newest.label),)),)
 
 
 def last_rehearsal(

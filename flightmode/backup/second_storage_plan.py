@@ -1,4 +1,4 @@
-"""Decides what the second storage gets from the first, and what it deletes.
+"""Decides what the second storage gets, and what it deletes.
 
 A copy only adds what the second storage lacks.  What expires there depends only on what it holds
 itself.  So a first storage that is emptied or damaged takes nothing from it.
@@ -9,8 +9,9 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from flightmode.backup.restorable_periods import backups_on_timeline
 from flightmode.backup.retention import expirable_backup_labels
-from flightmode.backup.schedule import BackupSchedule
+from flightmode.backup.schedule import BackupSchedule, due_backup_kind
 from flightmode.backup.stanza_naming import list_earlier_stanzas
 from flightmode.backup.timeline_lineage import newest_lineage, replace_live_branch
 from flightmode.backup.wal_gaps import find_missing_segments, gap_cause_by_segment
@@ -18,9 +19,13 @@ from flightmode.model.backup_archive import (
     ArchiveGap,
     ArchiveGapCause,
     BackupCatalog,
+    BackupKind,
+    BackupReport,
     BaseBackup,
     Lineage,
     LineageBranch,
+    RehearsalReport,
+    WalReport,
     WalSegment,
     expected_segments,
     segment_in_history,
@@ -40,6 +45,42 @@ class ChainCopy:
     """The segments and .history files.  They are copied before the backups."""
     backups: tuple[BaseBackup, ...]
     """Oldest first.  Each needs those before it."""
+
+
+def is_first_storage_failing(stored: WalReport | None, kept: BackupReport | None) -> bool:
+    """Whether the duty `backups` can't even try a backup."""
+    return (stored is not None and stored.problem is not None) or (kept is not None and kept.hindrance is not None)
+
+
+def choose_direct_backup(
+    schedule: BackupSchedule,
+    held: Sequence[BaseBackup],
+    live: LineageBranch | None,
+    in_first: Sequence[BaseBackup],
+    wall_s: float,
+) -> BackupKind | None:
+    """Return the backup that is due in the second storage while the first fails.
+
+    `live` is None while it takes no WAL.  It never continues a chain of the first storage, which
+    may return and continue that itself.
+    """
+    if live is None:
+        return None if held else BackupKind.FULL
+    made = backups_on_timeline(live.history, held)
+    if not made or made[-1].unreadable:
+        return BackupKind.FULL
+    kind = due_backup_kind(schedule, made, [each for each in live.gaps if each.end <= live.until], wall_s)
+    is_own_chain = made[-1] == held[-1] and all(each.label < made[-1].full_backup_label for each in in_first)
+    return kind if kind is None or is_own_chain else BackupKind.FULL
+
+
+def find_rehearsed_label(tried: RehearsalReport | None) -> str | None:
+    """Return the newest full backup that has passed in either storage.
+
+    The last one of a dead first storage would keep all later WAL in the second for ever.
+    """
+    labels = () if tried is None else (tried.passed, None if tried.second is None else tried.second.passed)
+    return max(filter(None, labels), default=None)
 
 
 def list_stanzas_to_copy(ancestry: Ancestry) -> dict[str, float]:

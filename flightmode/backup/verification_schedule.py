@@ -77,6 +77,12 @@ def list_unreadable_backups(tried: RehearsalReport | None) -> tuple[str, ...]:
     return tuple(x.unreadable for x in (() if tried is None else tried.read) if x.unreadable)
 
 
+def list_unreadable_in_second(tried: RehearsalReport | None) -> tuple[str, ...]:
+    """Return the same for the second storage."""
+    read = () if tried is None or tried.second is None else tried.second.read
+    return tuple(each.unreadable for each in read if each.unreadable)
+
+
 def mark_unreadable(contents: RepositoryContents, labels: Collection[str]) -> RepositoryContents:
     """Flag these backups, and the later ones of their chains, which may need the same file."""
     broken, marked = set[str](), []

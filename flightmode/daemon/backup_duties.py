@@ -27,6 +27,7 @@ from flightmode.steward.backups import (
     pad_wal,
     probe_deletion_protection,
     publish_highest_timeline,
+    publish_restorable_wal,
     retain_wal,
 )
 from flightmode.steward.backups.find_legacy_forced_failovers import read_forced_failovers
@@ -69,6 +70,7 @@ def build_backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty
     hold = retain_wal.RetainWalDuty(server)
     lend = archive_from_standby.StandbyArchiveDuty(server, archive)
     highest = partial(publish_highest_timeline.publish_highest_timeline, config.cluster.name, store)
+    restorable = partial(publish_restorable_wal.publish_restorable_wal, config.cluster.name, store)
     ancestry = partial(stanza_ancestry_file.read_full_ancestry, storage)
     old = archive_pre_upgrade_wal.OldVersionDuty(old_wal, archive, archive.old_stanza_client, ancestry, plan)
     alone = partial(old.run_if_upgrade_final, keep.work_without_etcd)
@@ -81,9 +83,10 @@ def build_backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty
         Duty(archive_pre_upgrade_wal.NAME, DutyPlacement.EVERYWHERE, 5.0, old.work),
         Duty(BACKUP_DUTY, DutyPlacement.LEADER, 5.0, back_up.work, urgent=back_up.is_awaiting_proof),
         Duty(publish_highest_timeline.NAME, DutyPlacement.EVERYWHERE, publish_highest_timeline.EVERY_S, highest),
+        Duty(publish_restorable_wal.NAME, DutyPlacement.EVERYWHERE, publish_restorable_wal.EVERY_S, restorable),
         Duty(base_backup.HURRY, DutyPlacement.EVERYWHERE, 5.0, back_up.checkpoint_if_urgent),
         Duty(retain_wal.NAME, DutyPlacement.EVERYWHERE, 10.0, hold.work),
         Duty(archive_from_standby.NAME, DutyPlacement.EVERYWHERE, archive_from_standby.EVERY_S, lend.work),
         Duty(PROTECTION_DUTY, DutyPlacement.LEADER, probe_deletion_protection.EVERY_S, trial.work),
-        *build_second_storage_duties(config, node, store, plan, old.run_if_upgrade_final),
+        *build_second_storage_duties(config, node, store, plan, old.run_if_upgrade_final, back_up.priority),
     )

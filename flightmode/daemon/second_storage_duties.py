@@ -12,6 +12,7 @@ from flightmode.errors import FlightmodeError
 from flightmode.model.second_storage import SECOND_DUTY
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.wal.detect_idle_primary import IdleAwarePrimary
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import ArchiveConfig
@@ -24,12 +25,13 @@ from flightmode.steward.backups.archive_to_second_storage import (
     report_unusable_storage,
 )
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
+from flightmode.steward.backups.back_up_to_second_storage import SecondStorageBackups
+from flightmode.steward.backups.backup_priority import BackupPriority
 from flightmode.steward.backups.copy_to_second_storage import (
     SecondHistoryDuty,
     SecondStorageAccess,
     SecondStorageProgress,
 )
-from flightmode.steward.backups.first_backup_to_second_storage import SecondStorageStart
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.store.port import Store
 
@@ -45,7 +47,7 @@ RunAlone = Callable[[Callable[[], Awaitable[None]]], Awaitable[None]]
 
 
 def build_second_storage_duties(
-    config: "Config", node: str, store: Store, schedule: BackupSchedule, run_alone: RunAlone
+    config: "Config", node: str, store: Store, schedule: BackupSchedule, run_alone: RunAlone, priority: BackupPriority
 ) -> tuple[Duty, ...]:
     """Build them.  A missing key of the second storage is only reported: the first must get its backups."""
     try:
@@ -62,7 +64,7 @@ def build_second_storage_duties(
         )
     server, room = postgres_config(config, node), locations_of(config, node).restored_dir
     reader = SegmentReader(server, room.with_name(f"{room.name}.second.wal"))
-    return build_copying_duties(archive_config(config, node), second, server, reader, schedule, run_alone)
+    return build_copying_duties(archive_config(config, node), second, server, reader, schedule, run_alone, priority)
 
 
 def build_copying_duties(
@@ -72,6 +74,7 @@ def build_copying_duties(
     reader: SegmentReader,
     schedule: BackupSchedule,
     run_alone: RunAlone,
+    priority: BackupPriority | None = None,
 ) -> tuple[Duty, Duty]:
     """Build the duty for new WAL, and the one for all else."""
     # Its cipher library is large, and only a cluster with a second storage needs it.
@@ -94,12 +97,12 @@ def build_copying_duties(
     )
     wal = SecondWalDuty(archive, place, second.place.archive_every_s, progress)
     history = SecondHistoryDuty(access, partial(read_full_ancestry, first), schedule, progress)
-    write_to_first = partial(PgBackRest(first).write_test_file, server.name)
-    start = SecondStorageStart(PgBackRest(second), partial(read_full_ancestry, first), write_to_first)
+    direct = SecondStorageBackups(
+        LocalWal(server), PgBackRest(second), schedule, priority or BackupPriority(), progress
+    )
 
     async def fill_history(context: DutyContext) -> None:
-        if await start.back_up_if_needed(context):
-            progress.has_changed = True
+        await direct.back_up_if_due(context)
         await history.work(context)
 
     return (

@@ -1,9 +1,11 @@
 """Decides what the sender of WAL is told, and sums up how far the witness is."""
 
 from flightmode.decide.duplicate_node_name import must_stay_idle
+from flightmode.decide.witness_pace import describe_slow_witness
+from flightmode.model.longest_history import find_longest_history
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.postgres_state import PostgresRunState, ReplicationRow
-from flightmode.model.view import View
+from flightmode.model.view import JobKind, View
 from flightmode.model.witness_wal import WalSendOrder, WalSendReport, WitnessWalProgress
 
 # A standby that lacks more than this gets the older WAL from the backups.
@@ -44,17 +46,38 @@ def summarize_witness_wal(view: View) -> WitnessWalProgress | None:
         lag_bytes=None if row is None else max(0, view.server.position - row.flushed),
         is_awaited=are_commits_on_witness(view),
         report=WalSendReport(_NO_WALSENDER) if _lacks_walsender(view) else view.wal_report,
+        why_one_disk=_explain_one_disk(view, witness),
     )
 
 
 def are_commits_on_witness(view: View) -> bool:
-    """Whether commits are proven to wait for the witness, and it keeps them.
-
-    It keeps only WAL that continues the backups or a standby: other WAL restores nothing.
-    """
+    """Whether commits are proven to wait for the witness, and can be restored with its WAL."""
     server = view.server
-    is_kept = _find_archived_position(view) is not None or bool(_list_standby_positions(view))
-    return server.sync_names == (view.policy.wal_witness,) and server.is_witness_wait_proven and is_kept
+    return server.sync_names == (view.policy.wal_witness,) and server.is_witness_wait_proven and _is_log_usable(view)
+
+
+def _explain_one_disk(view: View, witness: str) -> str | None:
+    if view.server.sync_names != (witness,):
+        return describe_slow_witness(view)
+    if _is_log_usable(view):
+        return None
+    return f"the witness {witness} gets them too, but its WAL is not proven to continue a standby or a backup"
+
+
+def _is_log_usable(view: View) -> bool:
+    """Whether the witness's WAL continues the backups or a standby.  Other WAL restores nothing."""
+    begin = None if view.wal_report is None else view.wal_report.begin
+    ends = [at for name, at in _list_standby_slots(view) if _is_slot_of_data(view, name)]
+    return begin is not None and any(end != NOWHERE and begin <= end for end in (*ends, _find_restorable_end(view)))
+
+
+def _is_slot_of_data(view: View, name: str) -> bool:
+    """Whether the slot shows where that node's data ends.  A new primary and a clone make one in advance."""
+    member = view.store.find_member(name)
+    if member is None or member.job == JobKind.CLONE:
+        return False
+    # A standby that shuts down reports no history.  It has ours if it was in this term's sync set.
+    return name in dict(view.memory.removed) if member.history is None else member.history == view.server.history
 
 
 def find_witness_row(view: View) -> ReplicationRow | None:
@@ -82,22 +105,28 @@ def _lacks_walsender(view: View) -> bool:
     return usable is not None and usable <= 2 * (len(view.policy.database_nodes) - 1)
 
 
-def _find_archived_position(view: View) -> Lsn | None:
-    return view.server.retention.for_backups if view.policy.backups else None
+def _find_restorable_end(view: View) -> Lsn:
+    """How far one storage alone restores this primary's history.  NOWHERE: none is known to."""
+    told, data, history = view.store.restorable, view.server.data, view.server.history
+    if not (view.policy.backups and told and data and history) or told.system_identifier != data.system_identifier:
+        return NOWHERE
+    return max((find_longest_history([each], history).end for each in told.copies), default=NOWHERE)
 
 
-def _list_standby_positions(view: View) -> list[Lsn]:
+def _list_standby_slots(view: View) -> list[tuple[str, Lsn]]:
     slots = view.server.retention.for_members
-    return [at for name, at in slots if name in view.policy.database_nodes and name != view.me.name]
+    return [(name, at) for name, at in slots if name in view.policy.database_nodes and name != view.me.name]
 
 
 def _oldest_needed_wal(view: View) -> Lsn:
-    """The start of the oldest segment that the backups or a standby lack.
+    """The start of the oldest segment that the backups can't restore, or that a standby or the first storage lacks.
 
     PostgreSQL may have removed the segment before it, so the rounding goes no further.
     """
-    size = view.server.retention.segment_bytes
-    archived, needed = _find_archived_position(view), _list_standby_positions(view)
-    oldest = min(view.server.position, *needed, view.server.position if archived is None else archived)
-    limit = 0 if archived is None else archived - _BEFORE_ARCHIVED_BYTES
+    size, restorable = view.server.retention.segment_bytes, _find_restorable_end(view)
+    needed = [at for _, at in _list_standby_slots(view)]
+    if view.policy.backups:
+        needed += [restorable, view.server.retention.for_backups or restorable]
+    oldest = min([view.server.position, *needed])
+    limit = min(restorable, view.server.position) - _BEFORE_ARCHIVED_BYTES
     return Lsn(max(oldest - oldest % size, limit + -limit % size))

@@ -12,6 +12,7 @@ from flightmode.decide.builders import IDLE_S, SOON_S
 from flightmode.decide.hung_primary import is_starting_or_stopping
 from flightmode.decide.primary_permission import is_solo_confirmed
 from flightmode.decide.wal_order import are_commits_on_witness, build_wal_order, find_witness_row
+from flightmode.decide.witness_pace import WATCH_S, distance_allowance_s, track_pace
 from flightmode.model.action import (
     Action,
     Admit,
@@ -27,13 +28,11 @@ from flightmode.model.action import (
 from flightmode.model.cluster_state import CommitMode
 from flightmode.model.decision import Decision
 from flightmode.model.decision_memory import DecisionMemory, WatchedWitness
-from flightmode.model.latency_timing_rules import FARTHEST_S
 from flightmode.model.postgres_state import NOT_OURS, PostgresRole, PostgresRunState, ReplicationRow
 from flightmode.model.view import JobKind, View
 
 _CAUGHT_UP_BYTES = 1 << 20
-# The delay between two looks while commits wait for the witness, and while they are about to.
-_WATCH_S = 0.25
+# The delay between two looks while commits are about to wait for the witness.
 _CHANGING_S = 0.1
 # The names are set again after this time, if they have not taken effect.
 _AGAIN_S = 1.0
@@ -52,6 +51,8 @@ def track_witness(view: View, memory: DecisionMemory) -> DecisionMemory:
     if view.server.run is not PostgresRunState.PRIMARY:
         return replace(memory, witness=None, unseen_since_s=None)
     row = find_witness_row(view)
+    if row is not None and memory.witness is not None:
+        memory = replace(memory, witness_pace=track_pace(view, memory.witness_pace, memory.witness, row.flushed))
     witness = None if row is None or not row.streaming else _track_row(view, row, memory.witness)
     return replace(memory, witness=witness, unseen_since_s=None, is_without_witness=not are_commits_on_witness(view))
 
@@ -74,12 +75,9 @@ def _track_row(view: View, row: ReplicationRow, before: WatchedWitness | None) -
 def _time_left_s(view: View, witness: WatchedWitness) -> float:
     """How long until the witness counts as silent, or as too far behind."""
     policy = view.policy
-    trip_ms = next((trip.ms for trip in view.listening.round_trips if trip.to == policy.wal_witness), 0)
-    # The witness could stretch its own round trip.
-    allowed_s = 2 * min(trip_ms / 1e3, FARTHEST_S)
     silent_at_s = witness.spoke_s + (policy.standby_lost_s or policy.standby_silent_s)
     behind_at_s = witness.due_since_s + policy.standby_silent_s
-    return min(silent_at_s, behind_at_s) + allowed_s - view.looked_s
+    return min(silent_at_s, behind_at_s) + distance_allowance_s(view) - view.looked_s
 
 
 def build_solo_names(view: View, term: int) -> Action:
@@ -94,7 +92,7 @@ def build_solo_names(view: View, term: int) -> Action:
 def _find_fit_witness(view: View) -> str | None:
     """The witness, if commits may begin to wait for it."""
     seen, policy = view.memory.witness, view.policy
-    order = build_wal_order(view) if policy.wait_for_witness else None
+    order = build_wal_order(view) if policy.wait_for_witness and not view.memory.witness_pace.is_slow else None
     if order is None or seen is None or seen.since_s is None or view.server.position - seen.flushed > _CAUGHT_UP_BYTES:
         return None
     removed_s = dict(view.memory.removed).get(order.witness)
@@ -115,6 +113,9 @@ def add_witness_step(view: View, decision: Decision) -> Decision:
         return decision
     if view.server.run in _UNSEEN:
         return _stop_waiting_unseen(view, decision)
+    pace = view.memory.witness_pace
+    if view.memory.witness is not None and (pace.late_flushes or pace.is_slow):
+        decision = _wake_within(decision, WATCH_S)
     if view.server.run is not PostgresRunState.PRIMARY or not _is_nobody_promotable(view):
         return decision
     match view.server.sync_names:
@@ -169,8 +170,10 @@ def _watch_awaited_witness(view: View, decision: Decision, name: str) -> Decisio
     if not view.policy.wait_for_witness or name != view.policy.wal_witness:
         is_handled = any(isinstance(action, SetSyncNames) for action in decision.actions)
         return decision if is_handled else _stop_waiting(decision, name, f"{name} is no longer to be waited for")
+    if view.memory.witness_pace.is_slow:
+        return _stop_waiting(decision, name, f"{name} flushes too slowly")
     if seen is not None and (left_s := _time_left_s(view, seen)) > 0:
-        return _wake_within(decision, min(_WATCH_S, max(SOON_S, left_s)))
+        return _wake_within(decision, min(WATCH_S, max(SOON_S, left_s)))
     # A restart of PostgreSQL keeps the name and ends the connection. That is not the witness's fault.
     if seen is not None or not _is_primary_new(view):
         others = (pair for pair in decision.memory.removed if pair[0] != name)

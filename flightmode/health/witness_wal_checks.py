@@ -62,7 +62,8 @@ def describe_solo_commits(facts: HealthFacts) -> str:
         return ""
     if leader.witness_wal is not None and leader.witness_wal.is_awaited:
         return f". Commits wait for the witness {leader.witness_wal.witness}, so they are on two disks"
-    return ". Commits are acknowledged when they are on one disk"
+    why = None if leader.witness_wal is None else leader.witness_wal.why_one_disk
+    return ". Commits are acknowledged when they are on one disk" + (f": {why}" if why else "")
 
 
 def describe_witness_rescue(facts: HealthFacts, lost: str) -> str:

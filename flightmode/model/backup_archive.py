@@ -333,6 +333,7 @@ class SecondRehearsal:
     problem: str | None = None
     wish: str | None = None
     read: tuple[BackupReadBack, ...] = ()
+    passed: str | None = None
 
 
 @frozen

@@ -38,6 +38,21 @@ class WatchedWitness:
 
 
 @frozen
+class WitnessPace:
+    """How the witness has kept its time budget.  It outlasts a connection."""
+
+    late_flushes: int = 0
+    """Each late flush adds one, and each prompt one takes one off."""
+    late_s: float = -1e9
+    """When a flush was last seen to be late."""
+    is_slow: bool = False
+    times_slow: int = 0
+
+
+_NEVER_LATE = WitnessPace()
+
+
+@frozen
 class CatchUpSpeed:
     """A switchover target's progress: its positions at `since_s`, and its speed until then."""
 
@@ -128,6 +143,7 @@ class DecisionMemory:
     """Since when this standby has not been streaming although it should."""
     unmatched: UnmatchedWal | None = None
     witness: WatchedWitness | None = None
+    witness_pace: WitnessPace = _NEVER_LATE
     is_without_witness: bool = False
     """Whether the last commits of this primary may have done without the witness."""
     witness_asked_s: float = -1e9

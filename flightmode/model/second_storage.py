@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from flightmode.model.frozen import frozen
+from flightmode.model.restorable_wal import RestorableWal
 
 SECOND_DUTY: Final = "second-storage"
 """The duty that publishes a `SecondStorageReport`."""
@@ -36,3 +37,5 @@ class SecondStorageReport:
     """Why the last attempt to copy failed."""
     archive_every_s: float = 60.0
     """How long a change may wait for its segment to end."""
+    restorable: RestorableWal | None = None
+    """How far it restores alone.  None: it does not answer."""

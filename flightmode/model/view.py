@@ -10,6 +10,7 @@ from flightmode.model.lease import PeerLease
 from flightmode.model.member import ClusterNode, MemberRecord, ObservedMember
 from flightmode.model.policy import Policy
 from flightmode.model.postgres_state import NOT_PROBED, FenceView, PostgresView, PrimaryProbe
+from flightmode.model.restorable_wal import RestorableWal
 from flightmode.model.timeline import StoredTimeline
 from flightmode.model.upgrade_disk_state import UpgradeDiskState
 from flightmode.model.witness_wal import WalSendReport
@@ -52,6 +53,8 @@ class StoreView:
     each second. It is refusing writes, and counts as unreachable."""
     stored_timeline: StoredTimeline | None = None
     """The highest timeline in the backups. None without backups, or with an older steward."""
+    restorable: RestorableWal | None = None
+    """How far the backups restore. None: no steward has told."""
 
     def find_member(self, name: str) -> MemberRecord | None:
         return next((seen.member for seen in self.members if seen.member.name == name), None)

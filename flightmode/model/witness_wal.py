@@ -32,7 +32,7 @@ class WalSendReport:
     problem: str | None = None
     """Why no WAL is being sent."""
     begin: Lsn | None = None
-    """Where the witness's newest log begins."""
+    """From where on the witness has the WAL without a hole."""
     older_logs: int = 0
     """How many other logs the witness has.  A forced failover or a restore in place leaves one."""
 
@@ -45,9 +45,11 @@ class WitnessWalProgress:
     lag_bytes: int | None
     """The WAL that it has not flushed.  None: it is not connected, or has confirmed nothing yet."""
     is_awaited: bool
-    """Whether commits are proven to wait for the witness, and it keeps them."""
+    """Whether commits are proven to wait for the witness, and can be restored with its WAL."""
     report: WalSendReport | None
     """The sender's last report.  None: it has left none that can be read."""
+    why_one_disk: str | None = None
+    """Why a witness that gets WAL is no second disk in mode solo."""
 
     @property
     def is_keeping_up(self) -> bool:

@@ -102,6 +102,11 @@ def archived_timeline(cluster: str) -> str:
     return f"{cluster_prefix(cluster)}timeline"
 
 
+def restorable_wal(cluster: str) -> str:
+    """How far the backups restore.  Written by the leader's steward.  Its agent trims the witness's WAL by it."""
+    return f"{cluster_prefix(cluster)}restorable"
+
+
 def members_prefix(cluster: str) -> str:
     """The prefix of all members' keys.  Read by every node and by the proxies."""
     return f"{cluster_prefix(cluster)}members/"

@@ -15,6 +15,7 @@ from dataclasses import replace
 from flightmode.errors import StoreError
 from flightmode.model.cluster_state import ClusterRequest, ClusterState, CommitMode
 from flightmode.model.member import MemberRecord, ObservedMember
+from flightmode.model.restorable_wal import RestorableWal
 from flightmode.model.timeline import StoredTimeline
 from flightmode.model.view import LastRenewal, StoreView
 from flightmode.store import codec, keys
@@ -41,6 +42,8 @@ class StoreViewTracker:
         self._requests_prefix = keys.requests_prefix(cluster)
         self._timeline_key = keys.archived_timeline(cluster)
         self._stored_timeline: StoredTimeline | None = None
+        self._restorable_key = keys.restorable_wal(cluster)
+        self._restorable: RestorableWal | None = None
         self._now_s = now_s
         self._view = StoreView(False, -1.0, None, 0, now_s(), None)
         self._seen: dict[str, ObservedMember] = {}
@@ -156,6 +159,7 @@ class StoreViewTracker:
             first_read_s=sent_s if self._view.first_read_s is None else self._view.first_read_s,
             refuses_since_s=self._moved_s if refuses else None,
             stored_timeline=self._stored_timeline,
+            restorable=self._restorable,
         )
 
     def _has_seen_term_begin(self, state: ClusterState | None) -> bool:
@@ -171,6 +175,7 @@ class StoreViewTracker:
         self._requests, unreadable_too = self._decode_requests(ordered)
         self._unreadable = (*unreadable, *unreadable_too)
         self._stored_timeline = codec.load_from_snapshot(StoredTimeline, snapshot, self._timeline_key)
+        self._restorable = codec.load_from_snapshot(RestorableWal, snapshot, self._restorable_key)
 
     def _decode_members(
         self, ordered: list[tuple[str, StoreEntry]], now_s: float
@@ -229,4 +234,5 @@ def _build_unreachable_view(view: StoreView, doubt: int | None) -> StoreView:
         unreadable=view.unreadable,
         first_read_s=view.first_read_s,
         stored_timeline=view.stored_timeline,
+        restorable=view.restorable,
     )

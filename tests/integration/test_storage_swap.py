@@ -1,12 +1,22 @@
-"""The second storage becomes the first, or stands in for one that has never worked."""
+"""The second storage becomes the first, or stands in for one that fails."""
 
 import time
 from dataclasses import replace
 
 import pytest
 
+from flightmode.backup.schedule import BackupSchedule
 from flightmode.errors import ArchiveError
-from flightmode.model.backup_archive import ARCHIVE_DUTY, BackupKind, WalReport
+from flightmode.model.backup_archive import (
+    ARCHIVE_DUTY,
+    BACKUP_DUTY,
+    REHEARSAL_DUTY,
+    BackupKind,
+    BackupReport,
+    RehearsalReport,
+    SecondRehearsal,
+    WalReport,
+)
 from flightmode.model.stanza import ClusterOrigin
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import ignore_progress
@@ -16,7 +26,7 @@ from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import ArchiveConfig
-from tests.integration.test_second_storage import _list_labels, _locate, _Steward, pytestmark, steward
+from tests.integration.test_second_storage import _list_labels, _list_wal, _locate, _Steward, pytestmark, steward
 
 __all__ = ["pytestmark", "steward"]
 
@@ -82,3 +92,40 @@ async def test_a_cluster_from_backups_uses_the_second_storage_while_the_first_is
     label = await steward.back_up()
     await steward.copy_history()
     assert (await _list_labels(steward.second))[1:] == [label]
+
+
+async def test_the_second_storage_gets_backups_and_expires_them_while_the_first_is_dead(steward: _Steward) -> None:
+    steward.schedule = BackupSchedule(86400, 3600, 1)
+    steward.restart()
+    old = await steward.back_up()
+    await steward.copy_history()
+    await steward.store_wal_in_second()
+    oldest_wal, first = min(await _list_wal(steward.second)), _locate(steward.first, "")
+    steward.published[BACKUP_DUTY] = BackupReport(
+        "ams", 0.0, (await PgBackRest(steward.first).read_contents()).complete
+    )
+    tried = steward.published[REHEARSAL_DUTY] = RehearsalReport("ams", 0.0, 0.0, 0, passed=old)
+    first.chmod(0)
+
+    async def pass_two_hours(word: str) -> list[str]:
+        for work in (steward.store_wal_in_first, steward.copy_history):
+            with pytest.raises(ArchiveError):
+                await work()
+        await write_note(steward, word)
+        await steward.store_wal_in_second()
+        return await _list_labels(steward.second)
+
+    await pass_two_hours("a")
+    labels = await pass_two_hours("b")
+    assert [each[-1] for each in labels] == ["F", "F", "I"]
+    steward.published[REHEARSAL_DUTY] = replace(tried, second=SecondRehearsal("", 0.0, passed=labels[1]))
+    assert (await pass_two_hours("c"))[:-1] == labels[1:]
+    assert oldest_wal not in await _list_wal(steward.second)
+    assert await restore_notes(steward, steward.second, None) == ["a", "b", "c"]
+
+    first.chmod(0o700)
+    new = await steward.back_up()
+    await steward.copy_history()
+    report = await steward.store_wal_in_second()
+    assert (report.newest_backup, report.problem) == (new, None)
+    assert old not in await _list_labels(steward.second)

@@ -7,12 +7,14 @@ progress, so a second storage that hangs retains no WAL.  `second-history` fills
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from flightmode.backup.restorable_periods import usable_backups
+from flightmode.backup.restorable_periods import list_restorable_copies, usable_backups
 from flightmode.backup.second_storage_plan import drop_storage_claims
+from flightmode.backup.verification_schedule import list_unreadable_in_second, mark_unreadable
 from flightmode.errors import ArchiveError, ProgramMissing
 from flightmode.health.machine_load_history import MachineReadings
-from flightmode.model.backup_archive import ARCHIVE_DUTY, WalReport
+from flightmode.model.backup_archive import ARCHIVE_DUTY, REHEARSAL_DUTY, RehearsalReport, WalReport
 from flightmode.model.printable import escape_unprintable
+from flightmode.model.restorable_wal import RestorableWal
 from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
 from flightmode.model.timeline import TimelineHistory
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
@@ -81,7 +83,7 @@ class SecondWalDuty:
             await self._archive.work(replace(context, reports=inner))
         except (ArchiveError, ProgramMissing) as failure:
             progress.live, progress.lacks_wal = None, False
-            problem = "; ".join(dict.fromkeys(filter(None, (str(failure), progress.problem))))
+            problem = "; ".join(dict.fromkeys(filter(None, (str(failure), progress.problem, progress.backup_problem))))
             await context.reports.publish(replace(report, problem=escape_unprintable(problem)))
             raise
         stored, catalog = inner.published, self._archive.catalog
@@ -90,8 +92,12 @@ class SecondWalDuty:
         live = progress.live = catalog.lineage.live_branch
         progress.term, progress.lacks_wal = context.state.term, bool(stored.sought)
         newest = next(reversed(usable_backups(live, catalog.contents.complete)), None)
+        tried = await context.reports.read_report(RehearsalReport, REHEARSAL_DUTY)
+        held = mark_unreadable(catalog.contents, list_unreadable_in_second(tried)).complete
+        copies = list_restorable_copies("the second storage", live, held)
         report = replace(
             report,
+            restorable=RestorableWal(stored.system_identifier, copies),
             newest_backup=None if newest is None else newest.label,
             backup_wall_s=None if newest is None else newest.ended_wall_s,
         )
@@ -100,6 +106,7 @@ class SecondWalDuty:
         lack = progress.problem or (
             "older backups are being copied from the first storage" if has_lost_history else None
         )
+        lack = "; ".join(filter(None, (lack, progress.backup_problem))) or None
         await context.reports.publish(replace(report, problem=lack and escape_unprintable(lack)))
 
 
@@ -108,7 +115,7 @@ async def _continue_report(context: DutyContext, place: str) -> SecondStorageRep
     report = await context.reports.read_report(SecondStorageReport, SECOND_DUTY)
     if report is None or report.place != place:
         return SecondStorageReport(context.me, context.wall_s, place, context.wall_s)
-    return replace(report, node=context.me, wall_s=context.wall_s)
+    return replace(report, node=context.me, wall_s=context.wall_s, restorable=None)
 
 
 async def report_unusable_storage(place: str, problem: str, context: DutyContext) -> None:

@@ -23,9 +23,11 @@ from flightmode.model.backup_archive import (
     RepositoryContents,
     WalReport,
 )
+from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
 from flightmode.model.timeline import TimelineHistory
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.repository.port import BackupArchive
+from flightmode.steward.backups.backup_priority import BackupPriority
 from flightmode.steward.backups.expire import BackupExpiry
 from flightmode.steward.duty import DutyContext
 
@@ -65,6 +67,7 @@ class BaseBackupDuty:
         self._server = server
         self._archive = archive
         self._plan = plan
+        self.priority = BackupPriority()
         self._expiry = BackupExpiry(archive, plan)
         self._listed: tuple[int, float, RepositoryContents] | None = None
         """The last listing, with its term and time."""
@@ -146,6 +149,8 @@ class BaseBackupDuty:
             if kind is None:
                 return now
         assert kind is not None
+        if await _has_second_newer_chain(context, contents):
+            kind = BackupKind.FULL
         await context.reports.publish(replace(now, running=kind))
         was_cut_short = self._cut_short
         spread_s = spread_checkpoint_wait_s(self._plan, now.backups, stored.gaps, written.checkpoint_s)
@@ -207,6 +212,7 @@ class BaseBackupDuty:
         self, context: DutyContext, kind: BackupKind, spread_s: float | None, request: str | None
     ) -> str | None:
         """Take a backup, and return why it failed."""
+        await self.priority.interrupt_second()
         _log.info("a backup begins", kind=str(kind), spread=spread_s is not None)
         self._spreads = spread_s is not None
         try:
@@ -282,6 +288,13 @@ class BaseBackupDuty:
         except ArchiveError as failure:
             _log.warning("the backups can't be counted", why=failure.message)
             return now
+
+
+async def _has_second_newer_chain(context: DutyContext, contents: RepositoryContents) -> bool:
+    """Whether the second storage took backups of its own.  It may have expired the chain that we would continue."""
+    second = await context.reports.read_report(SecondStorageReport, SECOND_DUTY)
+    label = None if second is None else second.newest_backup
+    return label is not None and all(each.label < label for each in contents.complete)
 
 
 def _is_awaiting_wal(backup: BaseBackup, live: LineageBranch, wall_s: float) -> bool:

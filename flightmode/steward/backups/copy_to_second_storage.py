@@ -1,7 +1,7 @@
 """The leader's duty `second-history`: copies to the second storage what only the first has.
 
 That is each backup, the WAL that pg_wal no longer had, and the earlier stanzas.  pgBackRest can't
-take two backups at once, so a backup straight to a storage that hangs would block the first.
+take two backups at once, so it takes one straight to the second storage only while the first fails.
 """
 
 import math
@@ -13,9 +13,10 @@ from flightmode.backup import second_storage_plan
 from flightmode.backup.retention import can_expire_old_major
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.backup.stanza_naming import list_earlier_stanzas
-from flightmode.backup.verification_schedule import list_unreadable_backups, mark_unreadable
+from flightmode.backup.verification_schedule import list_unreadable_backups, list_unreadable_in_second, mark_unreadable
 from flightmode.errors import ArchiveError, ArchiveTaken, FlightmodeError, StoredFileDamaged
 from flightmode.model.backup_archive import (
+    ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
     BackupCatalog,
@@ -25,6 +26,7 @@ from flightmode.model.backup_archive import (
     RehearsalReport,
     RepositoryContents,
     StoredFile,
+    WalReport,
 )
 from flightmode.model.second_storage import COPY_STOPPED
 from flightmode.model.stanza import Ancestry
@@ -71,6 +73,8 @@ class SecondStorageProgress:
     """Files were copied or have expired since it was last listed for `live`."""
     complete_wall_s: float | None = None
     problem: str | None = None
+    backup_problem: str | None = None
+    """What is wrong with the backups that go straight to it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,22 +125,22 @@ class SecondHistoryDuty:
     async def work(self, context: DutyContext) -> None:
         kept = await context.reports.read_report(BackupReport, BACKUP_DUTY)
         tried = await context.reports.read_report(RehearsalReport, REHEARSAL_DUTY)
-        progress = self._progress
+        stored = await context.reports.read_report(WalReport, ARCHIVE_DUTY)
+        progress, is_alone = self._progress, second_storage_plan.is_first_storage_failing(stored, kept)
         live = progress.live if progress.term == context.state.term else None
         wal = live and (live.history, [(each.begin, each.end) for each in live.gaps], progress.lacks_wal)
-        news = (kept and (kept.backups, kept.running, kept.damaged), wal)
+        news = (kept and (kept.backups, kept.running, kept.damaged), wal, is_alone)
         if news == self._news and 0 <= context.wall_s - self._pause[0] < self._pause[1]:
             return
         if news != self._news and live is not None and (live.gaps or progress.lacks_wal):
             progress.problem = progress.problem or "missing WAL is being copied from the first storage"
         # A pass that is cancelled leaves no pause.
         self._news, self._pause = news, (context.wall_s, 0.0)
-        rehearsed, unreadable = None if tried is None else tried.passed, list_unreadable_backups(tried)
-        read_back = () if tried is None or tried.second is None else tried.second.read
+        rehearsed, unreadable = second_storage_plan.find_rehearsed_label(tried), list_unreadable_backups(tried)
         now = _CopyPass(context.wall_s, context.state.system_identifier, self._ancestry(), live, rehearsed, unreadable)
-        now.doubted = (*unreadable, *(each.unreadable for each in read_back if each.unreadable))
+        now.doubted = (*unreadable, *list_unreadable_in_second(tried))
         try:
-            await self._copy_and_expire(now)
+            await self._copy_and_expire(now, is_alone=is_alone)
         except (FlightmodeError, OSError) as failure:
             progress.problem = f"{COPY_STOPPED}: {failure}"
             self._pause = (context.wall_s, _RETRY_S * 2 ** min(self._failures, 4))
@@ -145,15 +149,18 @@ class SecondHistoryDuty:
         self._pause, self._failures = (context.wall_s, _EVERY_S), 0
         progress.problem = next(iter(now.damage), None)
 
-    async def _copy_and_expire(self, now: _CopyPass) -> None:
-        """Expire before the copy, so that a storage that is full gets room."""
-        await self._access.refuse_same_storage()
+    async def _copy_and_expire(self, now: _CopyPass, *, is_alone: bool) -> None:
+        """Expire before the copy, so that a storage that is full gets room.  That needs no first storage."""
+        if not is_alone:
+            await self._access.refuse_same_storage()
         refusal = None
         try:
             await self._expire_backups(now)
         except ArchiveError as failure:
             # A key that can't delete must still get new backups.
             refusal = failure
+        if is_alone:
+            await self._access.refuse_same_storage()
         earlier = list_earlier_stanzas(now.ancestry)
         for stanza, until_wall_s in second_storage_plan.list_stanzas_to_copy(now.ancestry).items():
             if stanza not in earlier or not await self._is_stanza_outdated(now, stanza):

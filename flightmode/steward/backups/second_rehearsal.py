@@ -45,7 +45,7 @@ class AlternatingRehearsals:
         if not (asked or is_second_rehearsal_due(before, last, self.every_s, context.wall_s)):
             return
         begun = RehearsalReport(context.me, context.wall_s, copied.newest_wall_s or 0.0, 0, place=self.place)
-        begun = replace(begun, read=() if last is None else last.read)
+        begun = begun if last is None else replace(begun, read=last.read, passed=last.passed)
         rehearsal = asyncio.create_task(self.second.rehearse(begun, None, asked=asked))
         yielding = asyncio.create_task(self._await_turn_of_first(context, before))
         try:
@@ -57,7 +57,9 @@ class AlternatingRehearsals:
         if rehearsal.cancelled():
             return yielding.result()
         done = rehearsal.result()
-        result = SecondRehearsal(self.place, done.wall_s, done.took_s, done.problem, before.wish, done.read)
+        result = SecondRehearsal(
+            self.place, done.wall_s, done.took_s, done.problem, before.wish, done.read, done.passed
+        )
         await context.reports.publish(replace(before, second=result))
 
     async def _await_turn_of_first(self, context: DutyContext, before: RehearsalReport) -> None:

@@ -18,6 +18,7 @@ from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRunState, PostgresView, WalRetention
 from flightmode.model.view import JobKind, RunningAgentJob, View
+from flightmode.model.witness_wal import WalSendReport
 from tests.unit.decide import views
 from tests.unit.decide.views import HERE, NOW_S, POLICY, PRIMARY, SOLO, STREAMING, store, verbs
 
@@ -27,6 +28,7 @@ STEADY = WatchedWitness(71, ROW.reply_marker, HERE, NOW_S - 0.1, HERE, NOW_S - 0
 SILENT = replace(STEADY, spoke_s=NOW_S - 0.9)
 AWAITED = replace(PRIMARY, sync_names=("wit",), sync_since=None, replicas=(ROW,))
 PROVEN = replace(AWAITED, is_witness_wait_proven=True, retention=WalRetention((("fra", HERE),)))
+REPORT = WalSendReport(begin=HERE)
 STOP = "StopWaitingForWitness"
 
 
@@ -34,7 +36,7 @@ def alone(witness: WatchedWitness | None = STEADY, removed_ago_s: float | None =
     """ams has lost fra, and commits wait for wit."""
     removed = () if removed_ago_s is None else (("wit", NOW_S - removed_ago_s),)
     memory = views.memory(primary_since_s=NOW_S - 60, admit_from=Lsn(1), watched=(), witness=witness, removed=removed)
-    return views.solo_leader(**{"policy": WAITS, "server": AWAITED, "memory": memory, **changes})
+    return views.solo_leader(**{"policy": WAITS, "server": AWAITED, "memory": memory, "wal_report": REPORT, **changes})
 
 
 @pytest.mark.parametrize(("witness", "last"), [(STEADY, "WaitForWitness"), (SILENT, "SetSyncNames")])

@@ -1,0 +1,58 @@
+"""Judges whether the witness confirms WAL fast enough for commits to wait for it (S13).
+
+A witness with a slow disk is neither silent nor far behind, and yet each commit pays for its flush.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+from flightmode.model.decision_memory import WatchedWitness, WitnessPace
+from flightmode.model.latency_timing_rules import FARTHEST_S
+from flightmode.model.lsn import Lsn
+from flightmode.model.view import View
+
+WATCH_S: Final = 0.25
+"""The delay between two looks at a witness whose flushes are timed."""
+_FLUSH_S: Final = 0.2
+_SLOW_AT: Final = 8
+"""The count of late flushes at which the witness is given up."""
+_BULK_BYTES: Final = 1 << 20
+_PROBATION_S: Final = 30.0
+"""It doubles each time, because some disks are only slow while commits wait for them."""
+_MOST_DOUBLINGS: Final = 6
+
+
+def distance_allowance_s(view: View) -> float:
+    """The time for two round trips to the witness.  It is limited, because a witness could stretch them."""
+    trip_ms = next((trip.ms for trip in view.listening.round_trips if trip.to == view.policy.wal_witness), 0)
+    return 2 * min(trip_ms / 1e3, FARTHEST_S)
+
+
+def _budget_s(view: View) -> float:
+    return _FLUSH_S + distance_allowance_s(view)
+
+
+def track_pace(view: View, pace: WitnessPace, before: WatchedWitness, flushed: Lsn) -> WitnessPace:
+    """Time the WAL that was due at an earlier look.  A count begins only while commits wait."""
+    if not (pace.late_flushes or pace.is_slow or view.server.sync_names == (view.policy.wal_witness,)):
+        return pace
+    over_s, is_counted = view.looked_s - before.due_since_s - _budget_s(view), pace.late_s > before.due_since_s
+    if flushed < before.due and over_s > 0:
+        counts = not is_counted and view.server.position - flushed <= _BULK_BYTES
+        pace = replace(pace, late_flushes=min(pace.late_flushes + counts, _SLOW_AT), late_s=view.looked_s)
+    elif flushed >= before.due and flushed > before.flushed and not is_counted and over_s <= WATCH_S:
+        pace = replace(pace, late_flushes=max(pace.late_flushes - 1, 0))
+    if not pace.is_slow:
+        return replace(pace, is_slow=True, times_slow=pace.times_slow + 1) if pace.late_flushes == _SLOW_AT else pace
+    probation_s = _PROBATION_S * 2 ** min(pace.times_slow - 1, _MOST_DOUBLINGS)
+    return replace(pace, is_slow=pace.late_flushes > 0 or view.looked_s - pace.late_s < probation_s)
+
+
+def describe_slow_witness(view: View) -> str | None:
+    """Say why commits don't wait for a slow witness.  None: it is not slow."""
+    if not view.memory.witness_pace.is_slow:
+        return None
+    return (
+        f"the witness {view.policy.wal_witness} is too slow, with over {_budget_s(view):.1f} s for a flush. "
+        "They wait for it again once it has been faster for a while"
+    )
