@@ -16,7 +16,6 @@ from flightmode.agent.major_upgrade_steps import MajorSteps
 from flightmode.agent.observe import NodeIdentity, NodeObserver
 from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.primary_probe import PrimaryProber
-from flightmode.agent.task_restart import restart_on_failure
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.decide import decide
 from flightmode.decide.builders import SOON_S
@@ -33,6 +32,7 @@ from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.member import MemberRecord
 from flightmode.model.policy import Policy
 from flightmode.model.view import JobKind, View
+from flightmode.process.background_tasks import restart_on_failure
 from flightmode.store import codec, keys
 from flightmode.store.port import StoreChange
 from flightmode.store.read_freshness_tracker import StoreViewTracker

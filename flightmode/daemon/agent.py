@@ -50,7 +50,9 @@ from flightmode.pki.signing_keys import refuses_unsigned
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.port import Postgres
 from flightmode.postgres.settings import member_slot_name
+from flightmode.process.background_tasks import start_lasting_task
 from flightmode.process.symlink_safe_path import GuardedPath
+from flightmode.process.systemd_watchdog import SystemdWatchdog, feed_watchdog
 from flightmode.store.etcd_leader_placement import EtcdPlacement
 from flightmode.store.etcd_maintenance import EtcdUpkeep
 from flightmode.store.signed_request_guard import RequestGuard
@@ -65,6 +67,9 @@ _log = structlog.get_logger("daemon")
 T = TypeVar("T")
 
 _MACHINE_ID = Path("/etc/machine-id")
+_WATCHDOG_S = 30
+"""Short, because a standby can't take over without its agent, and a restart leaves PostgreSQL running."""
+_LONGEST_ROUND_S = 60.0
 _LAST_LOOKS_WITHIN_S = 2.0
 """The time limit for the agent's last rounds after a stop signal, since etcd may not answer."""
 
@@ -122,10 +127,13 @@ async def _run_until_signal(setup: AgentSetup, api: ForkedModule | None) -> None
     loop.set_exception_handler(log_uncaught_error)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, ends.set)
-    await run_agent_and_api(setup, ends, api)
+    with feed_watchdog(_WATCHDOG_S) as watchdog:
+        await run_agent_and_api(setup, ends, api, watchdog)
 
 
-async def run_agent_and_api(setup: AgentSetup, ends: asyncio.Event, forked: ForkedModule | None) -> None:
+async def run_agent_and_api(
+    setup: AgentSetup, ends: asyncio.Event, forked: ForkedModule | None, watchdog: SystemdWatchdog
+) -> None:
     """Run the agent, and its API in a child process.
 
     Raises CancelledError once `ends` is set.
@@ -149,6 +157,7 @@ async def run_agent_and_api(setup: AgentSetup, ends: asyncio.Event, forked: Fork
             journal = FileJournal(places.state_dir)
             telling = ForwardingJournal(journal)
             agent = Agent(identity, policy, hands, telling)
+            watchdog.require_progress(lambda: agent.view and agent.view.now_s, _LONGEST_ROUND_S)
             if hands.postgres is not None:
                 cast("CurrentMajor", hands.postgres).state = lambda: agent.tracker.state
             _log.info("agent starting", node=node, version=__version__, stands_in=stands_in)
@@ -224,7 +233,7 @@ async def _open_adapters(
         major = CurrentDirectories(postgres.config, reread, partial(postgres_bin_dir, config))
         fence = FenceClient(places.fence_socket)
         wal_orders = _build_wal_order_keeper(config, places)
-    refusing = asyncio.create_task(guard.answer_refused_forever())
+    refusing = start_lasting_task(guard.answer_refused_forever)
     try:
         pulse = _build_heartbeats(config, me, places, clock)
         nodes = dict(zip(endpoints, config.nodes, strict=True))

@@ -13,6 +13,7 @@ import signal
 import socket
 import sys
 import time
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -55,6 +56,7 @@ from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, read_ad
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
 from flightmode.pki.revoked_serials import REVOKED, read_serials
 from flightmode.pki.tls_contexts import fast_client_context, fast_server_context
+from flightmode.process.background_tasks import start_lasting_task
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.signals import reset_signals
 from flightmode.store.signed_store import SignedStore
@@ -119,12 +121,12 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         server = ApiServer(app, listening, tls, _build_connection_gate(config), access.is_known_certificate)
         serving = asyncio.create_task(server.run())
         serving.add_done_callback(lambda _: writer.close())  # A failed server ends this process, with its reason.
-        tasks = [asyncio.create_task(_send_roster_to_agent(writer, serving, inbox, setup.beat_s))]
-        tasks.append(asyncio.create_task(poll_proxy_reports(inbox, peers, to_peers)))
-        tasks += [asyncio.create_task(run()) for part in api.parts for run in part.tasks]
+        tasks = [start_lasting_task(partial(_send_roster_to_agent, writer, serving, inbox, setup.beat_s))]
+        tasks.append(start_lasting_task(partial(poll_proxy_reports, inbox, peers, to_peers)))
+        tasks += [start_lasting_task(run) for part in api.parts for run in part.tasks]
         if expected.uses_origins:
-            tasks.append(asyncio.create_task(poll_origins_report(inbox, store, name)))
-        tasks.append(asyncio.create_task(poll_service_proofs(inbox, store, name)))
+            tasks.append(start_lasting_task(partial(poll_origins_report, inbox, store, name)))
+        tasks.append(start_lasting_task(partial(poll_service_proofs, inbox, store, name)))
         try:
             while True:
                 mirror.apply_snapshot(snapshot := await read_frame(reader))

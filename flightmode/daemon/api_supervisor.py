@@ -24,6 +24,7 @@ from flightmode.daemon.forked_module import ForkedModule
 from flightmode.model.decision import Decision
 from flightmode.model.proxy_stop_confirmations import ProxyRoster
 from flightmode.model.view import View
+from flightmode.process.background_tasks import start_reported_task
 from flightmode.process.python_module import module_argv
 from flightmode.timeouts import limit_time
 
@@ -205,10 +206,12 @@ class _ApiProcess:
             socket.send_fds(self.link, [b"."], [listening.fileno()])
         heard, told = await asyncio.open_unix_connection(sock=self.link)
         told.transport.set_write_buffer_limits(high=0)
-        feeding = asyncio.create_task(_send_snapshots(told, setup, telling))
+        feeding = start_reported_task(_send_snapshots(told, setup, telling))
+        # Without snapshots the API would serve an old state.  A closed link ends it.
+        feeding.add_done_callback(lambda _: told.close())
         spoke = asyncio.Event()
-        hearing = asyncio.create_task(self._receive_rosters(heard, hear, spoke))
-        watching = asyncio.create_task(self._kill_if_silent(spoke, setup.beat_s))
+        hearing = start_reported_task(self._receive_rosters(heard, hear, spoke))
+        watching = start_reported_task(self._kill_if_silent(spoke, setup.beat_s))
         try:
             return await self.process.wait()
         except asyncio.CancelledError:

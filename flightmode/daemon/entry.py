@@ -36,6 +36,7 @@ with hide_rich_module():
     from flightmode.parts.entry.controller.controller import EntryController
     from flightmode.parts.entry.controller.drill_fault_relay import DrillFaultRelay
     from flightmode.parts.entry.floating.anycast_announcer import AnycastAnnouncer, load_anycast_hook
+    from flightmode.process.systemd_watchdog import feed_watchdog
 
 CHECK_S: Final = 30.0
 
@@ -108,7 +109,7 @@ async def run_controller(directory: Path, program: str = PROGRAM) -> None:
     running = asyncio.create_task(controller.run())
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, running.cancel)
-    with suppress(asyncio.CancelledError):
+    with feed_watchdog(), suppress(asyncio.CancelledError):
         await running
 
 

@@ -25,6 +25,7 @@ from flightmode.model.database_url import strip_sqlalchemy_driver
 from flightmode.model.jobs import JobRunnerSettings, ScheduledJob
 from flightmode.parts.jobs.postgres.claims import PostgresJobClaims
 from flightmode.parts.jobs.runner.command import start_job_command
+from flightmode.process.background_tasks import start_reported_task
 from flightmode.process.python_module import module_argv
 from flightmode.signals import reset_signals
 from flightmode.store import codec
@@ -33,6 +34,7 @@ with hide_rich_module():
     from flightmode.daemon.json_logging import configure_json_logging
     from flightmode.parts.jobs.runner.runner import ScheduledJobRunner
     from flightmode.parts.jobs.runner.single_run_supervisor import JobSupervisor
+    from flightmode.process.systemd_watchdog import feed_watchdog
 
 WATCH_S: Final = 5.0
 
@@ -81,11 +83,11 @@ async def run_job_runner(path: Path, settings: JobRunnerSettings, claims: Postgr
     )
     runner = ScheduledJobRunner(settings, claims, start, partial(os.path.isdir, settings.release))
     running = asyncio.create_task(runner.run())
-    watching = asyncio.create_task(wait_for_file_change(settings.watched))
+    watching = start_reported_task(wait_for_file_change(settings.watched))
     watching.add_done_callback(lambda _: running.cancel())
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, running.cancel)
-    with suppress(asyncio.CancelledError):
+    with feed_watchdog(), suppress(asyncio.CancelledError):
         await running
     await claims.close()
 

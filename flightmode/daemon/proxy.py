@@ -21,6 +21,7 @@ from flightmode.config.proxy_socket import unix_socket_path
 from flightmode.daemon.app_worker_monitor import LocalWorkers
 from flightmode.daemon.drill_writer_factory import build_drill_writer
 from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
+from flightmode.daemon.json_logging import log_uncaught_error
 from flightmode.daemon.proxy_takeover import (
     TakeoverServer,
     build_store_factory,
@@ -31,17 +32,22 @@ from flightmode.daemon.proxy_takeover import (
 from flightmode.daemon.tls_buffers import shrink_tls_buffers
 from flightmode.errors import FlightmodeError, PortTaken, ProxySettingsWrong
 from flightmode.model.proxy_stop_confirmations import StopConfirmation
+from flightmode.model.proxy_traffic import IdleProbeResult, ProxySample
+from flightmode.parts.app.rules.hung_web_server import is_database_serving
 from flightmode.parts.app.workers.local_app_state import AppWatcher
+from flightmode.parts.app.workers.web_server_guard import WebServerGuard
 from flightmode.parts.drills.proxy.probe_row_writer import DrillWriter
 from flightmode.parts.drills.proxy.writer_supervisor import WriterOrdersClient, WriterSupervisor
 from flightmode.pki import client_context, expiry_wall_s, read_secret
 from flightmode.pki.passwords import read_valid_passwords
 from flightmode.pki.private_files import check_private, make_private_directory, write_private
+from flightmode.process.background_tasks import restart_on_failure, start_reported_task
+from flightmode.process.systemd_watchdog import feed_watchdog, is_systemd_service
 from flightmode.proxy.cluster_watch import ClusterWatcher
 from flightmode.proxy.confirm_planned_stop import StopConfirmer
 from flightmode.proxy.log_rate_limit import LogRateLimiter
 from flightmode.proxy.probe_primary_when_idle import IdleProber, find_default_login, probe_own_port, wrap_native_probe
-from flightmode.proxy.process_takeover_protocol import TakeoverReceiver, is_systemd_service
+from flightmode.proxy.process_takeover_protocol import TakeoverReceiver
 from flightmode.proxy.rust_proxy_settings import ProxyPaths, Settings, build_data_path_settings
 from flightmode.proxy.socket_dir import drop_deleted_socket, make_socket_dir
 from flightmode.proxy.topology import TopologyUpdate
@@ -154,6 +160,7 @@ async def _run_until_signal(config: "Config", read: Reading, places: ProxyPaths,
     task = asyncio.current_task()
     assert task is not None
     loop = asyncio.get_running_loop()
+    loop.set_exception_handler(log_uncaught_error)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, task.cancel)
     heir = TakeoverReceiver.connect_to_old_proxy(places.run_dir) if take_over else None
@@ -162,13 +169,15 @@ async def _run_until_signal(config: "Config", read: Reading, places: ProxyPaths,
     running = ProxyProcess(data_path, read, places, config, heir)
     loop.add_signal_handler(signal.SIGHUP, running.request_reload)
     loop.add_signal_handler(signal.SIGUSR2, running.start_successor)
-    try:
-        if heir is not None and news is not None:
-            data_path.topology(json.dumps(news.as_json()))
-            await asyncio.to_thread(heir.announce_ready)
-        await running.serve()
-    finally:
-        await running.shut_down()
+    with feed_watchdog() as watchdog:
+        watchdog.should_beat = running.should_beat
+        try:
+            if heir is not None and news is not None:
+                data_path.topology(json.dumps(news.as_json()))
+                await asyncio.to_thread(heir.announce_ready)
+            await running.serve()
+        finally:
+            await running.shut_down()
 
 
 @dataclass
@@ -210,12 +219,23 @@ class ProxyProcess:
         self._nodes = NodeReportClient(self._node_api_urls, self.places.tls_dir, self.places.tls_stem)
         self._any_node = WriterOrdersClient(self._node_api_urls, self.places.tls_dir, self.places.tls_stem)
         shards = self.config.proxy.shards
-        self._workers = LocalWorkers(lambda: self.config, self.places, AppWatcher())
-        get_app, probed = self._workers.get_report, self._prober.observe_traffic
+        app = AppWatcher()
+        self._workers = LocalWorkers(lambda: self.config, self.places, app)
+        self._web = WebServerGuard(lambda: self.config, app)
+        get_app, probed = self._workers.get_report, self._observe_traffic
         self._reporter = TrafficReporter(self.data_path.stats, shards, self._nodes, probed, _boottime_s, get_app)
         process = self._reporter.process
         self._confirmer = StopConfirmer(self.data_path.stats, shards, process, self._confirm_planned_stop)
         self._drills = WriterSupervisor(self._any_node.fetch_orders, self._build_drill_writer, process, _boottime_s)
+
+    def should_beat(self) -> bool:
+        """Whether all threads work.  Nobody beats in a takeover: the one who stays may be an older release."""
+        return self.heir is None and not self._place.has_successor and not self._reporter.has_silent_thread
+
+    def _observe_traffic(self, sample: ProxySample) -> IdleProbeResult:
+        probed = self._prober.observe_traffic(sample)
+        self._web.observe_database(is_healthy=self._serving is not None and is_database_serving(sample, probed))
+        return probed
 
     def _node_api_urls(self) -> list[str]:
         return [api_url(self.config, name) for name in self.config.nodes]
@@ -248,6 +268,7 @@ class ProxyProcess:
                 tasks.create_task(self._drills.run())
                 await self._workers.inspect_app_at_start()
                 tasks.create_task(self._workers.run())
+                tasks.create_task(restart_on_failure(self._web.run))
                 tasks.create_task(self._reporter.run())
         except asyncio.CancelledError:
             self._was_told_to_stop = True
@@ -289,7 +310,7 @@ class ProxyProcess:
         self._start_task(self.reload())
 
     def _start_task(self, work: Coroutine[None, None, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work)
+        task = start_reported_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

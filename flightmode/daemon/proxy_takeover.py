@@ -18,13 +18,14 @@ from flightmode.config import policy_of
 from flightmode.config.derived_values import primary_lookup_urls
 from flightmode.errors import TakeOverFailed
 from flightmode.pki import client_context
+from flightmode.process.background_tasks import start_reported_task
+from flightmode.process.systemd_watchdog import WATCHDOG_OFF, notify_systemd
 from flightmode.proxy.cluster_watch import ClusterWatcher
 from flightmode.proxy.process_takeover_protocol import (
     TakeoverReceiver,
     TakeoverSender,
     is_trusted_peer,
     listen_for_successor,
-    notify_systemd,
     peer_pid_and_uid,
 )
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
@@ -63,7 +64,7 @@ async def wait_for_topology(config: "Config", places: ProxyPaths, clock: Callabl
 
     way = build_store_factory(config, places, clock)
     watcher = ClusterWatcher(way, config.cluster.name, policy_of(config), clock, hear)
-    watching = asyncio.create_task(watcher.run())
+    watching = start_reported_task(watcher.run())
     try:
         async with limit_time(_PRIMARY_WITHIN_S):
             return await found
@@ -91,6 +92,7 @@ class TakeoverServer:
     on_kept: Callable[[], None]
     inherits: Callable[[], bool]
     """Whether clients are still arriving from the previous proxy."""
+    has_successor: bool = False
 
     async def offer_takeover(self) -> None:
         """Offer a takeover until a successor has all clients, then end this process."""
@@ -119,11 +121,15 @@ class TakeoverServer:
 
     async def _hand_over_clients(self, heir: TakeoverSender) -> bool:
         self.on_given()
+        # The successor may be of an older release, which sends no beats.
+        self.has_successor = True
         notify_systemd(f"MAINPID={peer_pid_and_uid(heir.link)[0]}")
+        notify_systemd(WATCHDOG_OFF)
         if await _run_in_thread(heir.hand_over_clients, heir.link):
             return True
         await asyncio.to_thread(heir.resume_serving, self.settings())
         notify_systemd(f"MAINPID={os.getpid()}")
+        self.has_successor = False
         self.on_kept()
         return False
 

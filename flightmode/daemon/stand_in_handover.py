@@ -12,7 +12,7 @@ from flightmode.daemon.agent_lock import AgentLock
 from flightmode.errors import FlightmodeError, PortTaken
 from flightmode.model.policy import Policy
 from flightmode.model.postgres_state import PostgresRole
-from flightmode.proxy.process_takeover_protocol import notify_systemd
+from flightmode.process.systemd_watchdog import notify_systemd
 from flightmode.store import keys
 from flightmode.timeouts import limit_time
 

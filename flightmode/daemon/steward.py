@@ -16,6 +16,7 @@ from flightmode.config import locations_of
 from flightmode.daemon.alert_duties import build_alert_duties
 from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
+from flightmode.daemon.json_logging import log_uncaught_error
 from flightmode.daemon.service_proof_duty import build_proof_duty
 from flightmode.daemon.tls_buffers import shrink_tls_buffers
 from flightmode.hooks import load_hooks
@@ -23,6 +24,8 @@ from flightmode.machine.debian_load_and_updates import DebianMachine
 from flightmode.model.resource_limits import FILES_DUTY
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.limits.inodes_and_temp_files import measure_file_limits
+from flightmode.process.background_tasks import start_lasting_task
+from flightmode.process.systemd_watchdog import feed_watchdog
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.hooks import StewardHooks, StewardSetup
 from flightmode.steward.loop import Steward, StewardClocks
@@ -35,6 +38,11 @@ if TYPE_CHECKING:
     from flightmode.config import Config
 
 _log = structlog.get_logger("daemon")
+
+_WATCHDOG_S = 90
+"""Long, because the steward has the lowest priority, and its restart ends a running backup."""
+_LONGEST_ROUND_S = 600.0
+"""A round may wait for a slow etcd once for each duty."""
 
 
 def run_steward(config: "Config", node: str) -> None:
@@ -52,6 +60,7 @@ async def _run_until_major_upgrade(config: "Config", node: str) -> None:
     upgraded = partial(run_until_upgraded, data_dir, read_data_major(data_dir) or config.cluster.postgres_major)
     own, loop = asyncio.current_task(), asyncio.get_running_loop()
     assert own is not None
+    loop.set_exception_handler(log_uncaught_error)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, own.cancel)
     clock = SystemClock()
@@ -63,9 +72,12 @@ async def _run_until_major_upgrade(config: "Config", node: str) -> None:
     _log.info("steward starting", node=node, version=__version__, duties=[d.name for d in duties])
     clocks = StewardClocks(clock.now_s, clock.wall_s)
     setup, parts = _build_setup(config, node, store), load_hooks(StewardHooks, config)
-    beside = [asyncio.ensure_future(run(setup, clocks)) for each in parts if (run := each.run_beside_duties)]
+    beside = [start_lasting_task(partial(run, setup, clocks)) for each in parts if (run := each.run_beside_duties)]
     try:
-        await upgraded(Steward(node, config.cluster.name, store, duties, clocks).run())
+        steward = Steward(node, config.cluster.name, store, duties, clocks)
+        with feed_watchdog(_WATCHDOG_S) as watchdog:
+            watchdog.require_progress(lambda: steward.rounds, _LONGEST_ROUND_S)
+            await upgraded(steward.run())
     finally:
         for task in beside:
             task.cancel()

@@ -1,4 +1,4 @@
-"""The kinds of findings about the application's workers and files, FM846 to FM852."""
+"""The kinds of findings about the application's processes and files: FM846 to FM852, and FM858."""
 
 from typing import Final
 
@@ -56,6 +56,13 @@ class WorkerRunsTwice(Shortfall):
 
     code = "FM852"
     hint = "flightmode explain FM852"
+
+
+class WebServerRestarted(Shortfall):
+    """The application stopped answering while its database was healthy, and was restarted."""
+
+    code = "FM858"
+    hint = "flightmode explain FM858"
 
 
 WORK_STOPS: Final = frozenset(each.code for each in (WorkerCrashes, WorkerStopped, WorkerNowhere))

@@ -17,6 +17,10 @@ RUNNING: Final = "running"
 LEASES_AT_BOOT: Final = "/etc/tmpfiles.d/flightmode-leases.conf"
 LEASES: Final = "/run/flightmode-leases"
 """The proxy writes a file here for each worker that runs once.  The application only reads it."""
+RESTART_ASKED: Final = f"{LEASES}/web.restart"
+"""The proxy asks for a restart of the web server with this file, which holds the uptime."""
+RESTART_BEGUN: Final = f"{LEASES}/web.restarted"
+"""The unit that restarts the server moves the request here."""
 SCAN_RUNTIME: Final = "flightmode-app-files"
 """Below /run.  It holds the result of the last scan of the application's home."""
 SCAN: Final = "scan.json"
@@ -78,6 +82,8 @@ class AppReport:
     """The result of the last scan.  None: there is no recent one."""
     problem: str = ""
     """Why the machine can't see its application.  Then the other fields mean nothing."""
+    was_web_restarted: bool = False
+    """Whether the web server has hung and was restarted a short while ago."""
 
 
 def remove_beat_schedule(command: str) -> str:

@@ -393,7 +393,9 @@ def _start_unit_command(name: str) -> str:
     if name == PROXY_SOCKET:
         # A proxy that keeps failing and restarting may hold the port at this very moment.
         return f"systemctl stop {PROXY}; systemctl restart {name}"
-    return f"systemctl reset-failed {name} 2>/dev/null; systemctl restart {block}{name}"
+    # The later steps need etcd, and the agent's unit does not wait for it.
+    wait = f"systemctl start {ETCD}; " if name == AGENT else ""
+    return f"{wait}systemctl reset-failed {name} 2>/dev/null; systemctl restart {block}{name}"
 
 
 def _list_units_to_restart(wanted: DesiredHost, facts: HostFacts, changed: set[str], release: str) -> list[str]:

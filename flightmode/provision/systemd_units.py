@@ -74,6 +74,10 @@ SystemCallErrorNumber=EPERM
 """What the long-running services have besides `render_sandbox_options`.  `ProtectProc=` and `RemoveIPC=` are not
 among these, because the agent looks at other users' processes, and shares PostgreSQL's user."""
 
+WATCHED = "NotifyAccess=main\nWatchdogSignal=SIGKILL\n"
+"""Lets a service turn on its watchdog (`process/systemd_watchdog.py`).  The usual SIGABRT would dump
+its secrets into a core file, and would not end a suspended process."""
+
 OPENS_SECRETS = f"""SupplementaryGroups={NODE_GROUP}
 CapabilityBoundingSet={SHIELD}
 AmbientCapabilities={SHIELD}
@@ -105,7 +109,7 @@ _STANDS_IN = (
 
 def _render_agent_options(config: Config, node: str) -> str:
     """Render the resource and sandbox options of the agent and its stand-in."""
-    return f"""TimeoutStopSec=20
+    return f"""{WATCHED}TimeoutStopSec=20
 OOMScoreAdjust=-900
 LimitNOFILE=65536
 Nice=-5
@@ -235,13 +239,15 @@ def agent_unit(config: Config, node: str, user: str, *, fenced: bool) -> str:
 
     It may restart at any time, while PostgreSQL runs under its fence.  After a crash, the pause
     before the restart comes out of the primary's permission, so it is short.
+
+    No unit starts after etcd, which is not ready without a majority: a lone machine must raise the alarm.
     """
-    after = "flightmode-firewall.service flightmode-etcd.service"
+    after = "flightmode-firewall.service"
     after += " flightmode-fence.service" if fenced else ""
     return f"""[Unit]
 Description=Flightmode: agent
 {_AFTER_NETWORK}After={after}
-Wants={after}
+Wants={after} flightmode-etcd.service
 {_ALWAYS}
 [Service]
 Type=simple
@@ -277,7 +283,7 @@ ExecStart={PROGRAM} steward --node {node}
 KillMode=mixed
 Restart=always
 RestartSec=5
-TimeoutStopSec=20
+{WATCHED}TimeoutStopSec=20
 OOMScoreAdjust=500
 Nice=10
 CPUWeight={STEWARD_WEIGHT}
@@ -336,7 +342,7 @@ User={escape_specifiers(user)}
 ExecStart={WAL_PROGRAM} {" ".join(map(quote_argument, arguments))}
 Restart=always
 RestartSec=1
-TimeoutStopSec=5
+{WATCHED}TimeoutStopSec=5
 Nice=-5
 CPUWeight=1000
 {options}ProtectProc=invisible
@@ -483,6 +489,7 @@ ExecReload=/bin/sh -c "{PROGRAM} proxy --take-over &"
 SyslogIdentifier=flightmode
 ExitType=cgroup
 NotifyAccess=all
+WatchdogSignal=SIGKILL
 Restart=always
 RestartSec=0.2
 TimeoutStopSec={grace_s}

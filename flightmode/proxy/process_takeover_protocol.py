@@ -351,23 +351,3 @@ def _database_paused_error() -> TakeOverFailed:
         "until RESUME: run RESUME first",
         hint=_RESUME,
     )
-
-
-def is_systemd_service() -> bool:
-    """Whether systemd started this proxy, and so restarts it once all its processes have ended."""
-    return bool(os.environ.get("NOTIFY_SOCKET"))
-
-
-def notify_systemd(news: str) -> None:
-    """Send sd_notify(3) lines.  Does nothing without systemd."""
-    address = os.environ.get("NOTIFY_SOCKET")
-    if not address:
-        return
-    if address.startswith("@"):
-        address = "\0" + address[1:]
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as to:
-        try:
-            to.connect(address)
-            to.send(f"{news}\n".encode())
-        except OSError as wrong:
-            _log.warning("could not notify systemd", news=news, why=str(wrong))

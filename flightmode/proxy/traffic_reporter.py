@@ -88,6 +88,7 @@ class TrafficReporter:
         """The name of this process in its reports."""
         self._window, self._tally = TrafficWindow(), TotalsAccumulator(self.process)
         self._totals: TrafficTotals | None = None
+        self.has_silent_thread = False
 
     async def run(self) -> None:
         """Report until cancelled."""
@@ -102,7 +103,8 @@ class TrafficReporter:
     async def send_report(self) -> None:
         """Take one sample, and send the report."""
         stats = json.loads(await asyncio.to_thread(self._stats))
-        if stats["shards"] < self._shards:
+        self.has_silent_thread = stats["shards"] < self._shards
+        if self.has_silent_thread:
             # The sums would fall, and then jump.  If a thread stays stuck, silence is the alarm.
             _log.warning("a thread of the proxy does not answer")
             return

@@ -55,12 +55,14 @@ class Steward:
         self._clocks = clocks
         self._claims = DutyClaims(store, cluster, me, clocks.now_s)
         self._work: dict[str, _DutyRun] = {}
+        self.rounds = 0
 
     async def run(self) -> None:
         """Run until cancelled, then cancel all running duties."""
         try:
             while True:
                 await self.run_round()
+                self.rounds += 1
                 urgent = any(duty.urgent(self._clocks.wall_s()) for duty in self._duties)
                 await asyncio.sleep(_URGENT_TICK_S if urgent else TICK_S)
         finally:

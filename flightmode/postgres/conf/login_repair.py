@@ -8,6 +8,7 @@ from typing import Final
 import structlog
 
 from flightmode.errors import FlightmodeError
+from flightmode.process.background_tasks import start_reported_task
 
 _log = structlog.get_logger("postgres.mending")
 
@@ -28,7 +29,7 @@ class LoginRepair:
         busy = self._running is not None and not self._running.done()
         if not busy and now_s - self._begun_s >= EVERY_S:
             self._begun_s = now_s
-            self._running = asyncio.create_task(self._run_repair())
+            self._running = start_reported_task(self._run_repair())
 
     async def _run_repair(self) -> None:
         try:

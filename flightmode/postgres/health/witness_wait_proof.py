@@ -16,6 +16,7 @@ from flightmode.model.postgres_state import NOT_OURS, PostgresRunState, Postgres
 from flightmode.postgres.settings import PostgresConfig, render_sync_names
 from flightmode.postgres.sql import queries
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
+from flightmode.process.background_tasks import start_reported_task
 
 _log = structlog.get_logger("postgres.witness")
 
@@ -59,7 +60,7 @@ class WitnessWaitProof:
         elif self._due_s is None:
             self._due_s = time.monotonic() + DELAY_S
         elif time.monotonic() >= self._due_s:
-            self._due_s, self._task = None, asyncio.create_task(self._prove_wait(names, started))
+            self._due_s, self._task = None, start_reported_task(self._prove_wait(names, started))
         return False
 
     async def _prove_wait(self, names: tuple[str, ...], started: str) -> None:

@@ -13,6 +13,7 @@ from flightmode.errors import PostgresError
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import queries
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
+from flightmode.process.background_tasks import start_reported_task
 
 _log = structlog.get_logger("postgres.readers")
 
@@ -33,7 +34,7 @@ class PromotionUnblocker:
         """Start a task that ends the sessions that block recovery,
         until the server is a primary."""
         if self._going is None or self._going.done():
-            self._going = asyncio.create_task(self._end_blocking_sessions())
+            self._going = start_reported_task(self._end_blocking_sessions())
 
     async def _end_blocking_sessions(self) -> None:
         # A new session would only slow down an ordinary promotion.

@@ -1,6 +1,8 @@
 """The checks of the application."""
 
 from flightmode.health.hooks import CheckStage, HealthHooks
-from flightmode.parts.app.rules.worker_findings import check_local_files, check_workers
+from flightmode.parts.app.rules.worker_findings import check_local_files, check_web_restarts, check_workers
 
-HOOKS = HealthHooks({CheckStage.BACKGROUND: (check_workers,), CheckStage.ADVICE: (check_local_files,)})
+HOOKS = HealthHooks(
+    {CheckStage.BACKGROUND: (check_workers, check_web_restarts), CheckStage.ADVICE: (check_local_files,)}
+)

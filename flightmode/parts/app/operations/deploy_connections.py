@@ -25,6 +25,7 @@ from flightmode.parts.app.operations.deploy_rules import (
 )
 from flightmode.parts.app.operations.health_check import UNCHECKED, UNHEALTHY
 from flightmode.parts.app.operations.trusted_release_digests import DIGESTS, DigestFile
+from flightmode.process.background_tasks import start_reported_task
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.remote.ssh import SshHost
 from flightmode.store import codec
@@ -168,7 +169,7 @@ class DeployMachines:
                     )
                 if ran.status != 0:
                     raise DeployUnfinished(f"{name} can't be locked:\n{failure_output(ran)}")
-                stack.push_async_callback(self._release_lock, name, asyncio.create_task(self._keep_renewing_lock(name)))
+                stack.push_async_callback(self._release_lock, name, start_reported_task(self._keep_renewing_lock(name)))
             await run_on_each(self.remotes, self._wait_for_leftover_step)
             await self.read_state()
             try:

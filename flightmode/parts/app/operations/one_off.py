@@ -25,6 +25,7 @@ from flightmode.parts.app.operations.deploy_connections import DeployMachines, r
 from flightmode.parts.app.operations.deploy_rules import DeployMachineState
 from flightmode.parts.app.operations.one_off_placement import OneOffCandidate, choose_machine, find_newest_record
 from flightmode.parts.app.operations.one_off_scripts import OneOffRun
+from flightmode.process.background_tasks import start_reported_task
 from flightmode.provision.desired_state import PROXY
 from flightmode.remote.local import LocalHost
 from flightmode.remote.port import CommandStreams, InteractiveHost
@@ -149,7 +150,7 @@ async def _run_on_machine(
         if said[-1:] != [one_off_scripts.READY]:
             why = b"".join(said).decode(errors="replace").strip() or "it gave no answer"
             raise CommandNotStarted(f"{name} did not start the command: {why}")
-        renewal = asyncio.create_task(_keep_renewing_lease(lease))
+        renewal = start_reported_task(_keep_renewing_lease(lease))
         try:
             start = one_off_scripts.start_command(cluster_dir.config, run, has_terminal=has_terminal())
             await shell.run_attached(start, lambda: lease.write(one_off_scripts.INTERRUPT))

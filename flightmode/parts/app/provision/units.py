@@ -121,8 +121,7 @@ def render_app_units(config: Config) -> dict[str, str]:
 def _render_service_unit(config: Config, unit: str, what: str, command: str, lease: str) -> str:
     """Render one unit.  `lease` is the name of a worker that runs once, or empty.
 
-    It waits only for the proxy's port.  On a node, the proxy itself waits for etcd's quorum, and
-    the application must start without a database too.
+    It waits only for the proxy's port, because the application must start without a database too.
     """
     at = config.app.instance
     start = f"{WORKER_SCRIPT} once {lease}" if lease else f"{at.run_script} {at.current_link}"

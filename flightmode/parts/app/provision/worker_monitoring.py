@@ -1,4 +1,4 @@
-"""Adds what watches the application's workers and files to its machines.  Pure."""
+"""Adds what watches the application's web server, workers and files to its machines.  Pure."""
 
 import inspect
 from dataclasses import replace
@@ -19,6 +19,7 @@ from flightmode.provision.desired_state import (
     Ownership,
     unit_files,
 )
+from flightmode.provision.systemd_units import render_sandbox_options
 
 SCAN_TIMER: Final = "flightmode-files.timer"
 _SCAN_UNIT: Final = "flightmode-files.service"
@@ -38,7 +39,32 @@ AccuracySec=5
 WantedBy=timers.target
 """
 
+RESTART_TRIGGER: Final = "flightmode-web-restart.path"
+_RESTART_UNIT: Final = "flightmode-web-restart.service"
+
+_TRIGGER: Final = f"""[Unit]
+Description=Flightmode: waits for the proxy to report a hung web server
+
+[Path]
+PathExists={app_report.RESTART_ASKED}
+
+[Install]
+WantedBy=paths.target
+"""
+
+_RESTART: Final = f"""[Unit]
+Description=Flightmode: restarts your application's web server, which hangs
+
+[Service]
+Type=oneshot
+ExecStart=/bin/mv -fT {app_report.RESTART_ASKED} {app_report.RESTART_BEGUN}
+ExecStart=/bin/systemctl try-restart {app_paths.WEB_UNIT}
+CapabilityBoundingSet=CAP_DAC_OVERRIDE
+{render_sandbox_options()}"""
+
 REMOVAL: Final = f"""set -e
+[ ! -e {UNITS}/{RESTART_TRIGGER} ] || systemctl disable --quiet --now {RESTART_TRIGGER}
+rm -f {UNITS}/{RESTART_TRIGGER} {UNITS}/{_RESTART_UNIT}
 [ ! -e {UNITS}/{SCAN_TIMER} ] || systemctl disable --quiet --now {SCAN_TIMER}
 rm -rf {UNITS}/{SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {app_report.LEASES_AT_BOOT}
 rm -rf {app_report.LEASES} /run/{app_report.RUNTIME} /run/{app_report.SCAN_RUNTIME}
@@ -69,7 +95,7 @@ RuntimeDirectoryPreserve=yes
 
 
 def add_worker_watch(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:
-    """Add the workers' script and hooks, the directory of their leases, and the scan."""
+    """Add the workers' script and hooks, the directory of their leases, the scan, and the restart."""
     if host.name not in app_machines(config):
         return host
     proxy_user, of_root = host.proxy_user, Ownership(0o755, "root:root")
@@ -81,12 +107,13 @@ def add_worker_watch(config: Config, host: DesiredHost, _: HostBundle) -> Desire
         DesiredFile(
             app_report.LEASES_AT_BOOT, f"d {app_report.LEASES} 0755 {proxy_user} {proxy_user}\n".encode(), PUBLIC
         ),
-        *unit_files({SCAN_TIMER: _TIMER}),
+        DesiredFile(f"{UNITS}/{_RESTART_UNIT}", _RESTART.encode(), PUBLIC),
+        *unit_files({SCAN_TIMER: _TIMER, RESTART_TRIGGER: _TRIGGER}),
     )
     leases = Ownership(0o755, f"{proxy_user}:{proxy_user}")
     return replace(
         host,
         directories={**host.directories, _DROP_INS: of_root, app_report.LEASES: leases},
         files=(*host.files, *files),
-        units=(*host.units, SCAN_TIMER),
+        units=(*host.units, SCAN_TIMER, RESTART_TRIGGER),
     )

@@ -106,6 +106,14 @@ def _check_singleton_running(workers: list[WorkerReport]) -> Iterator[Finding]:
             yield lacks.WorkerNowhere.build_finding(text)
 
 
+def check_web_restarts(facts: HealthFacts) -> Iterator[Finding]:
+    """Tell of each web server that has hung lately."""
+    for machine in list_app_machines(facts.evidence):
+        if machine.report is not None and machine.report.was_web_restarted:
+            text = f"the application on {machine.name} stopped answering, so Flightmode has restarted it"
+            yield lacks.WebServerRestarted.build_finding(text, machine.name)
+
+
 def check_local_files(facts: HealthFacts) -> Iterator[Finding]:
     """Check that the application keeps no data in its home."""
     for machine in list_app_machines(facts.evidence):

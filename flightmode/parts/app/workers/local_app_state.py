@@ -13,19 +13,25 @@ from typing import Final
 
 from flightmode.model import app_paths, app_report
 from flightmode.model.app_report import AppReport, LocalFiles
+from flightmode.parts.app.rules.hung_web_server import TOLD_S
 from flightmode.parts.app.rules.worker_crashes import WorkerFacts, assess_worker, parse_exits
+from flightmode.process.durable_write import write_file
 
-_UNIT: Final = re.compile(r"/flightmode-worker-([a-z0-9_-]+)\.service(?:/|$)", re.M)
+_UNIT: Final = re.compile(r"/flightmode-(?:app|worker-([a-z0-9_-]+))\.service(?:/|$)", re.M)
+_WEB: Final = ""
+"""Stands for the web server among the workers' names."""
 _MOST_BYTES: Final = 16384
 _SCAN_LASTS_S: Final = 3600.0
 
 
 class AppWatcher:
-    """Remembers only when it last saw each worker's process."""
+    """Remembers only the processes that it last saw."""
 
     def __init__(self, root: Path = Path("/")) -> None:
         self._root = root
         self._seen_s: dict[str, float] = {}
+        self.web_process: int | None = None
+        """The web server's oldest process at the last look."""
 
     def read_report(self) -> AppReport | None:
         """Look once.  Returns None on a machine without an application."""
@@ -38,6 +44,15 @@ class AppWatcher:
         """Return the time since the boot, as the workers' units read it."""
         return float(self._resolve_path("/proc/uptime").read_text().split()[0])
 
+    def request_web_restart(self) -> None:
+        """Ask for a restart of the web server.  Raises OSError."""
+        write_file(self._resolve_path(app_report.RESTART_ASKED), str(self.read_uptime_s()).encode(), 0o644)
+
+    def read_web_restart_s(self) -> float | None:
+        """Return the uptime at the last restart of a hung web server, if there was one since the boot."""
+        text = _read_untrusted(self._resolve_path(app_report.RESTART_BEGUN))
+        return float(text) if text else None
+
     def _resolve_path(self, path: str) -> Path:
         return self._root / path.removeprefix("/")
 
@@ -46,7 +61,9 @@ class AppWatcher:
         release = current.readlink().name if current.is_symlink() else ""
         if not release:
             self._seen_s.clear()
-        running, now_s, found = self._find_running_workers(), self.read_uptime_s(), []
+        oldest, now_s, found = self._find_oldest_processes(), self.read_uptime_s(), []
+        running = {name for name, (_, state) in oldest.items() if state != b"T"}
+        self.web_process = oldest[_WEB][0] if _WEB in oldest else None
         for unit in sorted(self._resolve_path("/etc/systemd/system").glob(app_paths.worker_unit("*"))):
             name = unit.stem.removeprefix("flightmode-worker-")
             if name in running or name not in self._seen_s:
@@ -62,10 +79,12 @@ class AppWatcher:
                 has_begun=not runs_once or os.path.lexists(room / app_report.RUNNING),
             )
             found.append(assess_worker(facts, now_s))
-        return AppReport(release, tuple(found), self._read_file_scan(now_s))
+        restarted_s = self.read_web_restart_s()
+        is_recent = restarted_s is not None and now_s - restarted_s < TOLD_S
+        return AppReport(release, tuple(found), self._read_file_scan(now_s), was_web_restarted=is_recent)
 
-    def _find_running_workers(self) -> set[str]:
-        """Return the workers whose oldest process exists, and is not suspended."""
+    def _find_oldest_processes(self) -> dict[str, tuple[int, bytes]]:
+        """Return the pid and the state of the oldest process of each worker, and of the web server."""
         proc = self._resolve_path("/proc")
         # With the mount option hidepid this fails.  Every worker would seem to be stopped.
         (proc / "1/cgroup").read_bytes()
@@ -75,8 +94,8 @@ class AppWatcher:
                 if unit := _UNIT.search((each / "cgroup").read_text(errors="replace")):
                     fields = (each / "stat").read_bytes().rpartition(b")")[2].split()
                     state, began = fields[0], int(fields[19])
-                    found.setdefault(unit[1], []).append((began, int(each.name), state))
-        return {name for name, processes in found.items() if min(processes)[2] != b"T"}
+                    found.setdefault(unit[1] or _WEB, []).append((began, int(each.name), state))
+        return {name: min(processes)[1:] for name, processes in found.items()}
 
     def _read_file_scan(self, now_s: float) -> LocalFiles | None:
         try:

@@ -20,6 +20,7 @@ from flightmode.parts.entry.rules.address_health import ProbeFreshness
 from flightmode.parts.entry.rules.drain_requests import drop_stale_drains
 from flightmode.parts.entry.rules.overview_queries import RECORDS_FRESH_S, REPORT_FRESH_S
 from flightmode.parts.entry.store.records import EntryRecords, EntryState
+from flightmode.process.background_tasks import start_reported_task
 from flightmode.store import keys
 from flightmode.timeouts import limit_time
 
@@ -161,7 +162,7 @@ class EntryReportCache:
                     watching.cancel()
                     watching = None
                 if self._copy is not None and (watching is None or watching.done()):
-                    watching = asyncio.create_task(self._watch_etcd(self._cached_revision(), changed))
+                    watching = start_reported_task(self._watch_etcd(self._cached_revision(), changed))
                 with contextlib.suppress(TimeoutError):
                     async with limit_time(_CONFIRM_S if has_read else _AGAIN_S):
                         await changed.wait()

@@ -12,6 +12,7 @@ from flightmode.errors import FaultRefused, FaultUnknown
 from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
 from flightmode.model.drill_fault_interface import FaultInjector
 from flightmode.model.entry import EntryOrders, EntryReport
+from flightmode.process.background_tasks import start_reported_task
 
 _log = structlog.get_logger("entry.drill")
 
@@ -42,12 +43,12 @@ class DrillFaultRelay:
         every_s = LOOKS_AGAIN_S if self._obstacle else LOOKS_EVERY_S
         if orders.fault_ended not in ("", self._ended):
             self._ended = orders.fault_ended
-            self._task = asyncio.create_task(self._end_fault(orders.fault_ended))
+            self._task = start_reported_task(self._end_fault(orders.fault_ended))
         elif order is not None and order.drill_id not in (self._tried, self._ended):
             self._tried = order.drill_id
-            self._task = asyncio.create_task(self._inject_fault(order))
+            self._task = start_reported_task(self._inject_fault(order))
         elif self._now_s() - self._looked_s >= every_s:
-            self._task = asyncio.create_task(self._check_obstacles())
+            self._task = start_reported_task(self._check_obstacles())
 
     async def _check_obstacles(self) -> None:
         self._set_obstacle((await self._faults.find_obstacles()).get(DrillFaultKind.ENTRY, ""))

@@ -16,6 +16,7 @@ from flightmode.errors import FlightmodeError, RecordUnreadable
 from flightmode.model.entry import REPORT_PATH, EntryOrders, EntryReport
 from flightmode.operations.clients.https import HttpsConnection
 from flightmode.pki.tls_contexts import ReloadingClientTls
+from flightmode.process.background_tasks import start_reported_task
 from flightmode.store import codec
 from flightmode.timeouts import limit_time
 
@@ -41,7 +42,7 @@ class EntryReportSender:
         body = json.dumps({"report": codec.to_data(report)}).encode()
         for url in urls:
             if url not in self._posts or self._posts[url].done():
-                self._posts[url] = asyncio.create_task(self._post_to_node(url, body, url not in witnesses))
+                self._posts[url] = start_reported_task(self._post_to_node(url, body, url not in witnesses))
 
     async def close(self) -> None:
         """End the posts under way, and close the connections."""

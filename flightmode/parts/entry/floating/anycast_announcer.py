@@ -13,6 +13,7 @@ from flightmode.model.entry_controller_settings import EntrySettings
 from flightmode.model.floating_address import OWN_HOOK, SECRET
 from flightmode.parts.entry.floating.run_address_hook import AddressHook, HookProgram, Verb
 from flightmode.parts.entry.rules.floating_holder_choice import should_announce
+from flightmode.process.background_tasks import start_reported_task
 
 EVERY_S: Final = 9.0
 """The call is repeated with every second report: a restart of BIRD withdraws the route."""
@@ -47,7 +48,7 @@ class AnycastAnnouncer:
                 self._outcome = None, self._outcome[1]
             self._verb, self._called_s = verb, self._now_s()
             machine = next(each for each in site.machines if each.name == report.machine)
-            self.call = asyncio.create_task(self._call_hook(verb, machine))
+            self.call = start_reported_task(self._call_hook(verb, machine))
         return replace(report, announces=self._outcome[0], hook_problem=self._outcome[1])
 
     def _choose_hook_verb(self, report: EntryReport, site: EntrySite, requests: EntryRequests) -> Verb | None:

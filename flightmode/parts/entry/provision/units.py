@@ -11,7 +11,7 @@ from flightmode.model.floating_address import FloatingSettings
 from flightmode.model.host_process_releases import CURRENT
 from flightmode.parts.entry.provision.floating_address import controller_unit_lines, haproxy_unit_lines
 from flightmode.provision.nftables import render_allow_rules
-from flightmode.provision.systemd_units import quote_argument, render_sandbox_options
+from flightmode.provision.systemd_units import WATCHED, quote_argument, render_sandbox_options
 
 DEBIAN_HAPROXY: Final = "haproxy.service"
 STATE_DIR: Final = f"/var/lib/{USER}"
@@ -88,7 +88,7 @@ Type=simple
 Environment={SOCKET_VARIABLE}={fault_runner_socket(ENTRY_RUNNER)}
 {_LOADS_RULES}
 {controller_unit_lines(floating)}ExecStart=/bin/sh -c {quote_argument(f"exec {CONTROL}")}
-TimeoutStopSec=20
+{WATCHED}TimeoutStopSec=20
 CapabilityBoundingSet=
 {_SHARED}
 [Install]

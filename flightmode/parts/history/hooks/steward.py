@@ -1,5 +1,6 @@
 """The steward's recorder, and its duty for [status_page]."""
 
+import asyncio
 import shutil
 from collections.abc import Iterable, Iterator
 from functools import partial
@@ -35,17 +36,21 @@ if TYPE_CHECKING:
 
 _log = structlog.get_logger("daemon")
 
+_RECORDER_AGAIN_S = 60.0
+
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _PAGE_PROOF_S: Final = 600.0
 """Providers bill each try of the status page's bucket as an upload."""
 
 
 async def run_recorder(setup: StewardSetup, clocks: StewardClocks) -> None:
-    """Keep this node's record until cancelled.  A failure is logged, and ends nothing else."""
-    try:
-        await _build_and_run_recorder(setup, clocks)
-    except Exception:
-        _log.exception("the recorder can't start")
+    """Keep this node's record until cancelled.  After a failure, such as a full disk, it starts again."""
+    while True:
+        try:
+            return await _build_and_run_recorder(setup, clocks)
+        except Exception:
+            _log.exception("the recorder can't start")
+        await asyncio.sleep(_RECORDER_AGAIN_S)
 
 
 async def _build_and_run_recorder(setup: StewardSetup, clocks: StewardClocks) -> None:

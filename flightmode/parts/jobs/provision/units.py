@@ -15,7 +15,7 @@ from flightmode.parts.app.provision.units import render_sandbox
 from flightmode.provision.desired_state import PROXY, UNITS, DesiredFile, DesiredHost, HostBundle, Ownership, unit_files
 from flightmode.provision.host_facts import HostFacts
 from flightmode.provision.step import ProvisionStep
-from flightmode.provision.systemd_units import quote_argument
+from flightmode.provision.systemd_units import WATCHED, quote_argument
 from flightmode.store import codec
 
 RUNNER: Final = "flightmode-jobs.service"
@@ -52,7 +52,7 @@ StartLimitIntervalSec=0
 [Service]
 Type=simple
 ExecStart=/bin/sh -c {quote_argument(f"{_PROGRAM} {JOB_SETTINGS}")}
-Restart=always
+{WATCHED}Restart=always
 RestartSec=1
 SyslogIdentifier=flightmode-jobs
 {render_sandbox(config)}

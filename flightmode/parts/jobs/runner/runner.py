@@ -11,6 +11,7 @@ from flightmode.errors import PostgresError
 from flightmode.model.jobs import JobRunnerSettings, JobRunState, JobsSnapshot, ScheduledJob
 from flightmode.parts.jobs.rules import scheduling
 from flightmode.parts.jobs.runner.port import JobClaims
+from flightmode.process.background_tasks import start_reported_task
 
 _log = structlog.get_logger("jobs.runner")
 
@@ -69,7 +70,7 @@ class ScheduledJobRunner:
         earlier = self._supervisors.get(job.name)
         is_free = earlier is None or earlier.done()
         if is_open and is_free and self._settings.machine not in history.drained:
-            self._supervisors[job.name] = asyncio.create_task(self._start_supervisor(job))
+            self._supervisors[job.name] = start_reported_task(self._start_supervisor(job))
         is_busy = is_open or any(run.state is JobRunState.RUNNING for run in history.runs)
         return min(BUSY_S if is_busy else IDLE_S, next_due_time(job, look.wall_s) - look.wall_s)
 

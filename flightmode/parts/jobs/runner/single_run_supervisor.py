@@ -13,6 +13,7 @@ from flightmode.errors import PostgresError
 from flightmode.model.jobs import GRACE_S, LEASE_S, DueJobRun, JobRunState, ScheduledJob
 from flightmode.parts.jobs.rules import scheduling
 from flightmode.parts.jobs.runner.port import JobClaims, JobCommand
+from flightmode.process.background_tasks import start_reported_task
 
 _log = structlog.get_logger("jobs.supervisor")
 
@@ -87,7 +88,7 @@ class JobSupervisor:
         """Wait for the command's end.  A database that hangs delays no signal."""
         limit_s = self._now_s() + self._job.timeout_s
         ended = asyncio.ensure_future(command.wait())
-        renewing = asyncio.create_task(self._keep_renewing_claim(start, command))
+        renewing = start_reported_task(self._keep_renewing_claim(start, command))
         stopped: JobRunState | None = None
         kill_s = math.inf
         try:

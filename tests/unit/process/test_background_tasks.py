@@ -1,11 +1,11 @@
-"""A background task of the agent that fails is reported and restarted."""
+"""A background task that fails is reported and restarted."""
 
 import asyncio
 from typing import Any
 
 import pytest
 
-from flightmode.agent.task_restart import restart_on_failure
+from flightmode.process.background_tasks import restart_on_failure, start_reported_task
 from tests.wait import WAIT_S
 
 
@@ -43,3 +43,16 @@ async def test_it_ends_when_the_agent_ends() -> None:
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
+
+
+async def test_a_failure_is_reported_although_the_task_is_still_held() -> None:
+    told: list[dict[str, Any]] = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: told.append(context))
+
+    async def work() -> None:
+        raise KeyError
+
+    tasks = [start_reported_task(work()), start_reported_task(asyncio.sleep(WAIT_S))]
+    tasks[1].cancel()
+    await asyncio.wait(tasks)
+    assert [type(each["exception"]) for each in told] == [KeyError]

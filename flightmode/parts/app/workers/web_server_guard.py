@@ -1,0 +1,79 @@
+"""Probes this machine's web server, and asks systemd for its restart when it hangs.
+
+The request is a file, for which a unit waits.  So the proxy needs no right over any other unit.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+import structlog
+
+from flightmode.config.derive_entry_site import health_check_path, site_of
+from flightmode.parts.app.rules.hung_web_server import WebProbe, WebSilence, extend_silence, is_restart_due
+from flightmode.parts.app.workers.local_app_state import AppWatcher
+from flightmode.timeouts import limit_time
+
+if TYPE_CHECKING:
+    from flightmode.config import Config
+
+_log = structlog.get_logger("proxy.web")
+
+_EVERY_S: Final = 10.0
+_ANSWER_S: Final = 30.0
+"""A server with a long queue is slow, and a restart would make that worse."""
+
+
+async def is_page_answered(port: int, host: str, path: str, within_s: float = _ANSWER_S) -> bool:
+    """Whether the local server begins any answer.  Raises OSError if this process can't ask."""
+    headers = f"Host: {host}\r\nX-Forwarded-Proto: https\r\nUser-Agent: Flightmode-probe\r\nConnection: close"
+    is_answered = False
+    try:
+        async with limit_time(within_s):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            with closing(writer):
+                writer.write(f"GET {path} HTTP/1.1\r\n{headers}\r\n\r\n".encode())
+                # Read it all, or the server would log a broken pipe.
+                while await reader.read(65536):
+                    is_answered = True
+    except (ConnectionError, TimeoutError) as silence:
+        _log.debug("the web server's answer is missing or incomplete", why=repr(silence))
+    return is_answered
+
+
+class WebServerGuard:
+    """The guard of one machine."""
+
+    def __init__(self, get_config: Callable[[], "Config"], watcher: AppWatcher) -> None:
+        self._get_config, self._watcher = get_config, watcher
+        self._silence: WebSilence | None = None
+        self._database_looks: set[bool] = set()
+
+    def observe_database(self, *, is_healthy: bool) -> None:
+        """Note one look at the database.  Without any, its health is unknown."""
+        self._database_looks.add(is_healthy)
+
+    async def run(self) -> None:
+        """Probe until cancelled."""
+        while True:
+            await asyncio.sleep(_EVERY_S)
+            await self.probe_and_restart()
+
+    async def probe_and_restart(self) -> None:
+        """Probe once, and ask for a restart if that is due.  Raises OSError."""
+        config, watcher = self._get_config(), self._watcher
+        process = watcher.web_process
+        if process is None or not config.app.command:
+            self._silence = None
+            return
+        began_s, site = watcher.read_uptime_s(), site_of(config)
+        host = site.host if site else "localhost"
+        is_answered = await is_page_answered(config.entry.port, host, health_check_path(config))
+        looks, self._database_looks = self._database_looks, set()
+        probe = WebProbe(began_s, process if process == watcher.web_process else None, is_answered, looks == {True})
+        self._silence = extend_silence(self._silence, probe)
+        if is_restart_due(self._silence, watcher.read_uptime_s(), config.app.start_s, watcher.read_web_restart_s()):
+            _log.warning("the application does not answer, although its database does: restarting it")
+            self._silence = None
+            watcher.request_web_restart()
