@@ -239,6 +239,13 @@ class Faults(StoreFaults):
         """SIGSTOP for the postmaster alone."""
         self._sicken(fault, node, "hung")
 
+    def _refuse_logins(self, fault: Fault, node: str) -> None:
+        """New logins fail with the SQLSTATE `other`."""
+        data = self._world.servers[node].data
+        if data is not None:
+            data.refusal = fault.other
+            self._for(fault, lambda: setattr(data, "refusal", ""))
+
     def _stall_disk(self, fault: Fault, node: str) -> None:
         """Nothing that is written gets to the disk: not of Postgres, and not of etcd beside it."""
         host, etcd = self._world.hosts[node], self._world.etcd

@@ -8,6 +8,7 @@ from random import Random
 from flightmode.agent.action_executor import ActionOutcome
 from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.journal import RepeatFilter
+from flightmode.agent.login_probe import LoginProber
 from flightmode.agent.loop import Agent
 from flightmode.agent.observe import NodeIdentity
 from flightmode.agent.wal_order_keeper import WalOrderKeeper
@@ -22,6 +23,7 @@ from simulator.fence import FenceProcess, SimFence
 from simulator.heartbeat_port import SimPulse
 from simulator.history import Began, Broke, Extended, History, Stood
 from simulator.host import Host
+from simulator.logins import SimLogins
 from simulator.loop import VirtualLoop
 from simulator.major_directories import Disk, SimDirectories
 from simulator.postgres import SimServer
@@ -155,6 +157,8 @@ class SimNode:
         hands = AgentAdapters(clock, store, CLUSTER, postgres, fence, placing, pulse, refilling=postgres)
         wal_orders = None if self.wal_sender is None else WalOrderKeeper(self.wal_sender)
         hands = replace(hands, major=major, wal_orders=wal_orders, completer=self.build_completer(gate))
+        if self.server is not None:
+            hands = replace(hands, logins=LoginProber(clock, SimLogins(self.server, self._gate)))
         identity = NodeIdentity(self.node, f"machine-{self.host.name}", "sim")
         policy = replace(self._policy, nodes=nodes, ttl_s=self.ttl_s, wait_for_witness=self.waits_for_witness)
         self.agent = Agent(identity, policy, hands, self.journal)

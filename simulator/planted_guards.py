@@ -7,6 +7,7 @@ BY_PLAN_OF_GUARDS = {
     "the term is given away before the flush is proven": "a-link-is-cut-as-postgres-stops",
     "a hung primary is ended whoever could serve": "a-postmaster-hangs-while-it-is-alone",
     "who is alone is ended for a disk that stalls": "a-disk-stalls-while-nobody-could-take-over",
+    "only a timeout counts against a primary": "a-primary-refuses-logins",
     "crashes go round for ever": "a-query-that-kills-each-primary",
     "a deadline is taken that was on its way as the machine stood still": (
         "a-machine-stands-still-as-its-fence-is-told"
@@ -22,6 +23,7 @@ BY_PLAN_OF_GUARDS = {
 """The kept plan that finds each."""
 
 GUARDS = (
+    Mutant("only a timeout counts against a primary", (("decide/leader.py", " or kill_refusing_primary(view)", ""),)),
     Mutant(
         "a shorter ttl is recorded while the fence can't be asked",
         (

@@ -34,6 +34,7 @@ from flightmode.model.postgres_state import (
 )
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S, StartCommand
 from simulator.data_copy import clone, initdb, refill, rewind
+from simulator.logins import check_login
 from simulator.postgres import SimServer
 from simulator.processes import ANYBODY, NOBODY, PRIMARY, STANDBY, counts
 from simulator.wal import Data, Slot
@@ -94,7 +95,9 @@ class SimPostgres:
         if fence.reachable and not fence.running:
             self._answered = 0
             return self._stopped(fence)
-        if server.hung and self._answered != server.started:
+        if (
+            server.hung or (fence.running and server.data and server.data.refusal)
+        ) and self._answered != server.started:
             return PostgresView(PostgresRunState.STARTING)
         if server.state not in (PRIMARY, STANDBY):
             if fence.running:
@@ -122,6 +125,7 @@ class SimPostgres:
         if server.state != PRIMARY:
             raise ServerRefusedConnection(f"Postgres is {server.state}")
         if not (server.hung or server.stalled):
+            check_login(server)
             return
         asked_s = self._server.loop.time()
         await self._server.loop.sleep(PROBE_S)

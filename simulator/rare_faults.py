@@ -14,6 +14,7 @@ _SOME = 0.35
 """How many runs have any of these."""
 _ROOM_S = 4.0
 _MEDDLED = 0.2
+_REFUSED = 0.08
 
 Rarity = Callable[[Random, float], list[Fault]]
 
@@ -60,6 +61,15 @@ def lacking(dice: Random, begin_s: float, end_s: float) -> tuple[Fault, ...]:
         Fault(at_s, dice.choice(("power", "power", "cut")), "standby", away_s),
         Fault(at_s + dice.uniform(0.5, 1.2) * away_s, "lose slot", "standby"),
     )
+
+
+def draw_refusals(dice: Random, begin_s: float, end_s: float) -> tuple[Fault, ...]:
+    """In some runs one node or both refuse logins, for a damaged file or for a crowd."""
+    if dice.random() > _REFUSED:
+        return ()
+    at_s, sqlstate = dice.uniform(begin_s, end_s - _ROOM_S), dice.choice(("XX000", "XX000", "53300"))
+    nodes = dice.choice((("leader",), ("leader",), ("standby",), ("leader", "standby")))
+    return tuple(Fault(at_s, "refuse logins", node, dice.uniform(3.0, 50.0), sqlstate) for node in nodes)
 
 
 def _taken_away(dice: Random, at_s: float) -> Fault:

@@ -143,6 +143,7 @@ def _draw_plan(seed: int, *, slow: bool) -> Plan:
         *swapped,
         *struck,
         *rare,
+        *rare_faults.draw_refusals(Random(f"{seed} logins"), _UP_S, until_s),
         *lost,
         *set_by_others,
         *lacking,

@@ -61,7 +61,7 @@ class Sessions:
         if server.hung and server.dice.random() < 0.5:
             # A new connection; the sessions that stand go on.
             return
-        if server.cramped:
+        if server.cramped or data.refusal:
             answer("refused", row)
             return
         if server.full:

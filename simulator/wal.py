@@ -122,6 +122,8 @@ class Data:
     slots: dict[str, Slot] = field(default_factory=dict)
     placeholders: frozenset[int] = frozenset()
     """The numbers of the empty history files (postgres/datadir/timeline_history.py)."""
+    refusal: str = ""
+    """The SQLSTATE with which it refuses logins.  That outlasts a restart and a rewind."""
     major: int = 15
     linked: bool = False
     """It shares its files with the directory of a newer major, and must never start again."""
@@ -199,6 +201,7 @@ class Data:
             following=None,
             sync_names=(),
             slots={},
+            refusal="",
             placeholders=frozenset(),
         )
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from flightmode.agent.clock import Clock
 from flightmode.agent.etcd_upkeep import EtcdSpaceKeeper
 from flightmode.agent.failover_readiness_survey import ReadinessSurveyor
+from flightmode.agent.login_probe import LoginProber
 from flightmode.agent.stop_notice_tracker import StopNotice
 from flightmode.agent.wal_order_keeper import WalOrderKeeper
 from flightmode.fence.port import Fence
@@ -43,3 +44,4 @@ class AgentAdapters:
     """Tells the sender of WAL what to do.  With None, the witness gets no WAL."""
     completer: OtherCopies | None = None
     """Adds the witness's WAL.  With None, a forced failover says that it did not use the witness."""
+    logins: LoginProber | None = None

@@ -98,6 +98,8 @@ class Agent:
         yield self._listen_to_store
         if hands.postgres is not None:
             yield partial(self.prober.run, hands.postgres, lambda: self.view)
+        if hands.logins is not None:
+            yield partial(hands.logins.run, lambda: self.view)
         if hands.placing is not None:
             yield partial(keep_etcd_leader_placed, hands.placing, hands.clock, lambda: self.view)
         if hands.surveyor is not None:

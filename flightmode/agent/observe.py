@@ -16,6 +16,7 @@ from flightmode.model.etcd_space import NOT_MEASURED
 from flightmode.model.failover_readiness_results import NOT_SURVEYED
 from flightmode.model.heartbeat import ReceivedHeartbeats
 from flightmode.model.latency_timing_rules import NEAR_S, longest_round_trip_s
+from flightmode.model.login_refusal import NO_LOGINS
 from flightmode.model.member import ClusterNode
 from flightmode.model.policy import Policy
 from flightmode.model.postgres_state import FenceView, PostgresRunState, PostgresView
@@ -99,6 +100,7 @@ class NodeObserver:
             memory=memory,
             listening=_NO_PULSE if pulse is None else pulse.received_heartbeats(),
             probe=self._prober.seen,
+            logins=NO_LOGINS if self._hands.logins is None else self._hands.logins.seen,
             leased=self._leases.promise_requested_since(since_s),
             granted_until_s=self._leases.granted_until_s,
             ending=self.ending,

@@ -20,6 +20,7 @@ from flightmode.agent.clock import Clock, SystemClock
 from flightmode.agent.etcd_upkeep import EtcdSpaceKeeper
 from flightmode.agent.failover_readiness_survey import ReadinessSurveyor
 from flightmode.agent.journal import FileJournal
+from flightmode.agent.login_probe import LoginProber
 from flightmode.agent.loop import Agent
 from flightmode.agent.observe import NodeIdentity
 from flightmode.agent.stop_notice_tracker import StopNotice
@@ -224,13 +225,15 @@ async def _open_adapters(
     endpoints = etcd_endpoints(config)
     store, name = open_store(config, me.name, fast_client_context), config.cluster.name
     guard = RequestGuard(store, name, build_key_reader(config, me.name), me.name, clock.wall_s)
-    postgres = fence = major = wal_orders = None
+    postgres = fence = major = wal_orders = logins = None
     if me.kind is NodeKind.DATABASE:
         # A witness has little memory, and does not need these modules.
         from flightmode.daemon.adapters_by_major_version import CurrentDirectories, CurrentMajor
+        from flightmode.postgres.health.login_probe import LocalLogins
 
         postgres = CurrentMajor(config, me.name, reread)
         major = CurrentDirectories(postgres.config, reread, partial(postgres_bin_dir, config))
+        logins = LoginProber(clock, LocalLogins(lambda: postgres.config))
         fence = FenceClient(places.fence_socket)
         wal_orders = _build_wal_order_keeper(config, places)
     refusing = start_lasting_task(guard.answer_refused_forever)
@@ -242,7 +245,7 @@ async def _open_adapters(
             clock, placing, postgres, places.state_dir, partial(read_secrets_progress, me.kind, places.secrets_dir)
         )
         keeper = EtcdSpaceKeeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
-        hands = AgentAdapters(clock, guard, name, postgres, fence, placing, pulse, surveyor, keeper)
+        hands = AgentAdapters(clock, guard, name, postgres, fence, placing, pulse, surveyor, keeper, logins=logins)
         copies = None if postgres is None else postgres.build_other_copies()
         yield replace(hands, refilling=postgres, completer=copies, notice=notice, major=major, wal_orders=wal_orders)
     finally:

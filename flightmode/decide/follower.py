@@ -10,6 +10,7 @@ from flightmode.decide.needs_wal_from_backup import has_refill_failed, lacks_onl
 from flightmode.decide.only_copy import hold_unmatched_wal, may_have_only_copy, track_unmatched_wal
 from flightmode.decide.operator_requests import build_planned_stop, handle_reload_or_restart, request_for_this_node
 from flightmode.decide.primary_permission import cluster_state_of
+from flightmode.decide.refused_logins import stop_damaged_standby
 from flightmode.decide.standby_wakeup import delay_until_claim_s
 from flightmode.decide.switchover import take_back_term
 from flightmode.decide.unusable_data import is_pre_upgrade_data, unusable_data_reason
@@ -46,9 +47,10 @@ def decide_as_follower(view: View) -> Decision:
         return step
     if view.store.in_doubt is not None and view.server.run is PostgresRunState.STANDBY:
         return decide_election(view) or _await_claim_outcome(view)
+    damaged = stop_damaged_standby(view, _ready_leader_record(view))
     match view.server.run:
         case PostgresRunState.STANDBY:
-            return decide_election(view) or _handle_request(view) or _decide_as_standby(view)
+            return decide_election(view) or _handle_request(view) or damaged or _decide_as_standby(view)
         case PostgresRunState.DYING if not view.fence.reachable:
             # This is normal at boot: the fence comes up after the agent's first iteration.
             why = "the fence does not answer yet, and without it PostgreSQL can't be started"
@@ -58,7 +60,7 @@ def decide_as_follower(view: View) -> Decision:
             why = "the postmaster is gone, but some of its child processes remain: killing them"
             return make_decision(view, "following: remnants", why, kill, wake_s=SOON_S)
         case PostgresRunState.STARTING | PostgresRunState.SILENT | PostgresRunState.PRIMARY:
-            return _handle_reinit(view) or _stop_if_wal_is_gone(view) or _handle_unresponsive(view)
+            return _handle_reinit(view) or _stop_if_wal_is_gone(view) or damaged or _handle_unresponsive(view)
         case PostgresRunState.STOPPED | PostgresRunState.ABSENT:
             return _recover_stopped_node(view)
 

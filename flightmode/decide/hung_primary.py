@@ -7,6 +7,7 @@ from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.decide.successor import find_successor, is_crash_looping
 from flightmode.model.action import KillRemnants
 from flightmode.model.decision import Decision
+from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import JobKind, View
 
@@ -44,10 +45,14 @@ def kill_hung_primary(view: View) -> Decision | None:
         return None
     then = f"{successor} can take over at once" if successor else "no standby can take over"
     why = f"PostgreSQL hangs ({view.probe.why}) and {then}: killing PostgreSQL"
-    # From now on PostgreSQL counts as dying, even if it still appears to run.
+    return build_kill_decision(view, "leading: hung", why, memory)
+
+
+def build_kill_decision(view: View, rule: str, why: str, memory: DecisionMemory) -> Decision:
+    """Kill the primary.  From now on it counts as dying, even if it still appears to run."""
     memory = replace(memory, crashed=True, starting_since_s=None, dying_since_s=view.now_s)
     kill = KillRemnants(cluster_state_of(view).term)
-    return make_decision(view, "leading: hung", why, kill, memory=memory, wake_s=SOON_S)
+    return make_decision(view, rule, why, kill, memory=memory, wake_s=SOON_S)
 
 
 def _solo_timeout_factor(view: View) -> int:

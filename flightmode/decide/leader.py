@@ -38,6 +38,7 @@ from flightmode.decide.promotion import (
     hand_back_unused_term,
     handle_crash_in_promotion,
 )
+from flightmode.decide.refused_logins import kill_refusing_primary
 from flightmode.decide.successor import crash_loop_guard_message, find_successor, is_crash_looping
 from flightmode.decide.sync_set import catch_up_check_delay_s, loss_check_delay_s, next_sync_set_step
 from flightmode.decide.unusable_data import unusable_data_reason
@@ -142,7 +143,7 @@ def _decide_by_postgres_state(view: View) -> Decision:
         withdraw = build_swap(view, "withdraw", replace(cluster_state_of(view), handover=None))
         why = "PostgreSQL is running here: withdrawing the handover"
         return make_decision(view, "leading: withdraw", why, withdraw, wake_s=SOON_S)
-    hung = kill_hung_primary(view)
+    hung = kill_hung_primary(view) or kill_refusing_primary(view)
     if hung is not None:
         return hung
     match view.server.run:

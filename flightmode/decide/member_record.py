@@ -176,6 +176,8 @@ def _build_member_record(view: View, decision: Decision) -> MemberRecord:
         wall_s=float(int(view.wall_s)),
         replaced=server.replaced,
         writes_fail=_write_probe_failure(view),
+        refused_login=view.logins.refused,
+        accepted_logins=view.logins.accepted,
         round_trips=view.listening.round_trips,
         upgrade=local_upgrade_report(view),
         secrets=view.survey.secrets,
@@ -211,6 +213,8 @@ def _local_warnings(view: View) -> tuple[str, ...]:
         warnings.append(f"FM646: removed a manual setting of {taken}: Flightmode manages it")
     if view.server.last_words and view.server.run in (PostgresRunState.STARTING, PostgresRunState.SILENT):
         warnings.append(f"FM211: PostgreSQL refuses logins: {view.server.last_words}")
+    elif (login := view.logins.refused) is not None:
+        warnings.append(f"FM211: PostgreSQL refuses logins to {login.database or 'any database'}: {login.why}")
     if view.probe.failing_since_s is not None:
         warnings.append(f"FM644: PostgreSQL fails its probe: {view.probe.why}")
     unread = [f"this version cannot read an entry in etcd: {key}" for key in view.store.unreadable]

@@ -6,6 +6,7 @@ from typing import Final
 from flightmode.model.failover_readiness_results import NodeReadiness, SecretsProgress
 from flightmode.model.frozen import frozen
 from flightmode.model.heartbeat import RoundTrip
+from flightmode.model.login_refusal import LoginRefusal
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.major_upgrade import UpgradeReport
 from flightmode.model.old_data import AHEAD_SUFFIX
@@ -88,6 +89,10 @@ class MemberRecord:
     """Directories that hold the node's old data, which a clone has replaced (I10)."""
     writes_fail: str | None = None
     """Why this primary has failed its write probe for ten seconds, if it has."""
+    refused_login: LoginRefusal | None = None
+    """A login that its PostgreSQL keeps refusing, for the other nodes to try."""
+    accepted_logins: tuple[LoginRefusal, ...] = ()
+    """The other nodes' refused logins that its PostgreSQL accepts.  An older release tries none."""
     round_trips: tuple[RoundTrip, ...] = ()
     """To each node that this one sends heartbeats to.  A witness sends none."""
     upgrade: UpgradeReport | None = None

@@ -7,6 +7,7 @@ from flightmode.model.failover_readiness_results import NOT_SURVEYED, ReadinessS
 from flightmode.model.frozen import frozen
 from flightmode.model.heartbeat import NOT_LISTENING, ReceivedHeartbeats
 from flightmode.model.lease import PeerLease
+from flightmode.model.login_refusal import NO_LOGINS, LoginChecks
 from flightmode.model.member import ClusterNode, MemberRecord, ObservedMember
 from flightmode.model.policy import Policy
 from flightmode.model.postgres_state import NOT_PROBED, FenceView, PostgresView, PrimaryProbe
@@ -160,6 +161,7 @@ class View:
     listening: ReceivedHeartbeats = NOT_LISTENING
     """Heartbeats of the other nodes. They are only hints: safety never rests on them (S3)."""
     probe: PrimaryProbe = NOT_PROBED
+    logins: LoginChecks = NO_LOGINS
     leased: PeerLease | None = None
     """The promotable standby's promise to this leader (S6)."""
     granted_until_s: float = -1e9

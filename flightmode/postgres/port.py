@@ -224,3 +224,13 @@ class WalRefiller(Protocol):
         Raises FlightmodeError if that is impossible, or if a clone would be quicker.  The data
         stays as usable as before, also after an interruption at any point.
         """
+
+
+class LoginTester(Protocol):
+    """Makes new logins at the local server.  Both methods raise ServerRefusedConnection, ServerSilent."""
+
+    async def list_databases(self) -> list[str]:
+        """Log in to any database, and return the sorted names of those that are open to clients."""
+
+    async def try_login(self, database: str) -> None:
+        """Log in to this database, or to `ANY_DATABASE`."""
