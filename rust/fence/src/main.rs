@@ -23,6 +23,7 @@ mod protocol;
 mod spawn;
 mod supervisor;
 mod syscalls;
+mod systemd_beat;
 mod watchdog;
 
 use std::ffi::CString;
@@ -38,6 +39,7 @@ use crate::port_blocker::PortBlocker;
 use crate::process_tree::Cgroup;
 use crate::spawn::OsUser;
 use crate::supervisor::{Resources, Supervisor};
+use crate::systemd_beat::SystemdBeat;
 use crate::watchdog::Watchdog;
 
 // Exit codes from sysexits.h.
@@ -94,6 +96,8 @@ fn open_resources(options: &Options) -> io::Result<Resources> {
         ),
         None => None,
     };
+    let systemd = std::env::var_os("NOTIFY_SOCKET").map(SystemdBeat::connect);
+    let systemd = check_optional_feature(&mut missing, "systemd", systemd);
     nix::sys::prctl::set_child_subreaper(true)?;
     let protection = syscalls::protect_from_overload();
     // Open the watchdog last. If the start failed after that, the machine would be reset.
@@ -117,6 +121,7 @@ fn open_resources(options: &Options) -> io::Result<Resources> {
         netcut,
         watchdog,
         heartbeat,
+        systemd,
         missing,
     })
 }

@@ -24,12 +24,14 @@ use crate::process_tree::Cgroup;
 use crate::protocol::Role;
 use crate::spawn::OsUser;
 use crate::syscalls::{self, Alarm, OverloadProtection};
+use crate::systemd_beat::SystemdBeat;
 use crate::watchdog::Watchdog;
 
 /// The interval of heartbeats, clock checks, and checks for exited processes.
 const PULSE: Duration = Duration::from_millis(100);
 /// The watchdog is petted once in this many pulses.
 const PET_EVERY: u64 = 5;
+const TELL_SYSTEMD_EVERY: u64 = 50;
 pub const CLIENTS_MAX: usize = 64;
 
 const SIGNALS: u64 = 0;
@@ -56,6 +58,7 @@ pub struct Resources {
     pub netcut: Option<PortBlocker>,
     pub watchdog: Option<Watchdog>,
     pub heartbeat: Option<Heartbeat>,
+    pub systemd: Option<SystemdBeat>,
     /// A message for each requested feature that is not available.
     pub missing: Vec<String>,
 }
@@ -176,7 +179,10 @@ impl Supervisor {
         match token {
             SIGNALS => self.on_signals(),
             ALARM => self.alarm.acknowledge(),
-            PULSES => self.on_heartbeat_timer(),
+            PULSES => {
+                self.on_heartbeat_timer();
+                self.tell_systemd();
+            }
             CLOCK_SET => {
                 if let Err(errno) = syscalls::arm_clock_set_timer(&self.clock_set) {
                     log::warning(format_args!("can no longer watch the wall clock: {errno}"));
@@ -190,6 +196,15 @@ impl Supervisor {
                 self.remove_client(client);
             }
             client => self.read_requests(client),
+        }
+    }
+
+    fn tell_systemd(&self) {
+        if let (Some(systemd), 1) = (&self.resources.systemd, self.pulse_count % TELL_SYSTEMD_EVERY)
+        {
+            if let Err(error) = systemd.send_beat(self.postgres_role() == Some(Role::Primary)) {
+                log::warning(format_args!("could not notify systemd: {error}"));
+            }
         }
     }
 

@@ -4,7 +4,7 @@
 //!
 //! - `header`, `piece`, `cipher`, `message`: the formats, without I/O
 //! - `durable`, `log`, `store`: the witness's files
-//! - `tls`, `replication`: the connections to the witness and to Postgres
+//! - `tls`, `replication`, `systemd_beat`: the connections to the witness, Postgres and systemd
 //! - `start`: where a sender begins
 //! - `serve`, `send`, `fetch`: the commands
 //!
@@ -26,6 +26,7 @@ mod send;
 mod serve;
 mod start;
 mod store;
+mod systemd_beat;
 #[cfg(test)]
 mod tests;
 mod tls;

@@ -128,6 +128,7 @@ enum StreamEnd {
 }
 
 pub async fn send_forever(options: &SendOptions) {
+    tokio::spawn(crate::systemd_beat::beat_forever());
     let sender = Sender {
         options,
         reported: RefCell::default(),

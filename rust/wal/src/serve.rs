@@ -60,6 +60,14 @@ pub fn serve_store(options: ServeOptions) -> io::Result<()> {
     let listener = TcpListener::bind(address).map_err(with_subject(format!("port {}", options.port)))?;
     let store = Mutex::new(Store::new(dir, options.most_bytes));
     let shared = Arc::new(Shared { options, store });
+    let watched = Arc::downgrade(&shared);
+    std::thread::Builder::new().spawn(move || {
+        // A thread that is stuck with the store's lock ends the beats.
+        while watched.upgrade().map(|shared| drop(shared.lock_store())).is_some() {
+            crate::systemd_beat::send_beat();
+            std::thread::sleep(crate::systemd_beat::BEAT_EVERY);
+        }
+    })?;
     loop {
         let (socket, peer) = match listener.accept() {
             Ok(accepted) => accepted,
