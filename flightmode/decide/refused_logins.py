@@ -18,7 +18,7 @@ from flightmode.model.decision import Decision
 from flightmode.model.login_refusal import ANY_DATABASE, LoginRefusal
 from flightmode.model.member import MemberRecord
 from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, View
+from flightmode.model.view import View
 
 _BY_CLIENTS: Final = ("53", "54", "40", "55P03", "57014", "57P01")
 """Connections, memory or locks have run out, or somebody has ended the session."""
@@ -62,17 +62,17 @@ def kill_refusing_primary(view: View) -> Decision | None:
 
 def stop_damaged_standby(view: View, leader: MemberRecord | None) -> Decision | None:
     """Stop a standby with damaged files, for a new copy.  A rewind replaces only the pages that changed."""
-    refused, clone = view.logins.refused, view.job_result(JobKind.CLONE)
+    refused, before_s = view.logins.refused, view.memory.found_damaged_s
     if refused is None or not refused.sqlstate.startswith(_DAMAGE):
         return None
     if view.job is not None or cluster_state_of(view).pause is not None:
         return None
-    if clone is not None and clone.error is None and view.now_s - clone.ended_s < _COPY_AGAIN_S:
+    if before_s is not None and view.now_s - before_s < _COPY_AGAIN_S:
         return None
     if not _is_proven_own_fault(view, leader, _COPY_AFTER_S):
         return None
     why = f"PostgreSQL refuses a login that the primary accepts ({refused.why}): it needs a new copy of the data"
-    memory = replace(view.memory, task=None, task_stage="clone", task_since_s=view.now_s)
+    memory = replace(view.memory, task=None, task_stage="clone", task_since_s=view.now_s, found_damaged_s=view.now_s)
     return make_decision(view, "following: damaged", why, build_planned_stop(view), memory=memory, wake_s=SOON_S)
 
 

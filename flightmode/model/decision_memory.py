@@ -99,6 +99,8 @@ class DecisionMemory:
     starting_since_s: float | None = None
     dying_since_s: float | None = None
     """Since when PostgreSQL has been dead or killed, while some of its processes remain."""
+    found_damaged_s: float | None = None
+    """When this standby was last stopped for a new copy, because it refused logins."""
     started_anew_s: float | None = None
     """When a hung PostgreSQL was last stopped for a restart in place."""
     offered_since_s: float | None = None

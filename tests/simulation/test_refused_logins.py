@@ -1,4 +1,4 @@
-"""S10: a node that refuses logins is replaced and copied anew, but only if the fault is its own."""
+"""S10: a node that refuses logins is replaced and copied again, but only if the fault is its own."""
 
 import pytest
 

@@ -10,7 +10,7 @@ from flightmode.model.cluster_state import ClusterPause, ClusterState
 from flightmode.model.login_refusal import LoginChecks, LoginRefusal
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, View
+from flightmode.model.view import View
 from tests.unit.decide import views as v
 
 LOGIN = LoginRefusal("shop", "XX000", "invalid data", v.NOW_S - 20, v.STANDBY.replayed)
@@ -48,7 +48,7 @@ def test_the_primary_is_killed_and_the_standby_is_copied() -> None:
         build_standby(accepted_logins=()),
         build_standby(state=PAUSED),
         build_standby(replace(LOGIN, sqlstate="28000")),
-        replace(build_standby(), results=(v.result(JobKind.CLONE, ago_s=600),)),
+        replace(build_standby(), memory=v.memory(watched=(), found_damaged_s=v.NOW_S - 600)),
     ],
 )
 def test_otherwise_postgres_keeps_running(view: View) -> None:

@@ -15,7 +15,7 @@ from flightmode.model import app_paths, app_report
 from flightmode.model.app_report import AppReport, LocalFiles
 from flightmode.parts.app.rules.hung_web_server import TOLD_S
 from flightmode.parts.app.rules.worker_crashes import WorkerFacts, assess_worker, parse_exits
-from flightmode.process.durable_write import write_file
+from flightmode.pki.private_files import write_public
 
 _UNIT: Final = re.compile(r"/flightmode-(?:app|worker-([a-z0-9_-]+))\.service(?:/|$)", re.M)
 _WEB: Final = ""
@@ -46,7 +46,7 @@ class AppWatcher:
 
     def request_web_restart(self) -> None:
         """Ask for a restart of the web server.  Raises OSError."""
-        write_file(self._resolve_path(app_report.RESTART_ASKED), str(self.read_uptime_s()).encode(), 0o644)
+        write_public(self._resolve_path(app_report.RESTART_ASKED), str(self.read_uptime_s()))
 
     def read_web_restart_s(self) -> float | None:
         """Return the uptime at the last restart of a hung web server, if there was one since the boot."""
