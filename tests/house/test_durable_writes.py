@@ -24,6 +24,7 @@ EXCEPTIONS = {
         "daemon/reexec.py": 1,
         "machine/home_scan.py": 2,
         "parts/app/provision/worker_exit_lease_script.py": 1,
+        "parts/app/provision/worker_monitoring.py": 1,
         "parts/app/workers/lease_deadline_file.py": 2,
         "provision/adopt_cutover_script.py": 1,
         "provision/block_automatic_restarts.py": 1,

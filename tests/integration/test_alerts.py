@@ -87,3 +87,14 @@ async def test_the_witness_calls_for_help_when_both_database_hosts_lose_their_po
     assert any(title.endswith(": resolved") for title in titles)
     assert all(title.endswith(": resolved") for title in titles[recovered:])
     assert all("can't save anything" in title for title in titles[:recovered])
+
+
+async def test_a_witness_that_starts_alone_calls_for_help() -> None:
+    phones = NtfyServer()
+    async with (
+        phones.serve() as url,
+        with_logs(LoopbackLab(NODES)) as lab,
+        DemoCluster(lab, BIN, people={"owner": f"{url.replace('http', 'ntfy')}/owner"}) as made,
+    ):
+        await made.start_host("wit")
+        await until(lambda: any(each["priority"] == 5 for each in phones.messages), "an alarm", 100)

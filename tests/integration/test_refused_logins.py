@@ -1,5 +1,6 @@
 """A real primary refuses new logins while clients write a ledger."""
 
+import asyncio
 import os
 import signal
 import time
@@ -10,9 +11,14 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from flightmode.agent.clock import SystemClock
+from flightmode.agent.login_probe import LoginProber
 from flightmode.config.derived_values import locations_of
 from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.postgres.health.login_probe import LocalLogins
 from tests.integration.live_cluster import Live, acknowledged, live, needs_servers, verdict_of
+from tests.integration.postgres_server import Machine
+from tests.unit.decide.views import leader
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(400), needs_servers]
@@ -85,3 +91,23 @@ async def test_a_damaged_standby_heals_and_a_smart_shutdown_is_a_failover() -> N
     async with live(LoopbackLab) as here:
         await check_healing(here, "standby", "shared map")
         await check_healing(here, "primary", "smart shutdown")
+
+
+async def test_the_probe_names_the_login_that_one_server_refuses(machine: Machine) -> None:
+    ams, clock = await machine.primary(), SystemClock()
+    await ams.sql("CREATE DATABASE shop OID 20000")
+    await ams.observe()
+    prober = LoginProber(clock, LocalLogins(lambda: ams.config))
+    probing = asyncio.create_task(prober.run(lambda: leader(looked_s=clock.now_s())))
+
+    def read_refusal() -> tuple[str, str] | None:
+        return prober.seen.refused and (prober.seen.refused.database, prober.seen.refused.sqlstate)
+
+    try:
+        for folder, database in (("base/20000", "shop"), ("global", "")):
+            zero_file(ams.config.data_dir / folder / "pg_filenode.map")
+            await until(read_refusal, f"the damage in {folder}", equals=(database, "XX000"))
+        os.kill(ams.pid, signal.SIGTERM)
+        await until(read_refusal, "the smart shutdown", equals=("", "57P03"))
+    finally:
+        probing.cancel()
