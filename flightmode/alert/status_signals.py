@@ -154,7 +154,7 @@ def _harmful_findings(status: Status) -> Sequence[StatusFinding]:
 def _outage_signal(status: Status) -> AlertSignal | None:
     harms = _harmful_findings(status)
     if not harms:
-        return None
+        return _build_lone_start_signal(status.node) if status.has_never_read_etcd else None
     first, *further = harms
     has_no_primary = first.code in STOPS_CUSTOMERS
     is_cut_off = has_no_primary and not status.store_reachable
@@ -173,6 +173,15 @@ def _outage_signal(status: Status) -> AlertSignal | None:
         hurts=True,
         causes=tuple(each.what for each in further),
         codes=tuple(dict.fromkeys(each.code for each in further)),
+    )
+
+
+def _build_lone_start_signal(node: str) -> AlertSignal:
+    """After a power cut everywhere, this may be the only node that can ring.  The others get time to boot."""
+    cause = f"{node} has started, but etcd has had no majority since. Start the other machines."
+    command = "flightmode explain two-machines-gone"
+    return AlertSignal(
+        lacks.PrimaryLost.code, "", AlertLevel.ALARM, PERHAPS, cause, command, after_s=3 * FAILOVER_S, hurts=True
     )
 
 

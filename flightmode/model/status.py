@@ -189,6 +189,11 @@ class Status:
     app: tuple[StatusAppMachine, ...] | None = None
     witness_wal: StatusWitnessWal | None = None
 
+    @property
+    def has_never_read_etcd(self) -> bool:
+        """Whether the node knows nothing of the cluster, because its agent has started without etcd."""
+        return bool(self.node) and not self.store_reachable and self.store_age_s is None
+
 
 @frozen
 class StatusProcess:

@@ -32,7 +32,7 @@ class ApiStatusClient:
         """Return the first fresh status that has findings, or else the least stale one.
 
         This node is asked first, because another may not see what is cut off from here.  If its
-        agent hangs, its status is stale and the next node's counts.
+        agent hangs, its status is stale and the next node's counts.  So it does if this agent has never read etcd.
         """
         others = []
         async with aclosing(self._query_nodes_in_turn("/status", dict)) as answers:
@@ -42,7 +42,7 @@ class ApiStatusClient:
                 except RecordUnreadable as wrong:
                     _log.warning("the status of a node can't be read", why=wrong.message)
                     continue
-                if found.age_s <= STALE_S and found.findings is not None:
+                if found.age_s <= STALE_S and found.findings is not None and not found.has_never_read_etcd:
                     return found
                 others.append(found)
         return min(others, key=lambda each: each.age_s, default=None)
