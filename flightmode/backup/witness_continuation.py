@@ -6,9 +6,11 @@ The WAL is proven to be a primary's.  But the witness may offer an old log, or o
 from dataclasses import replace
 
 from flightmode.backup.restore_plan import RestorePlan, WitnessRange, plan_restore
+from flightmode.backup.storage_copy import join_segments
 from flightmode.backup.timeline_lineage import advance_lineage, keeps_commits, replace_live_branch
 from flightmode.errors import MomentUnreachable, WitnessWalUnavailable
 from flightmode.model.backup_archive import AT_ONCE, BackupCatalog
+from flightmode.model.longest_history import Copy, find_unbroken_end
 from flightmode.model.lsn import Lsn
 from flightmode.model.witness_wal import WitnessLog
 
@@ -29,16 +31,18 @@ def first_wanted_lsn(recovery: RestorePlan) -> Lsn:
 def follow_witness_history(catalog: BackupCatalog, recovery: RestorePlan, log: WitnessLog) -> RestorePlan:
     """Plan again, along the log's history.  Raises WitnessWalUnavailable if that is not the live one.
 
-    It may be newer than the backups know, but only by ordinary failovers.
+    It may be newer than the backups know.  Nothing says when a new branch began, so only a restore of the
+    newest moment follows one.
     """
     live, size = recovery.branch.history, recovery.segment_bytes
     if (log.system_identifier, log.segment_bytes) != (catalog.contents.system_identifier, size):
         raise WitnessWalUnavailable("it is another cluster's")
     is_taken = live.timeline < log.history.timeline <= catalog.lineage.highest
-    if is_taken or not keeps_commits(live, log.history):
+    is_newest = recovery.target.wall_s is None and log.history.timeline > live.timeline
+    if is_taken or not (is_newest or keeps_commits(live, log.history)):
         text = f"its timeline {log.history.timeline} does not continue the backups' timeline {live.timeline}"
         raise WitnessWalUnavailable(text)
-    # After the fork, the old primary has stored nothing that was acknowledged.
+    # After the fork, the old primary has stored nothing that the cluster has kept.
     fork = log.history.timeline_end_lsn(live.timeline)
     known = max(recovery.end, recovery.branch.until)
     known = known if fork is None else min(known, fork)
@@ -55,16 +59,17 @@ def add_witness_range(recovery: RestorePlan, log: WitnessLog) -> RestorePlan:
 
     `recovery` is the result of `follow_witness_history`.
     """
-    size, numbers = recovery.segment_bytes, list[int]()
+    size, history, start = recovery.segment_bytes, recovery.branch.history, recovery.backups[0].start
     if log.end <= max(recovery.end, recovery.branch.until):
         raise WitnessWalUnavailable("it has nothing after the stored WAL")
-    for number in range(recovery.backups[0].start // size, -(-log.end // size)):
-        name = recovery.segment_to_replay(number).file_name(size)
-        stored, offered = recovery.files.get(name), log.checksums.get(name)
-        if number in recovery.foreign or (stored is not None and offered not in (None, stored.checksum)):
+    names = {n: recovery.segment_to_replay(n).file_name(size) for n in range(start // size, -(-log.end // size))}
+    stored = {number: recovery.files[name].checksum for number, name in names.items() if name in recovery.files}
+    offered = {number: log.checksums[name] for number, name in names.items() if name in log.checksums}
+    for number, name in names.items():
+        if number in recovery.foreign or (number in stored and offered.get(number) not in (None, stored[number])):
             raise WitnessWalUnavailable(f"the stored segment {name} has other content")
-        if stored is None and offered is None:
-            raise WitnessWalUnavailable(f"neither it nor the backups have the segment {name}")
-        if stored is None:
-            numbers.append(number)
-    return replace(recovery, witness=WitnessRange(frozenset(numbers), log.end))
+    copies = [Copy(name, history, join_segments(x, size)) for name, x in (("storage", stored), ("witness", offered))]
+    if (reached := find_unbroken_end(copies, history, start)) < log.end:
+        hole = f"neither it nor the backups have the segment {names[reached // size]}"
+        raise WitnessWalUnavailable(f"{hole}, so the restored data will lack its commits up to {log.end}")
+    return replace(recovery, witness=WitnessRange(frozenset(offered.keys() - stored.keys()), log.end))

@@ -40,20 +40,20 @@ MUTANTS: Final = (
     _bug(
         "B1: the witness's log of an older term is used",
         "backup/witness_continuation.py",
-        "not keeps_commits(live, log.history):",
-        "not (keeps_commits(live, log.history) or keeps_commits(log.history, live)):",
+        "not (is_newest or",
+        "not (is_newest or keeps_commits(log.history, live) or",
     ),
     _bug(
         "B2: the witness's log of an abandoned branch is used",
         "backup/witness_continuation.py",
-        "not keeps_commits(live, log.history):",
+        "not (is_newest or keeps_commits(live, log.history)):",
         "(keeps_commits(log.history, live) and log.history != live):",
     ),
     _bug(
         "B6: the witness's log is used after a hole",
         "backup/witness_continuation.py",
-        "if stored is None and offered is None:\n            raise",
-        "if stored is None and offered is None:\n            continue\n            raise",
+        "history, start)) < log.end:",
+        "history, start)) < 0:",
     ),
     _bug(
         "B2: every restore follows the newest history",

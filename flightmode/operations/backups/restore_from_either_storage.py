@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Final, Self
+from typing import Final, Self, cast
 
 from flightmode.backup.choose_storage import (
     StorageChoice,
@@ -18,6 +18,7 @@ from flightmode.backup.choose_storage import (
     keep_own_foreign_gaps,
     require_stored_end,
 )
+from flightmode.backup.join_storages import plan_storage_join
 from flightmode.errors import ArchiveError, MomentUnreachable
 from flightmode.model.backup_archive import BackupCatalog, Lineage
 from flightmode.model.format_duration import humanize_duration
@@ -26,6 +27,7 @@ from flightmode.operations.backups.choose_stanza import ChosenBackups
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Caution
 from flightmode.polling import Poll
+from flightmode.repository.joined_storage import JoinedStorage
 from flightmode.repository.port import BackupArchive
 from flightmode.repository.storage_pair import PairedStanza, join_storage_errors
 from flightmode.steward.backups.restore_and_replay import CompletedRestore
@@ -41,7 +43,7 @@ _NOT_AWAITED: Final = MomentUnreachable("it was not awaited")
 
 @dataclass(frozen=True)
 class PairedRestore(NodeRestore):
-    """A `NodeRestore` that also has the second storage.  Each try reads only one of them."""
+    """A `NodeRestore` that also has the second storage.  Each try reads the backup of one of them."""
 
     second: BackupArchive | None = None
     failures: Mapping[StorageRole, ArchiveError] = field(default_factory=dict)
@@ -80,10 +82,22 @@ class PairedRestore(NodeRestore):
     async def start_scratch_server(self, wall_s: float | None, before: Lsn | None = None) -> CompletedRestore:
         if self.second is None or self.choose is not None:
             return await super().start_scratch_server(wall_s, before)
-        identifier, failed = self._read_system_identifier(), dict[StorageRole, ArchiveError]()
+        identifier = self._read_system_identifier()
         is_primary = await self._read_wal_position() is not None
         is_enough = partial(is_first_storage_enough, wall_s=wall_s, system_identifier=identifier, is_primary=is_primary)
         looks = await self._look_at_both(is_enough)
+        if (join := plan_storage_join(looks)) is None:
+            return await self._try_each_storage(looks, wall_s, before)
+        self.report(Caution(f"the {join.role} storage lacks WAL: reading that from the {join.role.other}"))
+        own, other = (self._narrow_to(role).archive for role in (join.role, join.role.other))
+        archive = cast(BackupArchive, JoinedStorage(own, other, join))
+        joined = replace(self, archive=archive) if join.role is StorageRole.FIRST else replace(self, second=archive)
+        return await joined._try_each_storage({**looks, join.role: await joined._look_at(join.role)}, wall_s, before)
+
+    async def _try_each_storage(
+        self, looks: StorageLooks, wall_s: float | None, before: Lsn | None
+    ) -> CompletedRestore:
+        failed = dict[StorageRole, ArchiveError]()
         while True:
             choice = choose_storage(looks, wall_s, before)
             for role in (each for each in choice.order if each not in failed):

@@ -121,6 +121,15 @@ async def test_a_restore_returns_the_wanted_data_or_fails(seeds: int, tmp_path: 
         await run_seed(seed, tmp_path)
 
 
+@pytest.mark.parametrize("has_backup", [True, False])
+@pytest.mark.parametrize("step", [1, -1])
+async def test_each_storage_gives_the_wal_that_the_other_lacks(has_backup: bool, step: int, tmp_path: Path) -> None:
+    behind, holed = live_through(0, 3, restores=0), live_through(0, 5, restores=0)
+    del holed.wal[name_of(2)]
+    first, second = (behind, holed if has_backup else replace(holed, backups=()))[::step]
+    assert (await build_restore(first, second, tmp_path).start_scratch_server(None)).last_commit_wall_s == 50.0
+
+
 async def test_a_restore_refuses_backups_without_the_chosen_identifier(tmp_path: Path) -> None:
     stranger = meet_fate(live_through(0, 5, restores=0), "foreign")
     restoring = build_restore(stranger, stranger, tmp_path, None)

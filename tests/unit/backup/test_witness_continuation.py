@@ -47,6 +47,13 @@ def test_a_failover_that_the_backups_never_saw_is_followed_and_its_number_is_tak
     assert required_end_lsn(recovery, None) == 3 * SIZE + 100
 
 
+def test_only_the_newest_moment_follows_a_forced_failover_that_the_backups_never_saw() -> None:
+    catalog, forced = stored(1, 2, 3, 4), log(name_of(3, 3), history=fork(3))
+    assert required_end_lsn(extend(catalog, forced), None) == 3 * SIZE + 100
+    with pytest.raises(WitnessWalUnavailable, match="does not continue"):
+        follow_witness_history(catalog, plan_restore(catalog, 50.0), forced)
+
+
 FOREIGN = ArchiveGap(Lsn(3 * SIZE), Lsn(4 * SIZE), 0.0, ArchiveGapCause.FOREIGN)
 WENT_BACK = stored(1, 2, branches=(LineageBranch(FIRST), LineageBranch(fork(3), 100.0)))
 NEXT = log(name_of(2), name_of(3))
@@ -63,14 +70,13 @@ NEXT = log(name_of(2), name_of(3))
         (stored(1, 2, 3, branches=(LineageBranch(FIRST, gaps=(FOREIGN,)),)), NEXT, "other content"),
         (stored(1, 2, branches=(LineageBranch(fork(2)),)), NEXT, "does not continue"),
         (WENT_BACK, NEXT, "does not continue"),
-        (stored(1, 2), log(name_of(3, 3), history=fork(3)), "does not continue"),
         (
             replace(stored(1, 2), lineage=replace(stored().lineage, highest=2)),
             log(name_of(3, 2), history=fork(2)),
             "does not continue",
         ),
     ],
-    ids=["cluster", "hole", "behind", "vanished", "overlap", "foreign", "older", "abandoned", "forced", "a copy's"],
+    ids=["cluster", "hole", "behind", "vanished", "overlap", "foreign", "older", "abandoned", "a copy's"],
 )
 def test_an_unfit_log_is_refused(catalog: BackupCatalog, offered: WitnessLog, why: str) -> None:
     with pytest.raises(WitnessWalUnavailable, match=why):
