@@ -17,9 +17,8 @@ _FLUSH_S: Final = 0.2
 _SLOW_AT: Final = 8
 """The count of late flushes at which the witness is given up."""
 _BULK_BYTES: Final = 1 << 20
-_PROBATION_S: Final = 30.0
-"""It doubles each time, because some disks are only slow while commits wait for them."""
-_MOST_DOUBLINGS: Final = 6
+_MOST_DOUBLINGS: Final = 7
+"""The probation doubles each time, because some disks are only slow while commits wait for them."""
 
 
 def distance_allowance_s(view: View) -> float:
@@ -42,10 +41,11 @@ def track_pace(view: View, pace: WitnessPace, before: WatchedWitness, flushed: L
         pace = replace(pace, late_flushes=min(pace.late_flushes + counts, _SLOW_AT), late_s=view.looked_s)
     elif flushed >= before.due and flushed > before.flushed and not is_counted and over_s <= WATCH_S:
         pace = replace(pace, late_flushes=max(pace.late_flushes - 1, 0))
-    if not pace.is_slow:
-        return replace(pace, is_slow=True, times_slow=pace.times_slow + 1) if pace.late_flushes == _SLOW_AT else pace
-    probation_s = _PROBATION_S * 2 ** min(pace.times_slow - 1, _MOST_DOUBLINGS)
-    return replace(pace, is_slow=pace.late_flushes > 0 or view.looked_s - pace.late_s < probation_s)
+    if pace.late_flushes == _SLOW_AT:
+        return replace(pace, is_slow=True, times_slow=pace.times_slow + (not pace.is_slow), slow_s=view.looked_s)
+    probation_s = view.policy.stable_after_flap_s * 2 ** min(pace.times_slow - 1, _MOST_DOUBLINGS)
+    has_recovered = pace.late_flushes == 0 and view.looked_s - pace.slow_s >= probation_s
+    return replace(pace, is_slow=False) if has_recovered else pace
 
 
 def describe_slow_witness(view: View) -> str | None:

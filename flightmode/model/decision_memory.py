@@ -47,6 +47,8 @@ class WitnessPace:
     """When a flush was last seen to be late."""
     is_slow: bool = False
     times_slow: int = 0
+    slow_s: float = -1e9
+    """When the count was last at its limit."""
 
 
 _NEVER_LATE = WitnessPace()

@@ -41,9 +41,9 @@ def test_hiccups_a_bulk_load_and_mode_sync_condemn_nobody() -> None:
     assert list_changes_s(lambda *_: 0.7, 10, awaited="fra") == []
 
 
-def test_it_returns_only_after_it_has_been_fast() -> None:
-    assert list_changes_s(lambda at_s, _: 0.7 if at_s < 40 else 0.0, 75) == pytest.approx([6, 70], abs=1)
+def test_it_returns_only_after_it_has_been_fast_and_despite_a_hiccup() -> None:
+    assert list_changes_s(lambda at_s, _: 0.7 if at_s < 30 or 36 < at_s < 37 else 0.0, 45) == pytest.approx([6, 40], abs=1)
 
 
 def test_one_that_is_only_slow_while_commits_wait_is_tried_ever_less_often() -> None:
-    assert list_changes_s(lambda _, is_slow: 0.0 if is_slow else 0.7, 103) == pytest.approx([6, 36, 41, 101], abs=1)
+    assert list_changes_s(lambda _, is_slow: 0.0 if is_slow else 0.7, 43) == pytest.approx([6, 16, 21, 41], abs=1)

@@ -13,7 +13,7 @@ from flightmode.decide.witness_wait import add_witness_step
 from flightmode.decide.witness_wal_record import add_witness_wal
 from flightmode.model.action import Action, FencePostgres, KillRemnants, StopWaitingForWitness, WaitForWitness
 from flightmode.model.cluster_state import CommitMode
-from flightmode.model.decision_memory import WatchedWitness
+from flightmode.model.decision_memory import WatchedWitness, WitnessPace
 from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import PostgresRunState, PostgresView, WalRetention
@@ -84,6 +84,12 @@ def test_the_limit_of_silence_follows_the_settings_and_the_distance() -> None:
 def test_a_witness_that_was_given_up_must_be_steady_first(ago_s: float | None, waits: bool) -> None:
     view = alone(removed_ago_s=ago_s, server=replace(AWAITED, sync_names=()))
     assert verbs(decide(view)) == (["WaitForWitness"] if waits else [])
+
+
+def test_a_slow_witness_is_given_up_and_not_tried_again() -> None:
+    memory = replace(alone().memory, witness_pace=WitnessPace(8, NOW_S - 1, is_slow=True, times_slow=1))
+    assert verbs(decide(alone(memory=memory))) == [STOP]
+    assert verbs(decide(alone(memory=memory, server=replace(AWAITED, sync_names=())))) == []
 
 
 def test_a_restarted_primary_admits_at_once_and_blames_nobody() -> None:
