@@ -416,6 +416,14 @@ class CopiesHeld:
 
 
 @dataclass(frozen=True, slots=True)
+class WitnessTrimmed:
+    """The witness has deleted rows that the backups could never restore."""
+
+    at_s: float
+    rows: Rows
+
+
+@dataclass(frozen=True, slots=True)
 class StandbyWalChanged:
     """That job has put WAL in place, and so many records of the standby are gone."""
 
@@ -456,6 +464,7 @@ Fact = (
     | Committed
     | TwoDisksPromised
     | CopiesHeld
+    | WitnessTrimmed
     | StandbyWalChanged
 )
 F = TypeVar("F")

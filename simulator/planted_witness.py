@@ -7,6 +7,36 @@ from simulator.planted import Mutant
 
 _BY_PLAN = (
     (
+        "a-witness-beside-slots-that-overflow",
+        Mutant(
+            "a new slot counts as archived",
+            (
+                (
+                    "decide/wal_order.py",
+                    "[restorable, view.server.retention.for_backups or restorable]",
+                    "[view.server.retention.for_backups or restorable]",
+                ),
+            ),
+            breaks=("S13",),
+        ),
+    ),
+    (
+        "a-witness-beside-slots-that-overflow",
+        Mutant(
+            "WAL behind a gap counts as restorable",
+            (("backup/restorable_periods.py", "if gap.end > newest.start", "if False"),),
+            breaks=("S13",),
+        ),
+    ),
+    (
+        "a-witness-with-a-slow-disk",
+        Mutant(
+            "a witness with a slow disk is waited for",
+            (("decide/witness_pace.py", "_FLUSH_S: Final = 0.2", "_FLUSH_S: Final = 2.0"),),
+            breaks=("I9",),
+        ),
+    ),
+    (
         "a-witness-stands-in-for-the-standby",
         Mutant(
             "the names are emptied on the way to the witness",

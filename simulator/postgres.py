@@ -52,6 +52,8 @@ class SimServer(Streaming):
         self.became_primary: Callable[[SimServer, bool], None] = lambda *_: None
         self.discarded: Callable[[Discarded], None] = lambda _: None
         self.timeline_began: Callable[[TimelineBegan], None] = lambda _: None
+        self.archive_hold: Lsn | None = None
+        """The position of the slot that keeps WAL for the backups."""
         self.starts_as_primary: Callable[[], None] = lambda: None
         self.parts: Callable[[], None] = lambda: None
         """As a primary that was asked to stop it is about to end its sessions."""

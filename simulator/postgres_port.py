@@ -191,7 +191,9 @@ class SimPostgres:
                 PhysicalSlot(name, name in server.senders, "lost" if slot.lost else "reserved")
                 for name, slot in data.slots.items()
             ),
-            retention=WalRetention(tuple((name, Lsn(slot.held)) for name, slot in data.slots.items() if not slot.lost)),
+            retention=WalRetention(
+                tuple((name, Lsn(slot.held)) for name, slot in data.slots.items() if not slot.lost), server.archive_hold
+            ),
             oldest_wal=Lsn(data.wal.begin),
             admits_clients=data.admits,
             disk_free=self._disk_free(),

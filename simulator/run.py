@@ -105,7 +105,8 @@ def plan_of(seed: int, *, slow: bool = False) -> Plan:
     faults = sorted((*plan.faults, *witness_faults.draw_faults(dice, _UP_S, plan.lasts_s)), key=lambda one: one.at_s)
     if (forcing := Random(f"{seed} forced")).random() < _FORCED and plan.lasts_s > _UP_S + 30.0:
         faults = sorted((*faults, *witness_faults.draw_forced_failover(forcing, _UP_S)), key=lambda one: one.at_s)
-    plan = replace(plan, witness=True, faults=tuple(faults))
+    faults += witness_faults.draw_overflow(Random(f"{seed} overflow"), _UP_S, plan.lasts_s) if plan.backups else ()
+    plan = replace(plan, witness=True, faults=tuple(sorted(faults, key=lambda one: one.at_s)))
     if plan.then != "one fault":
         return plan
     after, within_s = witness_faults.draw_last_story(dice, plan.policy)

@@ -6,7 +6,7 @@ from flightmode.model.cluster_state import CommitMode
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory
 from flightmode.model.witness_wal import WalSendOrder, WalSendReport
-from simulator.history import Committed
+from simulator.history import Committed, WitnessTrimmed
 from simulator.network import Stream
 from simulator.postgres import SimServer
 from simulator.processes import PRIMARY
@@ -49,7 +49,7 @@ class SimWitness:
         """hung | down | full | slow | loses files; one may be there twice."""
         self.slow_s = 0.0
         """While it is slow, each record takes so long."""
-        self.reload_late_s = 0.0
+        self.flush_delay_s = self.reload_late_s = 0.0
         self.senders = [SimWalSender(self, server) for server in world.servers.values()]
         for sender in self.senders:
             world.nodes[sender.server.name].wal_sender = sender
@@ -150,7 +150,12 @@ class WitnessLink:
 
     def keep(self, keep_from: Lsn) -> None:
         """Trim the log, and answer."""
-        self._log.begin = max(self._log.begin, min(keep_from, self._log.end))
+        log, storage, world = self._log, self._witness.storage, self._witness.world
+        old, log.begin = log.begin, max(log.begin, min(keep_from, log.end))
+        if storage is not None and old < log.begin:
+            deleted = frozenset(x.row for x in log.records if x.row is not None and old < x.end <= log.begin)
+            if unstored := deleted - storage.restorable_rows:
+                world.history.add(WitnessTrimmed(world.loop.time(), unstored))
         self.receive(())
         self._reply()
 
@@ -160,7 +165,7 @@ class WitnessLink:
         if self._unflushed and not self._is_flushing and not {"hung", "full"} & {*witness.troubles}:
             self._is_flushing, is_slow = True, "slow" in witness.troubles
             count = 1 if is_slow else len(self._unflushed)
-            witness.host.later(witness.slow_s if is_slow else _FLUSH_S, self._flush, count)
+            witness.host.later(witness.slow_s if is_slow else _FLUSH_S + witness.flush_delay_s, self._flush, count)
 
     def _flush(self, count: int) -> None:
         self._is_flushing = False

@@ -29,6 +29,12 @@ def draw_faults(dice: Random, begin_s: float, end_s: float) -> tuple[Fault, ...]
     return tuple(faults)
 
 
+def draw_overflow(dice: Random, begin_s: float, end_s: float) -> tuple[Fault, ...]:
+    """In every second run, the storage fails until the slots overflow."""
+    fault = Fault(dice.uniform(begin_s, end_s - 6.0), "overflow slots", lasts_s=dice.uniform(1.0, 6.0))
+    return (fault,) if dice.random() < 0.5 else ()
+
+
 def draw_forced_failover(dice: Random, begin_s: float) -> tuple[Fault, ...]:
     """One node is away, the other is lost, and a person forces the first.  Any copy may fail meanwhile."""
     away, lost = dice.sample(("ams", "fra"), 2)
@@ -77,6 +83,28 @@ class WitnessFaults(Faults):
         if (storage := self._witness.storage) is not None:
             storage.outages += 1
             self._for(fault, lambda: setattr(storage, "outages", storage.outages - 1))
+
+    def _overflow_slots(self, fault: Fault, node: str) -> None:
+        """The storage fails until the leader loses its slots.  Its steward makes a new one for the backups."""
+        storage = self._witness.storage
+        if storage is None:
+            return
+
+        def overflow() -> None:
+            server = self._world.servers[self.who("leader")]
+            if server.data is not None:
+                for name, slot in server.data.slots.items():
+                    slot.lost = slot.lost or name not in server.senders
+                server.archive_hold = server.data.wal.flushed_end
+                storage.lose_unstored_wal(server.archive_hold)
+
+        self._cut_storage(fault, node)
+        self._for(fault, overflow)
+
+    def _delay_flushes(self, fault: Fault, node: str) -> None:
+        """Each flush of the witness takes `amount` seconds."""
+        self._witness.flush_delay_s = fault.amount
+        self._for(fault, lambda: setattr(self._witness, "flush_delay_s", 0.0))
 
     def _hang_witness(self, fault: Fault, node: str) -> None:
         self._trouble(fault, "hung")

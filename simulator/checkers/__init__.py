@@ -37,6 +37,7 @@ from simulator.checkers.witness import (
     completion_loses_nothing,
     sync_mode_ignores_witness,
     two_disks_hold_commits,
+    witness_keeps_unstored_commits,
 )
 from simulator.history import History
 
@@ -69,6 +70,7 @@ ALL: tuple[Checker, ...] = (
     a_timeline_is_used_once,
     sync_mode_ignores_witness,
     awaited_witness_has_commits,
+    witness_keeps_unstored_commits,
     two_disks_hold_commits,
     completion_loses_nothing,
     no_reachable_commit_is_dropped,

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from flightmode.model.policy import Policy
 from simulator.checkers.checker import Violation
-from simulator.history import Committed, History, StandbyWalChanged, TwoDisksPromised
+from simulator.history import Acknowledged, Committed, History, StandbyWalChanged, TwoDisksPromised, WitnessTrimmed
 
 
 def sync_mode_ignores_witness(history: History, policy: Policy) -> Iterator[Violation]:
@@ -19,11 +19,19 @@ def awaited_witness_has_commits(history: History, policy: Policy) -> Iterator[Vi
     """S13: only a standby that counted a moment ago may have confirmed a commit in its place.
 
     A slow session may acknowledge a row that is older than the witness's log.  The log must reach
-    back to it only for a standby's slot, because this model's backups never lag.
+    back to it only for a standby's slot.
     """
     for commit in history.of(Committed):
         if commit.witness_named and not (commit.on_witness or commit.on_standby or commit.is_unneeded):
             yield Violation(commit.at_s, "S13", f"the witness is waited for, and lacks row {commit.row}")
+            return
+
+
+def witness_keeps_unstored_commits(history: History, policy: Policy) -> Iterator[Violation]:
+    """S13: in a cluster with backups, the witness deletes only commits that they restore."""
+    for trim in history.of(WitnessTrimmed):
+        if lost := trim.rows & {each.row for each in history.of(Acknowledged)}:
+            yield Violation(trim.at_s, "S13", f"the witness deletes {len(lost)} rows that no backup restores")
             return
 
 

@@ -315,3 +315,21 @@ def test_the_sender_leaves_a_witness_that_floods_it_or_confirms_unsent_wal(
     with play_witness(rig) as (witness, begin):
         witness.sendall(encode_flushed(begin + ahead) * 250)
         until_blocking(lambda: problem in rig.read_problem(), "the sender has left")
+
+
+@slow
+def test_a_new_term_that_lacks_the_needed_wal_is_joined_to_the_older_log(rig: WalRig) -> None:
+    begin = read_position(rig.ams)
+    rig.write_order(rig.ams, keep_from=begin)
+    rig.ams.sql("ALTER SYSTEM SET wal_keep_size = 0", "SELECT pg_reload_conf()", *NEXT_SEGMENT)
+    before = check_copy(rig, rig.ams)
+    first = min((rig.base / "fetched").iterdir())
+    content = first.read_bytes()
+    rig.ams.sql("CHECKPOINT", "CHECKPOINT")
+    assert not (rig.ams.data / "pg_wal" / first.name).exists()
+    rig.write_order(rig.ams, term=2, keep_from=0)
+    until_blocking(lambda: rig.list_logs()[-1], "a new log", holds=lambda x: x["term"] == 2 and x["end"] > before.end)
+    after, _ = fetch(rig)
+    assert (after.term, after.begin, first.read_bytes() == content) == (2, before.begin, True)
+    rig.write_order(rig.ams, term=2)
+    until_blocking(lambda: [log["term"] for log in rig.list_logs()], "the older log to go", equals=[2])

@@ -42,7 +42,9 @@ def test_hiccups_a_bulk_load_and_mode_sync_condemn_nobody() -> None:
 
 
 def test_it_returns_only_after_it_has_been_fast_and_despite_a_hiccup() -> None:
-    assert list_changes_s(lambda at_s, _: 0.7 if at_s < 30 or 36 < at_s < 37 else 0.0, 45) == pytest.approx([6, 40], abs=1)
+    assert list_changes_s(lambda at_s, _: 0.7 if at_s < 30 or 36 < at_s < 37 else 0.0, 45) == pytest.approx(
+        [6, 40], abs=1
+    )
 
 
 def test_one_that_is_only_slow_while_commits_wait_is_tried_ever_less_often() -> None:
