@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from flightmode.errors import PostgresCommandFailed, SourceNotReady
 from flightmode.model.longest_history import build_node_copy
 from flightmode.model.old_data import OldDataFate, OldDataJudge
-from simulator.history import Discarded
+from simulator.history import Discarded, TimelineBegan
 from simulator.postgres import SimServer
 from simulator.processes import PRIMARY
 from simulator.wal import Data, Slot, Wal, parting
@@ -29,6 +29,19 @@ async def initdb(server: SimServer, takes: Takes) -> None:
         server.data = Data(system, wal, {}, checkpoint=record.start)
     finally:
         server.busy_with = None
+
+
+async def begin_timeline(server: SimServer, skipped: tuple[int, ...], takes: Takes) -> None:
+    """An archive recovery in single-user mode."""
+    if (data := server.data) is None or server.full:
+        raise PostgresCommandFailed("the recovery has failed")
+    data.add_placeholders(skipped)
+    data.control_state, parent = "in archive recovery", data.wal.timeline
+    await takes(0.2 + server.weather.recovery_s)
+    data.wrote_checkpoint(data.wal.write(data.branch(), "shutdown", 120))
+    data.wal.flush()
+    data.control_state = "shut down"
+    server.timeline_began(TimelineBegan(server.loop.time(), server.name, data.wal.timeline, parent))
 
 
 def _source(server: SimServer, member: str) -> Data:

@@ -131,6 +131,15 @@ class Restored:
 
 
 @dataclass(frozen=True, slots=True)
+class Forgot:
+    """A node's disk has lost these flushed rows."""
+
+    at_s: float
+    node: str
+    rows: frozenset[int]
+
+
+@dataclass(frozen=True, slots=True)
 class Promised:
     """A standby has promised its leader not to claim (S6)."""
 
@@ -443,6 +452,7 @@ Fact = (
     | Extended
     | Promised
     | Restored
+    | Forgot
     | PermissionEnded
     | RanBeside
     | Killed

@@ -24,6 +24,7 @@ from simulator.planted_lost_answers import BY_PLAN_OF_UNHEARD, UNHEARD
 from simulator.planted_majority import BY_PLAN_OF_MAJORITY, MAJORITY
 from simulator.planted_operators import BY_PEOPLE, PEOPLE
 from simulator.planted_rejoin import RETURN
+from simulator.planted_start import BY_PLAN_OF_START, START
 from simulator.planted_timelines import BY_PLAN_OF_NUMBERS, NUMBERS
 from simulator.planted_witness import BY_PLAN_OF_WITNESS, WITNESS
 
@@ -85,11 +86,12 @@ BY_KEPT: Mapping[str, str] = {
     **BY_PLAN_OF_MAJORITY,
     **BY_PLAN_OF_UNHEARD,
     **BY_PLAN_OF_NUMBERS,
+    **BY_PLAN_OF_START,
     **BY_PLAN_OF_WITNESS,
 }
 """The kept plan that is known to find it; the rest are found by one of the kept plans."""
 
-ALL = (*MUTANTS, *FAST, *GIVEN, *RETURN, *PEOPLE, *GUARDS, *CALM, *MAJORITY, *UNHEARD, *NUMBERS, *WITNESS)
+ALL = (*MUTANTS, *FAST, *GIVEN, *RETURN, *PEOPLE, *GUARDS, *CALM, *MAJORITY, *UNHEARD, *NUMBERS, *START, *WITNESS)
 
 _CHECK = ("decide/__init__.py", "    check_invariants(view, decision)\n", "")
 

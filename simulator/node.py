@@ -154,7 +154,9 @@ class SimNode:
         self.pulse = SimPulse(self.host, peers, self._gate, lambda: self._etcd.moods.round_trip_s)
         placing = SimPlacing(self._etcd, self._gate)
         clock, pulse = self.host.clock, self.pulse
-        hands = AgentAdapters(clock, store, CLUSTER, postgres, fence, placing, pulse, refilling=postgres)
+        hands = AgentAdapters(
+            clock, store, CLUSTER, postgres, fence, placing, pulse, refilling=postgres, local_wal=postgres
+        )
         wal_orders = None if self.wal_sender is None else WalOrderKeeper(self.wal_sender)
         hands = replace(hands, major=major, wal_orders=wal_orders, completer=self.build_completer(gate))
         if self.server is not None:

@@ -19,6 +19,7 @@ from flightmode.errors import (
     SourceNotReady,
     SyncNamesUnproven,
 )
+from flightmode.model.longest_history import Copy, build_node_copy
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import (
@@ -33,7 +34,7 @@ from flightmode.model.postgres_state import (
     WalRetention,
 )
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S, StartCommand
-from simulator.data_copy import clone, initdb, refill, rewind
+from simulator.data_copy import begin_timeline, clone, initdb, refill, rewind
 from simulator.logins import check_login
 from simulator.postgres import SimServer
 from simulator.processes import ANYBODY, NOBODY, PRIMARY, STANDBY, counts
@@ -47,7 +48,7 @@ _ACT_S = 5.0
 
 
 class SimPostgres:
-    """Implements `Postgres` and `WalRefiller` of `postgres.port`, for one life of an agent."""
+    """Implements `Postgres`, `LocalWal` and `WalRefiller` of `postgres.port`, for one life of an agent."""
 
     def __init__(self, server: SimServer, gate: Callable[[], Any]) -> None:
         self._server = server
@@ -182,7 +183,7 @@ class SimPostgres:
             replayed=server.replayed if standby else server.position,
             following=server.following,
             receiver=None if receiver is None else self._receiver(),
-            starved=standby and not streams,
+            starved=standby and not streams and server.replayed >= data.wal.flushed_end,
             sync_names=NOT_OURS if foreign else server.sync_names,
             sync_since=proof[1] if proof is not None and proven else None,
             is_witness_wait_proven=server.sessions.waits,
@@ -432,6 +433,15 @@ class SimPostgres:
 
     async def clone(self, member: str, judge: OldDataJudge | None = None) -> None:
         await clone(self._server, member, self._takes, judge)
+
+    async def read_local_copy(self) -> Copy:
+        await self._gate()
+        if (data := self._server.data) is None:
+            raise PostgresCommandFailed("there is no data directory")
+        return build_node_copy(self._server.name, data.history, data.wal.end)
+
+    async def begin_timeline(self, skipped: tuple[int, ...]) -> None:
+        await begin_timeline(self._server, skipped, self._takes)
 
     async def fetch_missing_wal(self, member: str) -> None:
         if self._server.data is None:

@@ -18,6 +18,7 @@ from simulator.checkers import Violation
 from simulator.conditions import Weather
 from simulator.fault import Fault
 from simulator.fault_plan import Faults
+from simulator.forgetful_disks import draw_forgetting
 from simulator.history import UNTOLD, Calm, Healed, History, Standing, Struck
 from simulator.host import WALL_S
 from simulator.loop import VirtualLoop
@@ -39,6 +40,8 @@ _BACKUPS = 0.5
 """How many have backups."""
 _WITNESS = 0.3
 """How many of those with a witness send it WAL, and wait for it in mode solo."""
+_FORGETS = 0.15
+"""In how many of those a disk forgets, in place of the other faults."""
 _QUIET_S = 3.0
 _SWITCHED_S = 3.0
 _CALM_S = 32.0
@@ -107,6 +110,9 @@ def plan_of(seed: int, *, slow: bool = False) -> Plan:
         faults = sorted((*faults, *witness_faults.draw_forced_failover(forcing, _UP_S)), key=lambda one: one.at_s)
     faults += witness_faults.draw_overflow(Random(f"{seed} overflow"), _UP_S, plan.lasts_s) if plan.backups else ()
     plan = replace(plan, witness=True, faults=tuple(sorted(faults, key=lambda one: one.at_s)))
+    plan = replace(plan, witness=True, faults=tuple(faults))
+    if (disk := Random(f"{seed} disk")).random() < _FORGETS:
+        plan = replace(plan, faults=draw_forgetting(disk, _UP_S + 8.0), lasts_s=60.0)
     if plan.then != "one fault":
         return plan
     after, within_s = witness_faults.draw_last_story(dice, plan.policy)

@@ -6,7 +6,7 @@ from random import Random
 from flightmode.model.policy import Policy
 from simulator.complete_standby import SimCompleter, note_reachable_copies
 from simulator.fault import Fault
-from simulator.fault_plan import Faults
+from simulator.forgetful_disks import ForgetfulDisks
 from simulator.history import Struck, TwoDisksPromised
 from simulator.single_fault import LASTS_S
 from simulator.witness import SimWitness
@@ -65,7 +65,7 @@ def draw_last_story(dice: Random, policy: Policy) -> tuple[tuple[Fault, ...], fl
     return faults, policy.standby_silent_s + 3.0
 
 
-class WitnessFaults(Faults):
+class WitnessFaults(ForgetfulDisks):
     """The faults of a run whose witness gets WAL."""
 
     def __init__(self, world: World, *, has_backups: bool) -> None:

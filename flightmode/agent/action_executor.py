@@ -15,6 +15,7 @@ import structlog
 from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.complete_standby import CompletionJob
 from flightmode.agent.job_runner import JobRunner
+from flightmode.agent.list_copies import list_copies
 from flightmode.agent.major_upgrade_steps import MajorSteps
 from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.stop_postgres_gracefully import stop_postgres
@@ -30,7 +31,7 @@ from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.model.proxy_stop_confirmations import StopAnnouncement
 from flightmode.model.view import JobKind, LastRenewal
-from flightmode.postgres.port import Postgres
+from flightmode.postgres.port import LocalWal, Postgres
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Delete, Put
 from flightmode.store.read_freshness_tracker import StoreViewTracker
@@ -180,8 +181,7 @@ class ActionExecutor:
                 self._jobs.begin(JobKind.INITDB, 0, postgres.initdb())
             case verbs.StartPostgres():
                 self._require_term(action.term)
-                work = self._start_postgres(action, counted_s)
-                self._jobs.begin(JobKind.START, action.term, work)
+                self._jobs.begin(JobKind.START, action.term, self._start_postgres(action, counted_s))
             case verbs.StopPostgres():
                 self._jobs.begin(JobKind.STOP, action.term, self._stop_postgres(action))
             case verbs.UpgradeStep():
@@ -207,6 +207,8 @@ class ActionExecutor:
             case verbs.CompleteStandby():
                 self._require_term(action.term)
                 self._jobs.begin(JobKind.COMPLETE, action.term, self._complete_standby(action), source=action.leader)
+            case verbs.ListCopies():
+                self._jobs.begin(JobKind.COPIES, action.term, list_copies(action, self._wal, self._hands.completer))
             case verbs.Rewind():
                 self._require_term(action.term)
                 self._jobs.begin(JobKind.REWIND, action.term, postgres.rewind(action.leader))
@@ -249,6 +251,12 @@ class ActionExecutor:
         if self._hands.postgres is None:
             raise AgentError("this node has no database")
         return self._hands.postgres
+
+    @property
+    def _wal(self) -> LocalWal:
+        if self._hands.local_wal is None:
+            raise AgentError("this node has no database, so it has no WAL")
+        return self._hands.local_wal
 
     @property
     def _fence(self) -> Fence:
@@ -373,6 +381,8 @@ class ActionExecutor:
         command = await self._postgres.write_start_config(
             action.role, following=action.following, admit=action.role is PostgresRole.STANDBY
         )
+        if action.skipped and action.role is PostgresRole.PRIMARY:
+            await self._wal.begin_timeline(action.skipped)
         self._require_term(action.term)
         until_s = action.deadline_s
         if action.role is PostgresRole.PRIMARY:

@@ -11,7 +11,7 @@ from flightmode.agent.wal_order_keeper import WalOrderKeeper
 from flightmode.fence.port import Fence
 from flightmode.heartbeat.port import HeartbeatService
 from flightmode.postgres.major_upgrade.port import MajorUpgrade
-from flightmode.postgres.port import OtherCopies, Postgres, WalRefiller
+from flightmode.postgres.port import LocalWal, OtherCopies, Postgres, WalRefiller
 from flightmode.store.port import Store, StoreLeaderPlacement
 
 
@@ -45,3 +45,5 @@ class AgentAdapters:
     completer: OtherCopies | None = None
     """Adds the witness's WAL.  With None, a forced failover says that it did not use the witness."""
     logins: LoginProber | None = None
+    local_wal: LocalWal | None = None
+    """Reads and continues the WAL of the data directory.  With None, a leader trusts its disk."""

@@ -14,6 +14,7 @@ from flightmode.agent.clock import Clock
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.errors import AgentError, FlightmodeError
 from flightmode.model.cluster_state import StandbyCompletion
+from flightmode.model.copy_survey import CopySurvey
 from flightmode.model.view import JobResult, RunningAgentJob
 
 _log = structlog.get_logger("agent.job")
@@ -55,10 +56,9 @@ class JobRunner:
 
     async def _run(self, job: RunningAgentJob, work: Coroutine[Any, Any, object]) -> None:
         error: str | None = None
-        completion: StandbyCompletion | None = None
+        value: object = None
         try:
             value = await work
-            completion = value if isinstance(value, StandbyCompletion) else None
         except asyncio.CancelledError:
             error = self._given_up or "FM620: the job was cancelled"
             _log.info("job cancelled", job=job.kind, term=job.term, why=error)
@@ -69,7 +69,9 @@ class JobRunner:
             error = f"FM699: {type(failure).__name__}: {failure}"
             _log.exception("job failed unexpectedly", job=job.kind, term=job.term)
         finally:
-            self._results[job.kind] = JobResult(job.kind, job.term, self._clock.now_s(), error, completion)
+            completion = value if isinstance(value, StandbyCompletion) else None
+            copies = value.copies if isinstance(value, CopySurvey) else ()
+            self._results[job.kind] = JobResult(job.kind, job.term, self._clock.now_s(), error, completion, copies)
             self.running = None
             self._bell.ring()
 

@@ -69,7 +69,7 @@ class Agent:
             identity, policy, hands, self.tracker, self.jobs, self.leases, self.prober, self.steps
         )
         self.executor = ActionExecutor(self._me, hands, self.tracker, self.jobs, self.leases, self.steps)
-        self.memory = DecisionMemory()
+        self.memory = DecisionMemory(is_wal_unproven=hands.local_wal is not None)
         self.looked = asyncio.Event()
         """Set once the first iteration, including its actions, has finished."""
         self.view: View | None = None

@@ -11,8 +11,11 @@ from flightmode.daemon.factories import ConfigReloader, postgres_config
 from flightmode.errors import ConfigInvalid, DataUnreadable
 from flightmode.model.cluster_state import ClusterState
 from flightmode.model.failover_readiness_results import NodeReadiness
+from flightmode.model.longest_history import Copy
 from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import FenceView, PostgresView
+from flightmode.postgres.datadir.begin_timeline import begin_timeline
+from flightmode.postgres.datadir.wal_end import read_local_copy
 from flightmode.postgres.health.promotion_readiness import ReadinessChecker
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
 from flightmode.postgres.major_upgrade.workspace import find_data_dir_major
@@ -28,7 +31,7 @@ if TYPE_CHECKING:
 
 
 class CurrentMajor:
-    """Implements `Postgres`, `WalRefiller` and `SelfTest`, by passing the calls on."""
+    """Implements `Postgres`, `LocalWal`, `WalRefiller` and `SelfTest`, by passing the calls on."""
 
     def __init__(self, config: "Config", node: str, reread: ConfigReloader) -> None:
         self._file, self._node, self._reread = config, node, reread
@@ -84,6 +87,12 @@ class CurrentMajor:
             await self._server.clone(member, judge)
         else:
             await PostgresServer(await self._load_config_for_major(major)).clone(member)
+
+    async def read_local_copy(self) -> Copy:
+        return await read_local_copy(self.config)
+
+    async def begin_timeline(self, skipped: tuple[int, ...]) -> None:
+        await begin_timeline(self.config, skipped)
 
     async def fetch_missing_wal(self, member: str) -> None:
         await self._refilling.fetch_missing_wal(member)

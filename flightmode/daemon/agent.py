@@ -246,6 +246,7 @@ async def _open_adapters(
         )
         keeper = EtcdSpaceKeeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
         hands = AgentAdapters(clock, guard, name, postgres, fence, placing, pulse, surveyor, keeper, logins=logins)
+        hands = replace(hands, local_wal=postgres)
         copies = None if postgres is None else postgres.build_other_copies()
         yield replace(hands, refilling=postgres, completer=copies, notice=notice, major=major, wal_orders=wal_orders)
     finally:

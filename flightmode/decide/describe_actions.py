@@ -29,6 +29,8 @@ def describe_action(action: Action) -> str:
             return f"end the {action.request.kind} request ({ended}): {action.why}"
         case verbs.ExtendRequest():
             return f"keep the {action.request.kind} request open"
+        case verbs.ListCopies():
+            return "ask the witness and the storages how much WAL they have"
         case verbs.CompleteStandby():
             return "add the witness's WAL, and replay it"
         case verbs.ExtendFence():

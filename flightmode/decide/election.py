@@ -185,7 +185,7 @@ def await_forced_completion(view: View) -> Decision | None:
 
 def is_completion_unwanted(view: View) -> bool:
     """Whether the job of a forced failover has outlived its request, and keeps this node detached."""
-    return is_completing(view) and _forced_failover_request(view) is None
+    return is_completing(view) and _forced_failover_request(view) is None and view.memory.comparing_since_s is None
 
 
 def _forced_failover_request(view: View) -> ClusterRequest | None:

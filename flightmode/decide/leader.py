@@ -16,6 +16,11 @@ from flightmode.decide.builders import (
     prepend_actions,
     recent_job_error,
 )
+from flightmode.decide.compare_at_start import (
+    give_term_if_start_fails,
+    hold_for_longest_history,
+    timelines_to_skip_at_start,
+)
 from flightmode.decide.detect_restored_etcd import hold_if_state_outdated
 from flightmode.decide.fence_stop_reason import build_stop_record, explain_fence_stop
 from flightmode.decide.full_disk_switchover import switch_over_if_disk_full
@@ -340,7 +345,7 @@ def _decide_while_stopped(view: View) -> Decision:
     if state.handover is not None:
         # This includes a PostgreSQL that died while it was being stopped for a switchover.
         return _await_handover(view, state.handover)
-    switching = switchover.complete_switchover(view)
+    switching = switchover.complete_switchover(view) or give_term_if_start_fails(view)
     if switching is not None:
         return switching
     successor = find_successor(view)
@@ -479,7 +484,9 @@ def _start_in_place(view: View) -> Decision:
     if state.given and role is PostgresRole.PRIMARY:
         why = "this node was given the lead and has a primary's data: accepting the lead"
         return make_decision(view, "leading: take up", why, accept_given_term(view), wake_s=SOON_S)
-    start = StartPostgres(role, state.term, end_s, following=None)
+    if data.was_primary and (held := hold_for_longest_history(view)) is not None:
+        return held
+    start = StartPostgres(role, state.term, end_s, following=None, skipped=timelines_to_skip_at_start(view))
     memory = replace(view.memory, crashed=False, starting_since_s=view.now_s)
     reason = explain_fence_stop(view) or crash_loop_guard_message(view)
     why = f"this node leads term {state.term}: starting PostgreSQL"

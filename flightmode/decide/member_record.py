@@ -30,6 +30,7 @@ _UNWRITTEN_S = 10.0
 _OFTEN_CHANGES = {
     "position",
     "replayed",
+    "has_replayed_all",
     "oldest_wal",
     "disk_free",
     "warnings",
@@ -182,6 +183,7 @@ def _build_member_record(view: View, decision: Decision) -> MemberRecord:
         upgrade=local_upgrade_report(view),
         secrets=view.survey.secrets,
         knows_witness_wal=True,
+        has_replayed_all=server.run is PostgresRunState.STANDBY and view.memory.starved_at == server.replayed,
     )
 
 

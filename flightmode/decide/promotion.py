@@ -8,6 +8,7 @@ S7).
 from dataclasses import replace
 
 from flightmode.decide.builders import AT_ONCE_S, SOON_S, backoff_delay_s, make_decision
+from flightmode.decide.compare_at_start import hold_for_longest_history
 from flightmode.decide.complete_standby import is_completing
 from flightmode.decide.detect_restored_etcd import hold_if_state_outdated
 from flightmode.decide.member_freshness import is_member_fresh
@@ -21,7 +22,7 @@ from flightmode.decide.primary_permission import (
     is_state_confirmed,
 )
 from flightmode.model.action import Promote, SetSyncNames, StopPostgres, SwapState
-from flightmode.model.cluster_state import CommitMode
+from flightmode.model.cluster_state import LONGEST, CommitMode
 from flightmode.model.decision import Decision
 from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.major_upgrade import UpgradePhase
@@ -40,15 +41,15 @@ def decide_promotion(view: View) -> Decision:
         return make_decision(view, "leading: confirm", "confirming the term", build_renewal(view), wake_s=SOON_S)
     if not view.fence.reachable:
         return _wait_for_fence(view)
-    if is_completing(view):
+    if is_completing(view) and view.memory.comparing_since_s is None:
         why = "no WAL may be added after a promotion: waiting for that job to end"
         return make_decision(view, "leading: job", why, wake_s=SOON_S)
     since_s = view.memory.promoting_since_s
     if since_s is not None:
         return _await_promotion(view, since_s)
-    older = hold_if_state_outdated(view)
-    if older is not None:
-        return older
+    held = hold_if_state_outdated(view) or hold_for_longest_history(view)
+    if held is not None:
+        return held
     if view.server.sync_names and is_solo_confirmed(view):
         why = "the new primary must not wait for the old one: clearing synchronous_standby_names"
         return make_decision(view, "leading: promote", why, SetSyncNames(state.term, ()), wake_s=SOON_S)
@@ -150,6 +151,8 @@ def _handback_target(view: View) -> str | None:
     previous = cluster_state_of(view).previous
     member = view.store.find_member(previous) if previous else None
     if member is None or not is_member_fresh(view, member.name):
+        return None
+    if LONGEST in cluster_state_of(view).reason:
         return None
     if _pg_upgrade_may_have_run(view):
         return None

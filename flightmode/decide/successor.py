@@ -9,15 +9,17 @@ from flightmode.model.view import View
 
 def find_successor(view: View) -> str | None:
     """Return the promotable standby that could take over at once, or None."""
-    for name in cluster_state_of(view).sync:
-        member = view.store.find_member(name)
-        if member is None or not is_member_fresh(view, name):
-            continue
-        roomy = member.disk_free >= view.policy.disk_floor
-        able = member.job is None and member.fence_level != NO_FENCE
-        if member.run is PostgresRunState.STANDBY and able and roomy:
-            return name
-    return None
+    return next((name for name in cluster_state_of(view).sync if can_take_over(view, name)), None)
+
+
+def can_take_over(view: View, name: str) -> bool:
+    """Whether that node reports a standby that it could promote now, whatever WAL it has."""
+    member = view.store.find_member(name)
+    if member is None or not is_member_fresh(view, name):
+        return False
+    roomy = member.disk_free >= view.policy.disk_floor
+    able = member.job is None and member.fence_level != NO_FENCE
+    return member.run is PostgresRunState.STANDBY and able and roomy
 
 
 def crash_loop_guard_message(view: View) -> str | None:

@@ -1,6 +1,6 @@
 """Updates the memory from the current observations, before anything is decided.
 
-A new term clears everything except the last published record and what is known of a namesake.
+A new term clears everything except the last published record, what is known of a namesake, and `is_wal_unproven`.
 """
 
 from dataclasses import replace
@@ -12,7 +12,7 @@ from flightmode.decide.operator_requests import request_for_this_node
 from flightmode.decide.successor import find_successor
 from flightmode.decide.witness_wait import track_witness
 from flightmode.errors import SyncNamesUnproven
-from flightmode.model.cluster_state import CommitMode, RequestKind
+from flightmode.model.cluster_state import LONGEST, CommitMode, RequestKind
 from flightmode.model.decision_memory import DecisionMemory, WatchedStandby
 from flightmode.model.postgres_state import PostgresRunState, ReplicationRow
 from flightmode.model.view import JobKind, View
@@ -46,7 +46,9 @@ def refresh_memory(view: View) -> View:
             published_s=memory.published_s,
             namesake=memory.namesake,
             namesake_s=memory.namesake_s,
+            is_wal_unproven=memory.is_wal_unproven or LONGEST in state.reason,
         )
+    memory = _track_own_wal(view, memory)
     memory = _track_duplicate_name(view, memory)
     memory = _forget_finished_task(view, memory)
     memory = _track_last_wal_message(view, memory)
@@ -57,6 +59,19 @@ def refresh_memory(view: View) -> View:
     if state is not None and state.leader == view.me.name:
         memory = _update_leader_memory(view, memory)
     return view if memory is view.memory else replace(view, memory=memory)
+
+
+def _track_own_wal(view: View, memory: DecisionMemory) -> DecisionMemory:
+    """Note where this standby's WAL ends, and when the node's WAL needs no more comparing (S15)."""
+    server, state = view.server, view.store.state
+    if server.starved and memory.starved_at != server.replayed:
+        memory = replace(memory, starved_at=server.replayed)
+    if not memory.is_wal_unproven:
+        return memory
+    follows = state is not None and server.following == state.leader
+    streams = follows and server.receiver is not None and server.receiver.streaming
+    is_proven = streams or server.run is PostgresRunState.PRIMARY or (state is None and view.store.reachable)
+    return replace(memory, is_wal_unproven=False) if is_proven else memory
 
 
 def _track_duplicate_name(view: View, memory: DecisionMemory) -> DecisionMemory:

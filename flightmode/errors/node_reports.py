@@ -143,6 +143,13 @@ class StandbyWasAhead(NodeProblem):
     hint = "flightmode explain FM633"
 
 
+class LeaderLacksWal(NodeProblem):
+    """The leader's disk has lost commits. Another copy has them, but the leader can't get them, so it waits."""
+
+    code = "FM634"
+    hint = "flightmode explain FM634"
+
+
 class RuleBroken(NodeProblem):
     """A decision broke a safety rule and was not carried out. Please report it with the journal."""
 

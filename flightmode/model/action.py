@@ -27,6 +27,7 @@ Purpose = Literal[
     "switch over",
     "take up",
     "reserve timeline",
+    "pass over",
     "take back",
     "pause",
     "resume",
@@ -118,6 +119,8 @@ class StartPostgres:
     deadline_s: float | None
     following: str | None
     """The member that a standby follows; None: it starts without an upstream."""
+    skipped: tuple[int, ...] = ()
+    """If there are any, a primary first begins the timeline after these numbers (S15)."""
 
 
 @frozen
@@ -262,10 +265,22 @@ class Refill:
 
 
 @frozen
+class ListCopies:
+    """Read how much WAL this node, the witness and the storages have (S15); a job."""
+
+    term: int
+    system_identifier: str
+    at_least: Copy
+    """What this node is known to have."""
+    within_s: float
+    """A copy that takes longer counts as silent."""
+
+
+@frozen
 class CompleteStandby:
     """Get the longest history that the witness and the backups give, and prove its replay; a job.
 
-    Only AFTER the detach, and BEFORE the claim of a forced failover.
+    Only AFTER the detach, and BEFORE the claim of a forced failover, or a leader's promotion (S15).
     """
 
     term: int
@@ -326,6 +341,7 @@ Action = (
     | Initdb
     | Clone
     | Refill
+    | ListCopies
     | CompleteStandby
     | Rewind
     | UpgradeStep

@@ -100,6 +100,9 @@ DISK_FULL: Final = "whose disk is full"
 FORCED: Final = " accepted a loss of data"
 """The end of the reason for a forced failover, in every release."""
 
+LONGEST: Final = " has the longest history"
+"""The end of the reason for a term that a leader gave away at its start (S15).  It is never handed back."""
+
 WAITED_LONGER: Final = "; they waited longer than usual, because "
 """Part of the reason for a failover that an earlier stall of a host has delayed."""
 

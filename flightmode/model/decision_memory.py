@@ -83,7 +83,7 @@ class DecisionMemory:
     """The state that a node keeps between decisions. Losing it in an agent restart is safe."""
 
     term: int = 0
-    """The term of the other fields. A new term clears all but `published*` and `namesake*`."""
+    """The term of the other fields. A new term clears all but `published*`, `namesake*` and `is_wal_unproven`."""
     primary_since_s: float | None = None
     """Since when Postgres has been seen running here as this term's primary."""
     crashed: bool = False
@@ -145,6 +145,16 @@ class DecisionMemory:
     """This standby's WAL position at the last observation."""
     astray_since_s: float | None = None
     """Since when this standby has not been streaming although it should."""
+    is_wal_unproven: bool = False
+    """This agent has seen neither a primary nor a streaming standby here, so the disk may have lost WAL (S15)."""
+    comparing_since_s: float | None = None
+    """When this leader asked how much WAL the other copies have."""
+    new_timeline: int | None = None
+    """The number that it has reserved, because a copy was silent or had more."""
+    was_promotable: tuple[str, ...] = ()
+    """The sync set until then."""
+    starved_at: Lsn | None = None
+    """Where this standby's replay has last found no more WAL."""
     unmatched: UnmatchedWal | None = None
     witness: WatchedWitness | None = None
     witness_pace: WitnessPace = _NEVER_LATE

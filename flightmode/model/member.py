@@ -107,6 +107,8 @@ class MemberRecord:
     """Since when a witness that should keep up does not, by the clock of `wall_s`."""
     waited_because: str | None = None
     """With `suspects`: why it waited longer than `suspect_after_s`. Only for the failover's reason."""
+    has_replayed_all: bool = False
+    """This standby has found no WAL after `replayed`.  Otherwise its positions may be lower bounds."""
 
     @property
     def kept_ahead(self) -> tuple[str, ...]:

@@ -8,6 +8,7 @@ from flightmode.model.frozen import frozen
 from flightmode.model.heartbeat import NOT_LISTENING, ReceivedHeartbeats
 from flightmode.model.lease import PeerLease
 from flightmode.model.login_refusal import NO_LOGINS, LoginChecks
+from flightmode.model.longest_history import Copy, SilentCopy
 from flightmode.model.member import ClusterNode, MemberRecord, ObservedMember
 from flightmode.model.policy import Policy
 from flightmode.model.postgres_state import NOT_PROBED, FenceView, PostgresView, PrimaryProbe
@@ -79,6 +80,7 @@ class JobKind:
     CLONE = "clone"
     REFILL = "refill"
     COMPLETE = "complete"
+    COPIES = "compare WAL"
     REWIND = "rewind"
     START = "start"
     STOP = "stop"
@@ -110,6 +112,8 @@ class JobResult:
     """`CODE: text`; None: it succeeded."""
     completion: StandbyCompletion | None = None
     """What a job of the kind COMPLETE has proven."""
+    copies: tuple[Copy | SilentCopy, ...] = ()
+    """What a job of the kind COPIES has found."""
 
     @property
     def error_code(self) -> str | None:

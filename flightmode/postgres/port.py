@@ -12,7 +12,7 @@ from typing import Final, Protocol
 
 from flightmode.model.copy_survey import CopySurvey
 from flightmode.model.failover_readiness_results import NodeReadiness
-from flightmode.model.longest_history import LongestHistory, Piece
+from flightmode.model.longest_history import Copy, LongestHistory, Piece
 from flightmode.model.lsn import Lsn
 from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresView
@@ -212,6 +212,16 @@ class OtherCopies(Protocol):
 
     async def remove_fetched(self) -> None:
         """Delete what was fetched and not used.  May be repeated."""
+
+
+class LocalWal(Protocol):
+    """The WAL in this node's data directory."""
+
+    async def read_local_copy(self) -> Copy:
+        """Return how far a recovery gets.  PostgreSQL need not run.  Raises PostgresError, OSError."""
+
+    async def begin_timeline(self, skipped: tuple[int, ...]) -> None:
+        """Recover the stopped primary, and begin the timeline after `skipped`.  Raises PostgresError."""
 
 
 class WalRefiller(Protocol):

@@ -288,6 +288,7 @@ class PostgresServer:
         self._answered, self._audited_s = "", -1e9
         password_files.write_pgpass(self._config)
         self._access.write(admit=admit)
+        durable_file_operations.remove(data_dir / settings.RECOVERY_SIGNAL)
         timeline_history.remove_trailing_placeholders(data_dir)
         names = self._conf.read_replication_settings().sync_names if role is PostgresRole.PRIMARY else ()
         self._conf.write(ReplicationSettings(following if role is PostgresRole.STANDBY else None, names))

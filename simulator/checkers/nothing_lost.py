@@ -6,7 +6,7 @@ from flightmode.model.cluster_state import ClusterState
 from flightmode.model.policy import Policy
 from simulator.checkers.checker import FORCED, Violation
 from simulator.checkers.forced_failover import Overruled
-from simulator.history import Acknowledged, BecamePrimary, History, Restored, Seen, Standing, StateChanged
+from simulator.history import Acknowledged, BecamePrimary, Forgot, History, Restored, Seen, Standing, StateChanged
 
 
 def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[Violation]:
@@ -15,7 +15,7 @@ def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[V
     A person who forces a failover accepts that the new leader lacks some of it, unless that node
     was in the sync set.  They also accept what the old leader tells clients until it learns of the
     failover.  A person who restores the leader's data accepts what that lacks, but only once the
-    leader has given up the standby.
+    leader has given up the standby.  The rows that a disk forgets are left to `reachable_copies.py`.
     """
     kept: dict[int, str] = {}
     claimed: StateChanged | None = None
@@ -29,6 +29,8 @@ def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[V
                 counted_on = fact.old is not None and new.leader in fact.old.sync
                 if FORCED in new.reason and not counted_on:
                     kept = {row: how for row, how in kept.items() if row in fact.holds}
+            case Forgot():
+                kept = {row: how for row, how in kept.items() if row not in fact.rows}
             case Restored():
                 restored = fact
             case StateChanged(new=ClusterState(sync=()) as new) if restored is not None:

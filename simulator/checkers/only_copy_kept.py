@@ -2,9 +2,10 @@
 
 from collections.abc import Iterator
 
+from flightmode.model.cluster_state import ClusterState
 from flightmode.model.policy import Policy
 from simulator.checkers.checker import Violation
-from simulator.history import Acknowledged, Discarded, History
+from simulator.history import Acknowledged, Discarded, History, Standing
 
 
 def no_copy_is_thrown_away(history: History, policy: Policy) -> Iterator[Violation]:
@@ -21,6 +22,11 @@ def no_copy_is_thrown_away(history: History, policy: Policy) -> Iterator[Violati
                 lost = (fact.lost & told) - fact.source
                 if lost:
                     what = f"{fact.how} on {fact.node} threw away {len(lost)} acknowledged rows"
+                    yield Violation(fact.at_s, "I10", what)
+            case Standing(state=ClusterState() as state) if fact.node in state.sync:
+                led = (each.holds for each in history.of(Standing) if each.node == state.leader)
+                if buried := (fact.holds & told) - next(led, fact.holds):
+                    what = f"{fact.node} streams another history on top of {len(buried)} acknowledged rows"
                     yield Violation(fact.at_s, "I10", what)
             case _:
                 pass

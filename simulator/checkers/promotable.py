@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from flightmode.model.cluster_state import ClusterState
+from flightmode.model.cluster_state import LONGEST, ClusterState
 from flightmode.model.policy import Policy
 from simulator.checkers.checker import FORCED, Violation
 from simulator.history import BecamePrimary, CopyBegan, History, StateChanged
@@ -12,7 +12,7 @@ _KNOWN_S = 1.0
 
 
 def only_the_promotable_lead(history: History, policy: Policy) -> Iterator[Violation]:
-    """I5: a new leader was in the sync set, unless a person forced it or it gets the term back."""
+    """I5: a new leader was in the sync set, unless it was forced, gets the term back, or has more WAL (S15)."""
     served: set[int] = set()
     for fact in history.facts:
         match fact:
@@ -22,7 +22,8 @@ def only_the_promotable_lead(history: History, policy: Policy) -> Iterator[Viola
                 if old.leader == new.leader or FORCED in new.reason:
                     continue
                 handed_back = new.leader == old.previous and old.term not in served
-                if new.leader not in old.sync and not handed_back:
+                is_longest = LONGEST in new.reason and fact.node == old.leader
+                if new.leader not in old.sync and not handed_back and not is_longest:
                     what = f"{new.leader} leads term {new.term}; promotable was {old.sync}"
                     yield Violation(fact.at_s, "I5", what)
                 if fact.busy is not None:

@@ -8,6 +8,8 @@ from flightmode.model.longest_history import Copy
 from flightmode.model.lsn import Lsn
 from flightmode.model.old_data import OldDataFate
 from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.postgres.datadir import old_data
+from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.postgres.datadir.wal_end import read_local_copy
 from tests.integration.postgres_server import Machine
 
@@ -41,3 +43,24 @@ async def test_a_clone_marks_the_data_that_was_ahead(machine: Machine) -> None:
 
     await fra.server.clone("ams", judge)
     assert len(list(fra.config.data_dir.parent.glob("data.old-*-ahead"))) == 1
+    # It frees what it has promised, and leaves nothing that could start.
+    assert old_data.measure_old_data(fra.config) > 20e6
+    old_data.delete_old_data(fra.config, fra.config.data_dir.with_name("data.clone"))
+    assert (await fra.observe()).run is PostgresRunState.ABSENT
+
+
+async def test_a_crashed_primary_begins_a_timeline_at_its_end_and_its_standby_follows(machine: Machine) -> None:
+    ams = await machine.primary()
+    fra = await machine.standby("fra", ams)
+    await fra.stop()
+    await ams.sql("CREATE TABLE later AS SELECT 1")
+    await ams.stop(signal.SIGKILL)
+    end = (await read_local_copy(ams.config)).end
+    await begin_timeline(ams.config, (2,))
+    await ams.start(PostgresRole.PRIMARY)
+    seen = await ams.observe()
+    assert seen.history is not None
+    assert (seen.history.timelines, seen.history.timeline_end_lsn(1)) == ((1, 3), end)
+    await fra.start(PostgresRole.STANDBY, ams)
+    await fra.until("it follows", lambda now: now.replayed >= seen.position)
+    assert await fra.sql("TABLE later") == [(1,)]

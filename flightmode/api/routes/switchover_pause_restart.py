@@ -97,7 +97,8 @@ class ClusterRequestRoutes:
             text = "a failover may lose acknowledged commits: set accept_data_loss to continue"
             raise RequestWrong(text, hint="flightmode switchover")
         view = require_view(self.agent)
-        if body.to == (view.store.state.leader if view.store.state else None):
+        # A leader that lacks WAL waits for this consent (FM634).
+        if body.to == (view.store.state.leader if view.store.state else None) and not body.drop_commits:
             raise RequestWrong(f"{body.to} is already the leader")
         return await self._submit_request(
             RequestKind.FAILOVER,

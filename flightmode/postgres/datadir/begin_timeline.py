@@ -1,0 +1,31 @@
+"""Lets a stopped primary begin a new timeline, without running it as a standby.
+
+A standby drops its slots, and may never accept the connection that promotes it.  An archive recovery in
+single-user mode replays the local WAL, and ends by itself with a new timeline.
+"""
+
+from flightmode.errors import PostgresCommandFailed
+from flightmode.postgres.datadir import timeline_history
+from flightmode.postgres.datadir.offline_state import DataDirReader
+from flightmode.postgres.settings import RECOVERY_SIGNAL, PostgresConfig
+from flightmode.postgres.system import durable_file_operations, postmaster
+from flightmode.postgres.system.environment import server_environment
+from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
+from flightmode.process import ProgramUser, run_program
+
+# The target "latest" would be a placeholder.
+_SETTINGS = ("--restore_command=false", "--recovery_target_timeline=current", "--hot_standby=off")
+
+
+async def begin_timeline(config: PostgresConfig, skipped: tuple[int, ...]) -> None:
+    """Recover, and shut down on the timeline after `skipped`.  Raises PostgresError."""
+    await run_in_thread(postmaster.remove_stale_pid_file, config)
+    await run_in_thread(timeline_history.add_placeholders, config, skipped)
+    await run_in_thread(durable_file_operations.write_durably, config, config.data_dir / RECOVERY_SIGNAL, "")
+    argv = (str(config.bin_dir / "postgres"), "--single", "-D", str(config.data_dir), *_SETTINGS, "template1")
+    environment = dict(await run_in_thread(server_environment, config))
+    done = await run_program(argv, environment, user=ProgramUser(config.uid, config.gid), given=b"\n")
+    # The exit status also tells of the login, which does not matter.
+    data = await DataDirReader(config).read()
+    if data is None or data.timeline <= max(skipped) or not data.was_primary:
+        raise PostgresCommandFailed(f"PostgreSQL's recovery has failed: {done.complaint.strip()[-600:]}")

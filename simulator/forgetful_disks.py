@@ -1,0 +1,39 @@
+"""Disks that return to an earlier moment: they have lied about flushes, or were reset to a snapshot."""
+
+from copy import deepcopy
+from dataclasses import replace
+from random import Random
+
+from simulator.fault import Fault
+from simulator.fault_plan import Faults
+from simulator.history import Forgot
+from simulator.wal import Data
+
+
+def draw_forgetting(dice: Random, at_s: float) -> tuple[Fault, ...]:
+    """The leader's disk forgets.  Its standby loses power with it, or was away before, or returns late."""
+    cut_s = at_s + dice.uniform(4.0, 10.0)
+    forgets_s, early_s = dice.uniform(0.05, 4.0), dice.choice((0.0, dice.uniform(0.0, 4.0)))
+    return (
+        Fault(cut_s - forgets_s, "forget", "ams", dice.uniform(0.5, 3.0), amount=forgets_s),
+        Fault(cut_s - early_s, "power", "fra", early_s + dice.choice((2.0, 2.0, 25.0))),
+        *((Fault(cut_s, "power", "wit", 2.0),) if dice.random() < 0.5 else ()),
+    )
+
+
+class ForgetfulDisks(Faults):
+    """Adds the fault "forget"."""
+
+    def _forget(self, fault: Fault, node: str) -> None:
+        """After `amount` seconds the node loses power, and all that PostgreSQL has written from now on."""
+        world = self._world
+        server = world.servers[node]
+
+        def reset(snapshot: Data) -> None:
+            self.happen(replace(fault, kind="power", node=node))
+            world.history.add(Forgot(world.loop.time(), node, world.rows_of(server) - snapshot.wal.rows()))
+            server.data = snapshot
+
+        if (data := server.data) is not None:
+            snapshot = replace(data, wal=data.wal.copy(), histories=dict(data.histories), slots=deepcopy(data.slots))
+            world.loop.call_later(fault.amount, reset, snapshot)

@@ -1,0 +1,32 @@
+"""The planted bugs of a leader whose disk has lost WAL (S15)."""
+
+from collections.abc import Mapping
+from types import MappingProxyType
+
+from simulator.planted import Mutant
+
+_START, _ONLY = "decide/compare_at_start.py", "decide/only_copy.py"
+_SYNC, _SOLO = "a-leader-forgets-in-a-power-cut", "a-lone-leader-forgets"
+_LATE = "a-standby-that-was-ahead-returns-late"
+
+_BUGS = (
+    ("a leader trusts its own disk", _SYNC, "S14", (_START, "if not _must_compare(view):", "if True:")),
+    ("a leader asks only its standby", _SOLO, "S14", (_START, "own, [*heard, *stores])", "own, heard)")),
+    (
+        "a standby that was ahead is rewound",
+        _LATE,
+        "I10",
+        (_ONLY, "_ENDLESS, leader) is not None", "Lsn(0), leader) is not None"),
+    ),
+    ("a standby that was ahead may be deleted", _LATE, "I10", (_ONLY, "if only_here is None else", "if True else")),
+    (
+        "a leader writes over the positions of a silent standby",
+        _LATE,
+        "I10",
+        (_START, "if (lacking or unknown) and", "if lacking and"),
+    ),
+)
+
+START = tuple(Mutant(name, (edit,), breaks=(rule,)) for name, _, rule, edit in _BUGS)
+BY_PLAN_OF_START: Mapping[str, str] = MappingProxyType({name: plan for name, plan, _, _ in _BUGS})
+"""The kept plan that finds it."""

@@ -1,0 +1,122 @@
+"""After a boot, a leader runs no primary while a copy that answers has more WAL (S15)."""
+
+from dataclasses import replace
+
+import pytest
+
+from flightmode.decide import decide
+from flightmode.model.action import StartPostgres, SwapState
+from flightmode.model.cluster_state import FORCED, LONGEST, ClusterState, CommitMode, RequestKind, StandbyCompletion
+from flightmode.model.longest_history import Copy, SilentCopy, build_node_copy
+from flightmode.model.lsn import Lsn
+from flightmode.model.member import ObservedMember
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.view import JobKind, View
+from flightmode.store import codec
+from tests.unit.decide.views import (
+    CRASHED,
+    DETACHED,
+    FRA,
+    HERE,
+    IDLE,
+    NOW_S,
+    ON_3,
+    SOLO,
+    STOPPED,
+    STOPPED_STANDBY,
+    SYNC,
+    member,
+    memory,
+    request,
+    result,
+    seen,
+    store,
+    verbs,
+    view,
+)
+
+MORE = Lsn(HERE + 8)
+EQUAL, AHEAD = (build_node_copy("the witness", ON_3, end) for end in (HERE, MORE))
+SILENT = SilentCopy("the witness", "it is down")
+RESERVED = replace(SOLO, previous=None, timeline=5)
+
+
+def fra(end: Lsn = HERE, *, ago_s: float = 0.3, is_final: bool = True) -> ObservedMember:
+    return seen(member(FRA, DETACHED, replayed=end, has_replayed_all=is_final), ago_s=ago_s)
+
+
+DEAD = fra(ago_s=99)
+
+
+def booted(
+    state: ClusterState, standby: ObservedMember, witness: Copy | SilentCopy, waited_s: float = 1, **known: object
+) -> View:
+    return view(
+        store=store(state, members=(standby,)),
+        server=replace(CRASHED, history=ON_3),
+        fence=IDLE,
+        results=(replace(result(JobKind.COPIES), copies=(build_node_copy("ams", ON_3, HERE), witness)),),
+        memory=memory(3, is_wal_unproven=True, comparing_since_s=NOW_S - waited_s, **known),
+    )
+
+
+@pytest.mark.parametrize(
+    ("seen_now", "step"),
+    [
+        (replace(booted(SYNC, fra(), EQUAL), results=()), "ListCopies"),
+        (booted(SYNC, fra(), SILENT), "StartPostgres"),
+        (booted(SOLO, fra(), EQUAL), "StartPostgres"),
+        (booted(SOLO, fra(), build_node_copy("abandoned", ON_3.truncate_at(2), MORE)), "StartPostgres"),
+        (replace(booted(SYNC, DEAD, EQUAL), server=STOPPED), "StartPostgres"),
+        (booted(SYNC, fra(MORE), EQUAL), "switch over"),
+        (booted(SOLO, fra(MORE), AHEAD), "switch over"),
+        (booted(RESERVED, fra(), EQUAL, starting_since_s=NOW_S, was_promotable=("fra",)), "switch over"),
+        (booted(SYNC, fra(is_final=False), EQUAL), ""),
+        (booted(SYNC, fra(MORE, ago_s=99), EQUAL, 59), ""),
+        (booted(SYNC, fra(MORE, ago_s=99), EQUAL, 61), "reserve timeline"),
+        (booted(SYNC, DEAD, EQUAL), "reserve timeline"),
+        (booted(SOLO, fra(), SILENT), "reserve timeline"),
+        (booted(SYNC, fra(), AHEAD), "reserve timeline"),
+        (booted(RESERVED, fra(), EQUAL), "reserve timeline"),
+        (replace(booted(SOLO, DEAD, AHEAD), server=DETACHED), "pass over"),
+        (replace(booted(replace(SOLO, reason=FORCED), DEAD, AHEAD), server=DETACHED), "LiftFence, Promote"),
+    ],
+)
+def test_the_next_step(seen_now: View, step: str) -> None:
+    assert ", ".join(verbs(decide(seen_now))) == step
+
+
+def test_the_journal_and_the_api_can_read_the_copies() -> None:
+    before = booted(SYNC, DEAD, SILENT)
+    assert codec.load(View, codec.dump(before)) == before
+
+
+def test_a_start_without_the_standby_skips_a_timeline() -> None:
+    reserve = decide(before := booted(SYNC, DEAD, EQUAL))
+    swap = reserve.actions[0]
+    assert isinstance(swap, SwapState)
+    assert (swap.state.mode, swap.state.timeline, swap.state.previous) == (CommitMode.SOLO, 5, None)
+    start = decide(replace(before, store=replace(before.store, state=swap.state), memory=reserve.memory))
+    assert StartPostgres(PostgresRole.PRIMARY, 3, None, None, (4,)) in start.actions
+
+
+def test_only_a_person_gives_up_wal_that_was_seen() -> None:
+    before = booted(RESERVED, fra(), AHEAD, new_timeline=5)
+    assert StartPostgres(PostgresRole.STANDBY, 3, None, None) in decide(before).actions
+    before = replace(before, server=DETACHED)
+    assert verbs(decide(before)) == ["CompleteStandby"]
+    unheard = StandbyCompletion(HERE, unknown=("It is unknown what the witness has",))
+    for ended in (
+        result(JobKind.COMPLETE, error="FM617: a gap"),
+        replace(result(JobKind.COMPLETE), completion=unheard),
+    ):
+        after = replace(before, results=(*before.results, ended))
+        assert (verbs(decide(after)), str(decide(after).problem)[:5]) == ([], "FM634")
+    consent = request(RequestKind.FAILOVER, "ams", drop_commits=True)
+    assert "Promote" in verbs(decide(replace(after, store=replace(after.store, requests=(consent,)))))
+
+
+def test_the_standby_that_gets_the_term_compares_too_and_never_hands_it_back() -> None:
+    given = view(store=store(replace(SOLO, reason=LONGEST)), fence=IDLE)
+    assert verbs(decide(replace(given, server=DETACHED, memory=memory(2)))) == ["ListCopies"]
+    assert verbs(decide(replace(given, server=STOPPED_STANDBY, memory=memory(promoting_since_s=NOW_S)))) == []
