@@ -39,15 +39,21 @@ async def renew_passwords(
     """
     require_nothing_pending(cluster_dir)
     await access.check_no_node_moved(cluster_dir)
-    primary = await _require_healthy_primary(cluster_dir, access)
+    status = await access.fetch_status(cluster_dir)
+    standbys = [each.name for each in status.nodes if each.heard and each.name != status.writes]
+    _refuse_problems(cluster_dir, list_health_problems(status, lost=standbys))
     fresh = {name: f"{generate_secret()}\n" for name in OWN.values()}
     config, toml = cluster_dir.config, cluster_dir.path.absolute()
     hosts = [
         build_desired_host(config, name, load_host_bundle(config, toml, name)) for name in _database_nodes(cluster_dir)
     ]
     async with access.connect_to_hosts(cluster_dir, hosts) as remotes:
+        last = {host.name: (await remotes[host.name].run(LAST_CHANGE)).out.strip() for host in hosts}
         for host in hosts:
-            refuse_outdated_files(host, (await remotes[host.name].run(LAST_CHANGE)).out.strip())
+            refuse_outdated_files(host, last[host.name])
+        # After a run that was cut between two nodes, the standby can't log in until this one has ended.
+        if len(set(last.values())) == 1:
+            _refuse_problems(cluster_dir, list_health_problems(status))
         changes = await asyncio.to_thread(record_password_change, toml.parent / "secrets", "renewal")
         moves = await asyncio.gather(
             *(upload_drafts(_build_password_files(host, fresh, changes), remotes[host.name]) for host in hosts)
@@ -57,20 +63,16 @@ async def renew_passwords(
         report("installing the new passwords on all database nodes")
         renaming = zip(hosts, moves, strict=True)
         await asyncio.gather(*(_activate_password_files(h.name, remotes[h.name], move) for h, move in renaming))
-    for name in _order_primary_last(cluster_dir, primary):
+    for name in _order_primary_last(cluster_dir, str(status.writes)):
         report(f"applying the new passwords on {name}")
         await access.submit_request(cluster_dir, OperatorRequest("/reload", {"node": name}, wait_s))
     return tuple(OWN)
 
 
-async def _require_healthy_primary(cluster_dir: ClusterDir, access: ClusterAccess) -> str:
-    """Return the primary.  Raises RequestWrong if the cluster is not healthy."""
-    status = await access.fetch_status(cluster_dir)
-    lacking = list_health_problems(status)
+def _refuse_problems(cluster_dir: ClusterDir, lacking: tuple[str, ...]) -> None:
     if lacking:
         text = f"the cluster is not healthy: {'; '.join(lacking)}"
         raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(cluster_dir.path)}")
-    return str(status.writes)
 
 
 def _build_password_files(host: DesiredHost, fresh: Mapping[str, str], changes: bytes) -> list[DesiredFile]:

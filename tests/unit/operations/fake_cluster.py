@@ -19,6 +19,7 @@ from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.operations.rollout.rolling_update import Planner, RollingUpdate
 from flightmode.provision.apply import run_plans
 from flightmode.provision.desired_state import AUTHORITY, DesiredFile, DesiredHost
+from flightmode.provision.detect_stale_local_passwords import LAST_CHANGE
 from flightmode.provision.postgres_package_check import DATABASES
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.rollout.reconcile_etcd_members import (
@@ -69,6 +70,8 @@ class World:
     lacks_library: Collection[str] = ()
     facts: dict[str, str] = field(default_factory=dict)
     """More lines of each machine's inspection."""
+    last_change: dict[str, str] = field(default_factory=dict)
+    """The last change of a password that each machine has got."""
 
     def note(self, event: str) -> None:
         self.told.append(event)
@@ -206,6 +209,8 @@ class Machine:
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         name = self.host.name
+        if command == LAST_CHANGE:
+            return RemoteCommandResult(0, self.world.last_change.get(name, ""), "")
         if command == HELD:
             return RemoteCommandResult(0, self.world.held.get(name, ""), "")
         if stdin == DATABASES.encode():

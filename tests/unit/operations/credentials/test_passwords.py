@@ -6,9 +6,9 @@ import pytest
 
 from flightmode.errors import HostUnreachable, RequestWrong
 from flightmode.operations.credentials.rotate_internal_passwords import renew_passwords
-from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import ignore_progress
-from flightmode.pki.password_change_log import CHANGES
+from flightmode.pki.password_change_log import CHANGES, record_password_change
 from flightmode.postgres.system.password_files import OWN
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import World
@@ -47,3 +47,19 @@ async def test_while_a_node_is_away_nothing_changes(made: Path) -> None:
     with pytest.raises(RequestWrong, match="not healthy"):
         await renew_passwords(here, World(alive={"ams", "wit"}), wait_s=1.0, report=ignore_progress)
     assert secrets(made) == before
+
+
+class LockedOut(World):
+    """Its standby answers, but does not stream."""
+
+    def _standbys(self, here: ClusterDir) -> list[str]:
+        return []
+
+
+async def test_a_run_that_was_cut_between_the_nodes_can_be_repeated(made: Path) -> None:
+    here, world = load_cluster_dir(made / "flightmode.toml"), LockedOut()
+    with pytest.raises(RequestWrong, match="fra is not streaming"):
+        await renew_passwords(here, world, wait_s=1.0, report=ignore_progress)
+    world.last_change["ams"] = record_password_change(made / "secrets", "renewal").decode()
+    await renew_passwords(here, world, wait_s=1.0, report=ignore_progress)
+    assert world.reloaded == [("fra", 2), ("ams", 2)]
