@@ -126,7 +126,7 @@ class Hosts:
             machine.wait_for_ssh()
 
     def cut_power(self, *names: str) -> None:
-        """Let those (or all) lose power together.  Until `boot` they are silent: no peer is told of a closed socket."""
+        """Cut the power of the named hosts, or of all, at once.  No peer learns of a closed socket until `boot`."""
         chosen = [self._machines[name] for name in names or self._names]
         for machine in chosen:
             self.cut(machine.name)

@@ -41,3 +41,18 @@ def render_flushed(script: str) -> str:
     """
     one_of_each = f"$(stat -Lc '%d %n' {_INSTALLED} 2>/dev/null | sort -unk1,1 | cut -d' ' -f2)"
     return f"( ( {script}\n); ended=$?; {render_flush(one_of_each)} && exit $ended)"
+
+
+def render_open_cache(cache_dir: str) -> str:
+    """Delete a build cache if the machine has booted since a build left it unflushed.  Then mark it as in use.
+
+    After a power cut its files may be empty, and uv or cargo would use them in every later build.
+    """
+    state, boot = f"{cache_dir}.state", "cat /proc/sys/kernel/random/boot_id"
+    return f"""grep -qsxF -e flushed -e "$({boot})" {state} || rm -rf {cache_dir}
+{render_durable_write(boot, state)}"""
+
+
+def render_close_cache(cache_dir: str) -> str:
+    """Let a build cache outlive the next boot."""
+    return f"{render_flush(cache_dir)}\n{render_durable_write('echo flushed', f'{cache_dir}.state')}"

@@ -26,6 +26,15 @@ _FIRST_BOOT = (
 )
 """At a machine's first boot, cloud-init may still be writing apt's sources, or upgrading."""
 
+_REPAIR = f"apt-get {OPTIONS} -q -y --fix-broken --no-remove --no-install-recommends install"
+_HALF_UNPACKED = r"""dpkg-query -W -f "\${db:Status-Abbrev} \${binary:Package}\n" | sed -nE "s/^i(H.|.R) //p" """
+_FINISH_INSTALLATION = (
+    f'half=$({_HALF_UNPACKED}); if ! dpkg --configure -a || [ -n "$half" ]; then '
+    f"{_REPAIR} || true; {_REPAIR} --reinstall $half; fi"
+)
+"""A power cut can leave a package without those that it needs, or half unpacked, which apt takes for installed.
+The first repair may fail because of such a half."""
+
 
 def locked_apt_command(*verbs: str) -> str:
     """Return a shell command that runs apt-get with each verb in turn, under a lock."""
@@ -45,8 +54,5 @@ def render_with_dpkg_lock(script: str) -> str:
     first = "set -e; export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1"
     # dpkg does not wait for its lock, which Debian's own upgrades may hold for minutes; apt does.
     unlocked = f"apt-get {OPTIONS} -q -y install >/dev/null 2>&1 || true"
-    # After a power cut, a package may be half unpacked, or unpacked without those that it needs.
-    repair = f"apt-get {OPTIONS} -q -y --fix-broken --no-remove --no-install-recommends install"
-    finished = f'if ! dpkg --configure -a || [ -n "$(dpkg --audit)" ]; then {repair}; fi'
-    whole = "; ".join((first, _FIRST_BOOT, unlocked, finished, script))
+    whole = "; ".join((first, _FIRST_BOOT, unlocked, _FINISH_INSTALLATION, script))
     return f"flock -w 600 /run/flightmode-packages.lock sh -c {shlex.quote(whole)}"

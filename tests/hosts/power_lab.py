@@ -89,8 +89,20 @@ def commit_release(site: Shop, title: str) -> str:
     return str(project)
 
 
+def until_serving(site: Shop) -> None:
+    """Wait until the cluster is healthy and each entry has a fresh page.  A machine may still be drained."""
+    site.me.until_whole(RECOVERS_S)
+    until_blocking(
+        lambda: [site.get(name, "/")[2] for name in ENTRIES],
+        "the site is back",
+        RECOVERS_S,
+        holds=lambda pages: all("This is visit" in text and "stale" not in text for text in pages),
+        not_yet=(OSError, http.client.HTTPException),
+    )
+
+
 def until_recovered(site: Shop, within_s: float = RECOVERS_S) -> None:
-    """Wait until the cluster is whole, and each machine's application and worker use the database and the cache."""
+    """Wait until the cluster is healthy, and each machine's application and worker use the database and the cache."""
     site.me.until_whole(within_s)
     until_blocking(
         lambda: [site.get(name, "/")[2] for name in ENTRIES],

@@ -12,6 +12,7 @@ import pytest
 from web_customers import Customers
 
 from flightmode import version
+from flightmode.pki.password_change_log import CHANGES
 from hosts.image import image
 from hosts.installation import VERSION, installation
 from hosts.machine import Disk
@@ -25,6 +26,7 @@ from tests.hosts.power_lab import (
     described_shop,
     open_shop,
     until_recovered,
+    until_serving,
 )
 from tests.hosts.web_lab import ENTRIES, Shop
 from tests.wait import until_blocking
@@ -64,7 +66,7 @@ def cut_and_repeat(site: Shop, words: tuple[str, ...], *moments: str) -> None:
     """Cut the command as it writes each of these files, and once it has succeeded.  The shop returns by itself."""
     for pattern in moments:
         cut_during(site, words, is_written(pattern))
-        until_recovered(site)
+        until_serving(site)
     cut_after(site, *words)
     until_recovered(site)
 
@@ -123,8 +125,23 @@ def cut_upgrade(site: Shop) -> Shop:
 
 def cut_secrets_renew(site: Shop) -> None:
     before = site.me.password()
-    cut_and_repeat(site, ("secrets", "renew"), "etc/flightmode/tls/node.key", "etc/flightmode/secrets/replication")
+    cut_and_repeat(site, ("secrets", "renew"), "etc/flightmode/tls/node.key")
     assert site.me.password() != before
+
+
+def cut_between_passwords(site: Shop) -> None:
+    """The cut comes when only the primary has its new passwords.  That moment is too short to hit, so it is made."""
+    (standby,) = set(ENTRIES) - {site.me.primary}
+    hosts = site.me.hosts
+    hosts.ssh(standby, "cp -a /etc/flightmode/secrets /run/old")
+    site.me.does("passwords", "renew")
+    hosts.ssh(standby, f"rm /etc/flightmode/secrets/{CHANGES}; cp -a /run/old/. /etc/flightmode/secrets; sync -f /etc")
+    hosts.cut_power(standby)
+    hosts.boot(standby)
+    hosts.until_true(standby, "grep -rq 'password authentication failed' /var/lib/flightmode/*.log", within_s=90)
+    site.me.until(lambda status: all(each["heard"] for each in status["nodes"]), "all nodes", RECOVERS_S)
+    site.me.does("passwords", "renew")
+    until_recovered(site)
 
 
 def cut_node_replace(site: Shop) -> None:
@@ -146,12 +163,13 @@ def test_each_command_survives_a_cut_and_finishes_when_typed_again() -> None:
             cut_app_settings(site)
             cut_config_apply(site)
             upgraded = cut_upgrade(site)
+            cut_between_passwords(upgraded)
             cut_secrets_renew(upgraded)
             cut_node_replace(upgraded)
 
 
 def cut_by_seed(site: Shop, customers: Customers, seed: int) -> tuple[float, float]:
-    """Cut one, two or three machines.  Return the seconds from power on until all customers order, and all is whole."""
+    """Cut one, two or three machines.  Return the seconds from power on to orders, and to full health."""
     dice = random.Random(seed)
     names, off_s = dice.sample(NODES, 1 + seed % 3), dice.uniform(0, 12)
     time.sleep(dice.uniform(0, 4))

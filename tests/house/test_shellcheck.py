@@ -36,6 +36,7 @@ FALSE_FINDINGS = (
     ("SC2086", "test $MAINPID &&", "it is a number or empty, and a `test` without arguments fails"),
     ("SC2086", " $units", "it is a list of units"),
     ("SC2086", '"$@" $missing', "it is a list of packages"),
+    ("SC2086", "--reinstall $half", "it is a list of packages"),
     ("SC2086", "[ $free -ge 50 ]", "it drops the spaces before the number"),
     ("SC2086", "}' $since", "it is a number"),
     ("SC2129", ">> /run/flightmode-adoption/said", "it is a matter of style"),

@@ -14,6 +14,7 @@ from flightmode.provision.host_file_bundle import list_expiry_warnings, load_hos
 
 pytestmark = [
     pytest.mark.slow,
+    pytest.mark.timeout(600),
     pytest.mark.skipif(os.geteuid() != 0 or disks.missing() is not None, reason="needs root and loop devices"),
 ]
 

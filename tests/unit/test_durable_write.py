@@ -6,7 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.durable_shell import render_durable_move, render_durable_write, render_flushed
+from flightmode.model.durable_shell import (
+    render_close_cache,
+    render_durable_move,
+    render_durable_write,
+    render_flushed,
+    render_open_cache,
+)
 from flightmode.process import durable_write
 
 
@@ -63,3 +69,12 @@ def test_a_flushed_script_keeps_its_status(end: str, status: int, tmp_path: Path
 
 def test_a_script_whose_flush_fails_has_failed(tmp_path: Path) -> None:
     assert trace(f"sync() {{ false; }}; {render_flushed('true')}", tmp_path)[0] == 1
+
+
+BOOT = "cat() { echo another-boot; }"
+
+
+@pytest.mark.parametrize(("then", "stays"), [(":", True), (BOOT, False), (f"{render_close_cache('c')}; {BOOT}", True)])
+def test_a_cache_outlives_a_boot_only_if_it_was_flushed(then: str, stays: bool, tmp_path: Path) -> None:
+    assert trace(f"set -e; {render_open_cache('c')}; mkdir c; {then}; {render_open_cache('c')}", tmp_path)[0] == 0
+    assert (tmp_path / "c").exists() == stays

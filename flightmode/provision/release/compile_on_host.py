@@ -19,6 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from flightmode.errors import HostUnfit, StepFailed
+from flightmode.model.durable_shell import render_open_cache
 from flightmode.provision.apt_install import UPDATE, locked_apt_command
 from flightmode.provision.release.binaries_and_platforms import OUTPUTS, Binaries, HostPlatform, tar
 from flightmode.provision.release.cargo import cargo_argv, cargo_output_dir
@@ -120,7 +121,7 @@ async def compile_on_host(
 ) -> Binaries:
     """Compile on the host, and return the result.  `tell` gets the progress.  Raises StepFailed.
 
-    After a failure the directory stays, so that the next run continues where cargo stopped.
+    After a failure the directory stays, so that the next run continues where cargo stopped, until a boot.
     """
     home, unit = f"{BUILDS}/{release.build_id}", f"flightmode-build-{release.build_id}"
     system = SYSTEMS[builder.kind.version]
@@ -145,7 +146,7 @@ async def remove_build_dirs(builder: BuildHost, remote: RemoteHost, release: Fli
     """Remove this build's directory, and those of builds that failed days ago."""
     old = f"find {BUILDS} -mindepth 1 -maxdepth 1 -mtime +1 -exec rm -rf {{}} +"
     last = f"rmdir --ignore-fail-on-non-empty {BUILDS}"
-    await _run_or_fail(builder, remote, f"rm -rf {BUILDS}/{release.build_id} && {old} && {last}")
+    await _run_or_fail(builder, remote, f"rm -rf {BUILDS}/{release.build_id}* && {old} && {last}")
 
 
 def _render_build_script(system: DistroRelease, profile: str, jobs: int) -> str:
@@ -177,6 +178,7 @@ def _start_build_command(builder: BuildHost, home: str, unit: str) -> str:
 if {_render_is_running(unit)}; then exec cat >/dev/null; fi
 umask 022
 install -d -m 700 {BUILDS}
+{render_open_cache(home)}
 mkdir -p {home}/target {home}/cargo
 cd {home}
 tar -x --warning=no-timestamp

@@ -10,7 +10,13 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.config.derive_entry_site import health_check_path, site_of
 from flightmode.model.app_paths import PROJECT_LINK, AppInstance
-from flightmode.model.durable_shell import render_durable_move, render_durable_write, render_flush
+from flightmode.model.durable_shell import (
+    render_close_cache,
+    render_durable_move,
+    render_durable_write,
+    render_flush,
+    render_open_cache,
+)
 from flightmode.parts.app.operations import health_check, static_scripts
 from flightmode.parts.app.operations.build_command_wrapper import wrap_command
 from flightmode.parts.app.operations.install_scripts import install_packages, install_tools, prune_pythons
@@ -128,11 +134,13 @@ def build_release(config: Config, release: str, plan: BuildPlan | None = None) -
 {install_tools(at, plan, config.app.python_mirror)}
 echo "$python" > {at.last_python_file}
 rm -rf {at.built_markers_dir}/{release} {home}
+{render_open_cache(at.cache_dir)}
 install -d -m 750 -o {at.user} -g {at.user} {home} {at.cache_dir}
 {_run_in_sandbox(config, at.build_unit, release, script, lines, f"rm -rf {home}")}
 chown -hR root:{at.user} {home}
 chmod -R u=rwX,g=rX,o= {home}
 {render_flush(home)}
+{render_close_cache(at.cache_dir)}
 {render_durable_write(f"cat {at.last_python_file}", f"{at.built_markers_dir}/{release}", f"{at.root}/draft")}"""
 
 
