@@ -110,7 +110,6 @@ def plan_of(seed: int, *, slow: bool = False) -> Plan:
         faults = sorted((*faults, *witness_faults.draw_forced_failover(forcing, _UP_S)), key=lambda one: one.at_s)
     faults += witness_faults.draw_overflow(Random(f"{seed} overflow"), _UP_S, plan.lasts_s) if plan.backups else ()
     plan = replace(plan, witness=True, faults=tuple(sorted(faults, key=lambda one: one.at_s)))
-    plan = replace(plan, witness=True, faults=tuple(faults))
     if (disk := Random(f"{seed} disk")).random() < _FORGETS:
         plan = replace(plan, faults=draw_forgetting(disk, _UP_S + 8.0), lasts_s=60.0)
     if plan.then != "one fault":
