@@ -1,6 +1,7 @@
 """The planted bugs of how a node comes back (S9, I10)."""
 
 from simulator.planted import Mutant
+from simulator.planted_start import OVERLOOKS_SKIP
 
 _OLDER_RELEASE = ("agent/action_executor.py", "promote(action.skipped)", "promote()")
 """Two timelines only get one number if an older release promotes, which skips none (B3)."""
@@ -34,6 +35,7 @@ RETURN = (
     Mutant(
         "who was passed over is rewound",
         (
+            OVERLOOKS_SKIP,
             (
                 "decide/follower.py",
                 "    if view.me.name in cluster_state_of(view).passed_over:\n",
@@ -60,6 +62,7 @@ RETURN = (
     Mutant(
         "only the leader counts as passed over",
         (
+            OVERLOOKS_SKIP,
             (
                 "decide/election.py",
                 "{state.leader, *view.policy.database_nodes, *_nodes_with_member_record(view)}\n",
@@ -70,6 +73,7 @@ RETURN = (
     Mutant(
         "who makes room for another machine does not count as passed over",
         (
+            OVERLOOKS_SKIP,
             (
                 "decide/election.py",
                 "{state.leader, *view.policy.database_nodes, *_nodes_with_member_record(view)}\n",
@@ -80,6 +84,7 @@ RETURN = (
     Mutant(
         "the next leader forgets who was passed over",
         (
+            OVERLOOKS_SKIP,
             (
                 "decide/election.py",
                 "    passed_over = {*state.passed_over}\n",

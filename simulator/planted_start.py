@@ -9,6 +9,9 @@ _START, _ONLY = "decide/compare_at_start.py", "decide/only_copy.py"
 _SYNC, _SOLO = "a-leader-forgets-in-a-power-cut", "a-lone-leader-forgets"
 _LATE = "a-standby-that-was-ahead-returns-late"
 
+OVERLOOKS_SKIP = (_ONLY, "_ENDLESS, leader) is not None", "Lsn(0), leader) is not None")
+"""A skipped timeline number also keeps the data of a node that was passed over, so those bugs need this too."""
+
 _BUGS = (
     ("a leader trusts its own disk", _SYNC, "S14", (_START, "if not _must_compare(view):", "if True:")),
     ("a leader asks only its standby", _SOLO, "S14", (_START, "own, [*heard, *stores])", "own, heard)")),
@@ -16,7 +19,7 @@ _BUGS = (
         "a standby that was ahead is rewound",
         _LATE,
         "I10",
-        (_ONLY, "_ENDLESS, leader) is not None", "Lsn(0), leader) is not None"),
+        OVERLOOKS_SKIP,
     ),
     ("a standby that was ahead may be deleted", _LATE, "I10", (_ONLY, "if only_here is None else", "if True else")),
     (
