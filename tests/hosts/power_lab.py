@@ -169,7 +169,7 @@ def list_installed(machine: Machine) -> set[tuple[str, int, str]]:
     found = set()
     for top in ("etc", "opt", "usr", "var/lib/dpkg"):
         for directory, folders, files in os.walk(machine.written / top):
-            for path in (f"{directory}/{name}" for name in (*folders, *files)):
+            for path in (f"{directory}/{name}" for name in (*folders, *files) if not name.endswith(".log")):
                 status = os.lstat(path)
                 content = os.readlink(path) if os.path.islink(path) else str(status.st_size)
                 if top == "etc" and not os.path.islink(path) and os.path.isfile(path):

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import HostUnfit, HostUnreachable, StepFailed
+from flightmode.model.durable_shell import render_flushed
 from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.provision.apply import prepare_release_for_plans, run_plans
 from flightmode.provision.desired_state import HostRole
@@ -167,7 +168,7 @@ async def test_nothing_is_compiled_for_a_host_that_has_the_release(tmp_path: Pat
     host = Host(tmp_path / "ams")
     plans = [HostPlan("ams", (), (ProvisionStep("first", "echo first"),))]
     await run_plans(plans, {"ams": host}, release_from_source(source()), print)
-    assert host.ran == ["echo first"]
+    assert host.ran == [render_flushed("echo first")]
 
 
 @pytest.mark.parametrize("fails", [False, True])
