@@ -20,8 +20,7 @@ _AWAITED = "SELECT 1 WHERE current_setting('synchronous_standby_names') LIKE '%w
 
 async def pay(here: Live, node: str, numbers: range) -> None:
     await until(lambda: here.sql(node, _AWAITED), "commits to wait for the witness")
-    for number in numbers:
-        await here.sql(node, f"INSERT INTO payments VALUES ({number})")
+    await here.sql(node, "".join(f"BEGIN; INSERT INTO payments VALUES ({number}); COMMIT;" for number in numbers))
 
 
 async def force(here: Live, node: str, lost: str, ledger: range) -> tuple[int, str]:
