@@ -16,6 +16,7 @@ from flightmode.model.cluster_state import ClusterRequest, CommitMode, StandbyCo
 from flightmode.model.copy_survey import WITNESS_COPY
 from flightmode.model.decision import Decision
 from flightmode.model.longest_history import Copy, SilentCopy, build_node_copy
+from flightmode.model.member import NodeKind
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import JobKind, View
 
@@ -93,8 +94,11 @@ def _needs_job(view: View, request: ClusterRequest) -> bool:
 def _list_other_nodes(view: View) -> list[Copy | SilentCopy]:
     """Describe the other database nodes.  Of the leader, only a data directory that is still there counts."""
     state, found = cluster_state_of(view), list[Copy | SilentCopy]()
-    for name in (each for each in view.policy.database_nodes if each != view.me.name):
-        member = view.store.find_member(name) if is_member_fresh(view, name) else None
+    # While a machine is being replaced, flightmode.toml lacks a node that holds data.
+    told = (each.member.name for each in view.store.members if each.member.kind is NodeKind.DATABASE)
+    answering = {name for name in told if is_member_fresh(view, name)}
+    for name in sorted({*view.policy.database_nodes, *answering} - {view.me.name}):
+        member = view.store.find_member(name) if name in answering else None
         if name == state.leader and (member is None or member.run is not PostgresRunState.STOPPED):
             continue
         if member and member.history and member.system_identifier == state.system_identifier:

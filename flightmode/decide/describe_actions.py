@@ -32,7 +32,7 @@ def describe_action(action: Action) -> str:
         case verbs.ListCopies():
             return "ask the witness and the storages how much WAL they have"
         case verbs.CompleteStandby():
-            return "add the witness's WAL, and replay it"
+            return "get the WAL of the witness and the backups, and replay it"
         case verbs.ExtendFence():
             return "extend the primary's permission to run"
         case verbs.LiftFence():

@@ -9,6 +9,7 @@ from flightmode.decide.election import is_completion_unwanted
 from flightmode.model.action import CompleteStandby, ExtendRequest, FinishRequest
 from flightmode.model.cluster_state import ClusterPause, RequestKind, StandbyCompletion
 from flightmode.model.lsn import Lsn
+from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.model.view import JobKind, LastRenewal, RunningAgentJob, View
 from tests.unit.decide import views
 from tests.unit.decide.views import DETACHED, HERE, NOW_S, POLICY, SOLO, SYNC, WALL_S, verbs
@@ -108,3 +109,10 @@ def test_the_backups_are_asked_also_without_the_witness() -> None:
     view = views.follower(store=asked, server=DETACHED, policy=replace(POLICY, backups=True))
     (order,) = (each for each in decide(view).actions if isinstance(each, CompleteStandby))
     assert (order.asks_witness, order.may_rebuild, order.drops_commits) == (False, True, False)
+
+
+def test_a_node_that_answers_counts_as_a_copy_also_outside_flightmode_toml() -> None:
+    ber = views.seen(views.member(ClusterNode("ber", NodeKind.DATABASE, "10.0.0.4"), views.STANDBY))
+    view = views.follower(store=replace(LATE, members=(*LATE.members, ber)), server=DETACHED)
+    (order,) = (each for each in decide(view).actions if isinstance(each, CompleteStandby))
+    assert [(each.name, each.end) for each in order.nodes] == [("ber", HERE)]

@@ -184,7 +184,7 @@ class TestTheHumanEscapeHatch:
         ber = member(ClusterNode("ber", NodeKind.DATABASE, "10.0.0.4"), STANDBY)
         members = (*ALL_WELL, seen(ber, ago_s=ago_s))
         late = store(SOLO, state_changed_s=NOW_S - 5.1, requests=(self.forced,), members=members)
-        claim = decide(follower(store=late, server=DETACHED)).actions[0]
+        claim = decide(after_job(store=late)).actions[0]
         assert isinstance(claim, SwapState)
         assert claim.state.passed_over == ("ams", "ber")
 
