@@ -29,19 +29,18 @@ from flightmode.pki.revoked_serials import REVOKED
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision.distribute_node_secrets import OF_THE_ENTRY, list_withheld_secrets
+from flightmode.provision.etcd_unit import etcd_unit, render_etcd_peers_drop_in
 from flightmode.provision.kept_memory import SYSTEM_SLICE_DROP_IN
 from flightmode.provision.logrotate import render_logrotate_config
 from flightmode.provision.nftables import render_node_firewall
 from flightmode.provision.systemd_units import (
     RETIRED,
     agent_unit,
-    etcd_unit,
     fence_unit,
     firewall_unit,
     node_proxy_unit,
     proxy_socket_unit,
     proxy_unit,
-    render_etcd_peers_drop_in,
     render_pooler_unit,
     stand_in_unit,
     steward_unit,

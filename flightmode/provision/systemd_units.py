@@ -7,12 +7,11 @@ from math import ceil
 from pathlib import Path
 
 from flightmode.config import Config, locations_of
-from flightmode.config.etcd_command import etcd_argv, etcd_environment, etcd_initial_cluster
 from flightmode.model.api_and_ssh_address import bracket_ipv6
 from flightmode.model.drill_fault import NODE_RUNNER, SOCKET_VARIABLE, fault_runner_socket
 from flightmode.model.member import NodeKind
 from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
-from flightmode.provision.kept_memory import AGENT_KEEPS_MB, ETCD_KEEPS_MB
+from flightmode.provision.kept_memory import AGENT_KEEPS_MB
 from flightmode.witness_wal.commands import send_arguments, serve_arguments
 
 PROXY_HOME = "/etc/flightmode/pooler"
@@ -21,9 +20,8 @@ PROGRAM = "/opt/flightmode/current/bin/flightmode"
 WAL_PROGRAM = f"{PROGRAM}-wal"
 
 _WATCHDOG = "/dev/watchdog"
-_ETCD_DATA = Path("/var/lib/flightmode-etcd")
-_ETCD_TLS = Path("/etc/flightmode/etcd-tls")
-RETIRED = _ETCD_TLS / "retired.crl"
+ETCD_TLS = Path("/etc/flightmode/etcd-tls")
+RETIRED = ETCD_TLS / "retired.crl"
 
 # PostgreSQL may have its data, its socket and COPY's files anywhere, so its parent keeps the whole
 # file system.  It also keeps the cgroups, through which it kills PostgreSQL.
@@ -128,12 +126,12 @@ def render_node_sandbox(config: Config, node: str) -> str:
 
 
 # Stops the unit before the network at shutdown, so that the last WAL reaches the standby.
-_AFTER_NETWORK = """After=network.target network-online.target
+AFTER_NETWORK = """After=network.target network-online.target
 Wants=network-online.target
 """
 
 # Restarts the unit however often it has failed.
-_ALWAYS = "StartLimitIntervalSec=0\n"
+ALWAYS = "StartLimitIntervalSec=0\n"
 
 _LOAD = "/usr/sbin/nft -f /etc/flightmode/firewall.nft"
 
@@ -144,41 +142,7 @@ _LOAD = "/usr/sbin/nft -f /etc/flightmode/firewall.nft"
 # loaded at any time, even twice at once.  If that fails (an application's host name doesn't
 # resolve), the loaded rules stay.
 _THERE = "/usr/sbin/nft list table inet flightmode_firewall >/dev/null"
-_BEHIND_FIREWALL = f'ExecStartPre=+/bin/sh -c "{_LOAD} || {_THERE}"\n'
-
-
-def etcd_unit(config: Config, node: str, user: str, *, retired: bool = False) -> str:
-    """Render etcd's unit.  Its start may wait for the other members without a limit.
-
-    `retired` says whether there is a certificate revocation list.
-    """
-    argv = etcd_argv(config, node, _ETCD_DATA, _ETCD_TLS)
-    argv += [f"--client-crl-file={RETIRED}", f"--peer-crl-file={RETIRED}"] if retired else []
-    command = " ".join(["/usr/bin/etcd", *map(quote_argument, argv[1:])])
-    environment = "".join(f"Environment={name}={value}\n" for name, value in etcd_environment(config, node).items())
-    return f"""[Unit]
-Description=Flightmode: etcd
-{_AFTER_NETWORK}After=flightmode-firewall.service
-Wants=flightmode-firewall.service
-{_ALWAYS}
-[Service]
-Type=notify
-NotifyAccess=all
-User={escape_specifiers(user)}
-{environment}{_BEHIND_FIREWALL}ExecStart={command}
-Restart=always
-RestartSec=1
-TimeoutStartSec=infinity
-LimitNOFILE=65536
-OOMScoreAdjust=-900
-Nice=-5
-CPUWeight=1000
-MemoryLow={ETCD_KEEPS_MB}M
-{render_sandbox_options()}{NO_PRIVILEGES}ProtectProc=invisible
-
-[Install]
-WantedBy=multi-user.target
-"""
+BEHIND_FIREWALL = f'ExecStartPre=+/bin/sh -c "{_LOAD} || {_THERE}"\n'
 
 
 def quote_argument(word: str) -> str:
@@ -200,14 +164,6 @@ def _escape_control_char(character: str) -> str:
     return character if character >= " " else f"\\x{ord(character):02x}"
 
 
-def render_etcd_peers_drop_in(config: Config) -> str:
-    """Render the drop-in with etcd's initial cluster, which only a first start reads.
-
-    It is separate from the unit, so that replacing a node doesn't restart etcd everywhere.
-    """
-    return f'[Service]\nEnvironment="ETCD_INITIAL_CLUSTER={etcd_initial_cluster(config)}"\n'
-
-
 def fence_unit(config: Config, node: str) -> str:
     """Render the fence's unit.
 
@@ -217,7 +173,7 @@ def fence_unit(config: Config, node: str) -> str:
     return f"""[Unit]
 Description=Flightmode: fence, the parent of PostgreSQL
 After=local-fs.target network.target flightmode-firewall.service
-{_ALWAYS}
+{ALWAYS}
 [Service]
 Type=simple
 ExecStart={PROGRAM} fence --node {quote_argument(node)}{watchdog}
@@ -246,13 +202,13 @@ def agent_unit(config: Config, node: str, user: str, *, fenced: bool) -> str:
     after += " flightmode-fence.service" if fenced else ""
     return f"""[Unit]
 Description=Flightmode: agent
-{_AFTER_NETWORK}After={after}
+{AFTER_NETWORK}After={after}
 Wants={after} flightmode-etcd.service
-{_ALWAYS}
+{ALWAYS}
 [Service]
 Type=simple
 User={escape_specifiers(user)}
-{_BEHIND_FIREWALL}ExecStart={PROGRAM} agent --node {quote_argument(node)}
+{BEHIND_FIREWALL}ExecStart={PROGRAM} agent --node {quote_argument(node)}
 ExecStop=-+/bin/sh -c "{_STANDS_IN}"
 Restart=always
 RestartSec=0.1
@@ -273,8 +229,8 @@ def steward_unit(config: Config, node: str, user: str) -> str:
     """
     return f"""[Unit]
 Description=Flightmode: steward
-{_AFTER_NETWORK}After=flightmode-agent.service
-{_ALWAYS}
+{AFTER_NETWORK}After=flightmode-agent.service
+{ALWAYS}
 [Service]
 Type=simple
 User={user}
@@ -323,7 +279,7 @@ def wal_store_unit(config: Config, node: str, user: str, listen_host: str) -> st
     """Render the unit of the witness's store."""
     places = locations_of(config, node)
     make = f"ExecStartPre=-/bin/mkdir -p -m 0700 {quote_argument(str(places.witness_wal_dir))}\n"
-    options = _BEHIND_FIREWALL + make + render_sandbox_options((places.tls_dir,), (places.state_dir,)) + NO_PRIVILEGES
+    options = BEHIND_FIREWALL + make + render_sandbox_options((places.tls_dir,), (places.state_dir,)) + NO_PRIVILEGES
     arguments = [*serve_arguments(config, node, listen_host), "--crl-file", str(RETIRED)]
     return _render_wal_unit("keeps a copy of the WAL", user, arguments, options)
 
@@ -332,10 +288,10 @@ def _render_wal_unit(what: str, user: str, arguments: Iterable[str], options: st
     """Commits may wait for either.  After a return to a release without the program, neither starts."""
     return f"""[Unit]
 Description=Flightmode: {what}
-{_AFTER_NETWORK}After=flightmode-firewall.service
+{AFTER_NETWORK}After=flightmode-firewall.service
 Before=flightmode-fence.service
 ConditionFileIsExecutable={WAL_PROGRAM}
-{_ALWAYS}
+{ALWAYS}
 [Service]
 Type=simple
 User={escape_specifiers(user)}
@@ -379,7 +335,7 @@ PartOf=nftables.service
 ReloadPropagatedFrom=nftables.service
 Before=network-pre.target flightmode-etcd.service flightmode-fence.service flightmode-agent.service
 Wants=network-pre.target
-{_ALWAYS}
+{ALWAYS}
 [Service]
 Type=oneshot
 RemainAfterExit=yes
@@ -480,7 +436,7 @@ def _render_proxy_unit(
     files = (proxy.users_file, proxy.tls_cert, proxy.tls_key, proxy.tls_client_ca, *reads)
     return f"""[Unit]
 Description=Flightmode: proxy
-{_AFTER_NETWORK}{after}{_ALWAYS}
+{AFTER_NETWORK}{after}{ALWAYS}
 [Service]
 Type=simple
 User={escape_specifiers(user)}

@@ -12,6 +12,7 @@ from flightmode.machine.pending_update_queries import STALE
 from flightmode.model import app_paths, cache
 from flightmode.model.drill_fault import ENTRY_RUNNER, NODE_RUNNER
 from flightmode.model.durable_shell import render_durable_move
+from flightmode.model.etcd_start import GUARD_DIR
 from flightmode.model.host_process_releases import RELEASES
 from flightmode.model.node_users import PROXY_USER
 from flightmode.provision import nat, ufw_and_firewalld
@@ -66,7 +67,7 @@ def plan_uninstall(wanted: DesiredHost, found: Collection[str] = ()) -> HostPlan
         units += tuple(each for each in WAL_UNITS if each not in units)
     files = [f"{UNITS}/{name}" for name in sorted(units)]
     ours = [*files, ETCD_DROP_INS, KEPT_MEMORY, KERNEL, LOGROTATE, LOGROTATE_TIMES, ETC, f"{STATE}-etcd"]
-    ours += [f"{STATE}/backup", RELEASES, "/run/flightmode", "/usr/local/bin/flightmode"]
+    ours += [GUARD_DIR, f"{STATE}/backup", RELEASES, "/run/flightmode", "/usr/local/bin/flightmode"]
     # A later agent on this machine could not open these if it runs as another user.
     ours += [AGENT_S, f"{STATE}/steward"]
     ours += [PROXY_RUN_DIR] if wanted.proxy_user == PROXY_USER else []

@@ -37,6 +37,7 @@ ENTRY_POINTS = (
     "flightmode.parts.entry.floating.digitalocean",
     "flightmode.daemon.cache",
     "flightmode.daemon.cache_evictor",
+    "flightmode.daemon.etcd_guard",
     "flightmode.daemon.cache_proxy",
     "flightmode.daemon.withdraw",
     "flightmode.proxy.alone",
