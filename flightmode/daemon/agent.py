@@ -285,11 +285,11 @@ def machine_id(state_dir: Path, known: Path = _MACHINE_ID) -> str:
     If the machine has none (a container, an image that was never booted), one is generated and
     saved, so that a restarted agent is not mistaken for another machine's.
     """
-    found = known.read_text().strip() if known.exists() else ""
+    found = known.read_text().strip("\0 \n") if known.exists() else ""
     if found not in ("", "uninitialized"):
         return found
     kept = GuardedPath(state_dir, "machine-id")
-    if not kept.exists():
+    if not kept.exists() or not kept.read_bytes().strip(b"\0"):
         state_dir.mkdir(parents=True, exist_ok=True)
         write_public(kept, uuid.uuid4().hex)
     return kept.read_text().strip()

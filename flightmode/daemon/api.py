@@ -54,7 +54,7 @@ from flightmode.model.member import OPERATOR
 from flightmode.pki import read_secret
 from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, read_admissions
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
-from flightmode.pki.revoked_serials import REVOKED, read_serials
+from flightmode.pki.revoked_serials import REVOKED, read_shipped_serials
 from flightmode.pki.tls_contexts import fast_client_context, fast_server_context
 from flightmode.process.background_tasks import start_lasting_task
 from flightmode.process.symlink_safe_path import GuardedPath
@@ -175,7 +175,7 @@ def build_access_control(config: "Config", token: str | None, secrets_dir: Path)
         fingerprints={deputy_common_name(key): frozenset(each.fingerprints) for key, each in admitted.items()},
         people={each.name or key: admitted.get(key, DeputyAdmission()).removed_wall_s for key, each in people},
         entries=frozenset(map(entry_common_name, entry_machines(config))),
-        read_revoked=lambda: read_serials(secrets_dir / REVOKED),
+        read_revoked=lambda: read_shipped_serials(secrets_dir / REVOKED),
     )
 
 

@@ -24,6 +24,14 @@ def read_serials(path: Path) -> set[int]:
         raise FileMissing(text, hint=f"sensible-editor {shell_quote(path)}") from None
 
 
+def read_shipped_serials(path: Path) -> set[int]:
+    """Like `read_serials`, on a node.  `provision` ships no empty file, so one has lost its numbers."""
+    is_there = path.exists()
+    if not (serials := read_serials(path)) and is_there:
+        raise FileMissing(f"{path} is damaged: it is empty", hint="flightmode provision")
+    return serials
+
+
 def render_serials(serials: Iterable[int]) -> str:
     """Return the text that `read_serials` reads."""
     return "".join(f"{each:x}\n" for each in sorted(serials))

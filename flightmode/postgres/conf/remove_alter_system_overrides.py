@@ -52,6 +52,15 @@ class OverrideRemover:
             _log.warning("removed settings that Flightmode manages from postgresql.auto.conf", settings=names)
             self._taken_out.update(dict.fromkeys(names, time.monotonic()))
 
+    def remove_damaged_lines(self) -> None:
+        """Remove the lines with NUL bytes, with which PostgreSQL would not start."""
+        for name in ("postgresql.conf", "postgresql.auto.conf", settings.CONF):
+            path = self._config.data_dir / name
+            if path.exists() and b"\0" in path.read_bytes():
+                _log.warning("a file of settings is damaged: dropping its unreadable lines", path=str(path))
+                whole = (line for line in path.read_text().splitlines(keepends=True) if "\0" not in line)
+                durable_file_operations.write_durably(self._config, path, "".join(whole))
+
     @property
     def removed_settings(self) -> tuple[str, ...]:
         """Return the names of the settings that were removed recently."""

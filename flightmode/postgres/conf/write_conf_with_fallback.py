@@ -103,6 +103,7 @@ class ConfFile:
         Settings with which a start failed stay rejected until they change, or until the operator
         has `asked` for another try.
         """
+        await run_in_thread(self.last_word.remove_damaged_lines)
         await run_in_thread(self._load_failed_start)
         if self._failed == self.config.parameters and not asked:
             return
@@ -201,7 +202,8 @@ class ConfFile:
     def _read_last_good(self) -> tuple[tuple[str, str], ...] | None:
         """Return the parameters of the last good start, or None if there is no record."""
         path = self._last_good_path
-        return settings.parse_conf_settings(path.read_text()) if path.exists() else None
+        text = path.read_text() if path.exists() else ""
+        return settings.parse_conf_settings(text) if text and "\0" not in text else None
 
     # ---------------------------------------------------------------- writing
 

@@ -12,6 +12,9 @@ def parse(text: str, *, pg_major: int, standby_signal: bool, unfinished: str | N
     or the minimum recovery point if that is later.
     """
     found = parse_fields(text)
+    # The program only warns of a file of NUL bytes, and prints zeros.
+    if found.get("Database system identifier") == "0":
+        raise DataUnreadable("global/pg_control is damaged")
     try:
         checkpoint = Lsn.parse(found["Latest checkpoint location"])
         recovered = Lsn.parse(found["Minimum recovery ending location"])

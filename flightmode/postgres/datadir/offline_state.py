@@ -69,7 +69,7 @@ class DataDirReader:
         except FileNotFoundError:
             raise DataUnreadable(f"{data_dir} is not empty and holds no PostgreSQL data") from None
         marker = unfinished_marker_path(data_dir)
-        begun = marker.read_text().strip() if marker.exists() else None
+        begun = (marker.read_text().strip("\0 \n") or "rewind") if marker.exists() else None
         identity = (control.st_dev, control.st_ino, control.st_mtime_ns)
         return _Fingerprint(identity, read_major_version(data_dir), (data_dir / SIGNAL).exists(), begun)
 

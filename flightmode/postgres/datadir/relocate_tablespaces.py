@@ -131,6 +131,6 @@ def clean_up_clone_dirs(data_dir: Path) -> None:
         return
     used = _list_used_dirs(data_dir)
     for place in begun.read_text().splitlines():
-        if place not in used:
+        if place not in used and "\0" not in place:
             shutil.rmtree(place, ignore_errors=True)
     durable_file_operations.remove(begun)

@@ -43,14 +43,14 @@ def received_timeline(data_dir: Path, position: Lsn, segment_bytes: int) -> int:
 
 
 def read_history(data_dir: Path, timeline: int) -> TimelineHistory | None:
-    """Read a timeline's history from pg_wal.  Return None if its real file is not there."""
+    """Read a timeline's history from pg_wal.  Return None if its real file is not there, or is damaged."""
     if timeline == 1:
         return TimelineHistory(1)
     try:
         text = _history_path(data_dir, timeline).read_text()
     except FileNotFoundError:
         return None
-    return parse_history_file(timeline, text) if text else None
+    return parse_history_file(timeline, text) if text and "\0" not in text else None
 
 
 class TimelineHistoryCache:

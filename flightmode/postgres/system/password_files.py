@@ -11,8 +11,15 @@ OWN = {REPLICATION: "replication", REWIND: "rewind", MONITOR: "monitor"}
 
 
 def read_password(config: PostgresConfig, secret: str) -> str:
-    """Read a password from its file."""
-    return decode_text_file(Path(config.secrets_dir / secret).read_bytes()).strip()
+    """Read a password from its file.  Raises OSError, also for a damaged one: no role may get that as its password."""
+    path = Path(config.secrets_dir / secret)
+    try:
+        password = decode_text_file(path.read_bytes()).strip()
+    except ValueError:
+        password = ""
+    if not password:
+        raise OSError(f"{path} is empty or damaged. `flightmode provision` writes it again")
+    return password
 
 
 def write_pgpass(config: PostgresConfig) -> bool:

@@ -30,7 +30,11 @@ _DIGEST = re.compile(r"[0-9a-f]{64}")
 
 def collect_releases(store: Path, asked: dict[str, Any]) -> dict[str, Any]:
     """Store the files of the target, and of other releases that lack them.  Return what is here."""
-    catalog = read_catalog(store)
+    try:
+        catalog = read_catalog(store)
+    except ValueError:
+        # It is damaged.  This deploy builds a new one from the releases and the other machines.
+        catalog = []
     known = {each["release"] for each in catalog if each["setting"] == asked["setting"]}
     wanted = {*asked["needed"], *(each["release"] for each in catalog)} - known
     wanted.add(asked["target"])

@@ -52,8 +52,9 @@ class EntryStateDir:
         return (self._path / name).read_bytes()
 
     def has_file(self, name: str) -> bool:
-        """Whether one of a plan's files is there."""
-        return (self._path / name).exists()
+        """Whether one of a plan's files is there, and undamaged.  Each is a text, and none is empty."""
+        content = self.read_file(name) if (self._path / name).is_file() else b""
+        return bool(content) and b"\0" not in content
 
     def is_config_current(self, plan: HaproxyPlan) -> bool:
         """Whether haproxy.cfg is what this release renders from the plan, and has its files."""

@@ -69,7 +69,8 @@ async def perform_request(config: PostgresConfig, request: ImportRequest, report
             return (await snapshot_import.make_plan(steps, request)).as_json()
         if request.action == "status":
             found = await _describe_open_imports(steps, lock, request.database)
-            return {"imports": found, "last": json.loads(last.read_text()) if last.exists() else None}
+            outcome = last.read_text().strip("\0") if last.exists() else ""
+            return {"imports": found, "last": json.loads(outcome) if outcome else None}
         if request.action == "abort":
             with _save_outcome(last):
                 return await _abort_import(steps, lock, request)

@@ -60,9 +60,11 @@ class StagingRecordFile:
     def read(self) -> StagingCopyRecord | None:
         """Return the record, or None if there is no copy.  Raises RecordUnreadable."""
         try:
-            return codec.load(StagingCopyRecord, self._record.read_bytes())
+            content = self._record.read_bytes()
         except FileNotFoundError:
             return None
+        # With a blank record, nothing proves that the copy was scrubbed.  So it counts as unfinished, and is deleted.
+        return codec.load(StagingCopyRecord, content) if content.strip(b"\0") else StagingCopyRecord(0.0, 0.0, 0)
 
     def write(self, staged: StagingCopyRecord) -> None:
         write_private(self._record, codec.dump(staged))
