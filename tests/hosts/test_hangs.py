@@ -1,0 +1,21 @@
+"""Hung services and a lone boot, on three hosts with systemd."""
+
+import pytest
+
+from tests.hosts.hang_checks import check_hangs, check_lone_boot
+from tests.hosts.machines import missing
+from tests.hosts.power_lab import buying, open_shop, until_recovered
+
+pytestmark = [
+    pytest.mark.hosts,
+    pytest.mark.story,
+    pytest.mark.timeout(1800),
+    pytest.mark.skipif(missing() is not None, reason=str(missing())),
+]
+
+
+def test_what_hangs_is_restarted_and_a_lone_machine_rings() -> None:
+    with open_shop() as site, buying(site):
+        for check in (check_hangs, check_lone_boot):
+            print(check(site))
+            until_recovered(site)
