@@ -49,10 +49,14 @@ def track_pace(view: View, pace: WitnessPace, before: WatchedWitness, flushed: L
 
 
 def describe_slow_witness(view: View) -> str | None:
-    """Say why commits don't wait for a slow witness.  None: it is not slow."""
+    """Say why commits don't wait for a slow witness.  None: it is not slow.
+
+    A very slow one is given up as silent or behind, before its late flushes are counted.
+    """
+    witness = view.policy.wal_witness
     if not view.memory.witness_pace.is_slow:
-        return None
+        return f"the witness {witness} is too slow, or was away" if witness in dict(view.memory.removed) else None
     return (
-        f"the witness {view.policy.wal_witness} is too slow, with over {_budget_s(view):.1f} s for a flush. "
+        f"the witness {witness} is too slow, with over {_budget_s(view):.1f} s for a flush. "
         "They wait for it again once it has been faster for a while"
     )

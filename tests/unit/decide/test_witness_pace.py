@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from flightmode.decide.wal_order import summarize_witness_wal
 from flightmode.decide.witness_pace import WATCH_S
 from flightmode.decide.witness_wait import track_witness
 from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
@@ -49,3 +50,10 @@ def test_it_returns_only_after_it_has_been_fast_and_despite_a_hiccup() -> None:
 
 def test_one_that_is_only_slow_while_commits_wait_is_tried_ever_less_often() -> None:
     assert list_changes_s(lambda _, is_slow: 0.0 if is_slow else 0.7, 43) == pytest.approx([6, 16, 21, 41], abs=1)
+
+
+@pytest.mark.parametrize(("ago_s", "why"), [(None, None), (20.0, "the witness wit is too slow, or was away")])
+def test_status_names_a_witness_that_was_given_up_before_the_count(ago_s: float | None, why: str | None) -> None:
+    progress = summarize_witness_wal(alone(removed_ago_s=ago_s, server=replace(AWAITED, sync_names=())))
+    assert progress is not None
+    assert progress.why_one_disk == why
