@@ -312,6 +312,23 @@ async def test_an_old_primary_with_unsent_wal_is_rebuilt_and_its_data_is_kept(be
     assert (await ams.observe()).history.timelines == (1, 2, 4)
 
 
+@pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
+async def test_the_archive_serves_while_the_witness_is_down(bed: Bed) -> None:
+    archive = archive_of(bed.machine, bed.ams)
+    await archive.prepare()
+    await bed.fra.stop(signal.SIGQUIT)
+    await write(bed.ams, 100, switches=2)
+    await bed.store_wal(archive)
+    await bed.ams.stop(signal.SIGQUIT)
+    bed.witness.store.kill()
+    await bed.fra.start(PostgresRole.STANDBY)
+    bed.storages["first"] = lambda: archive_of(bed.machine, bed.fra)
+    (unknown,) = (await bed.complete()).unknown
+    assert unknown.startswith("It is unknown what the witness has")
+    assert (await bed.complete()).added_bytes == 0
+    assert await promote(bed.fra, 2) == 210
+
+
 async def test_a_witness_that_has_nothing_or_hangs_is_not_used(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     await bed.fra.server.detach()
     await bed.fra.until("its receiver is gone", lambda seen: seen.receiver is None)
