@@ -154,11 +154,11 @@ fn receive_wal(shared: &Shared, peer: &mut Peer, header: &str, keep_from: Lsn) -
     loop {
         let progress = shared.lock_store().flush(&writer)?;
         peer.send(&Control::Flushed(progress).into())?;
-        let (mut next, mut bytes) = (Some(peer.receive()?), 0);
+        let (mut next, mut bytes, mut keep) = (Some(peer.receive()?), 0, None);
         while let Some(message) = next {
             match message {
                 Message::Piece(piece) => bytes += shared.lock_store().append(&writer, piece)?,
-                Message::Control(Control::Keep(from)) => shared.lock_store().trim(&writer, from)?,
+                Message::Control(Control::Keep(from)) => keep = Some(from),
                 other @ Message::Control(_) => return Err(other.into_error()),
             }
             next = if bytes < FLUSH_EVERY_BYTES {
@@ -166,6 +166,10 @@ fn receive_wal(shared: &Shared, peer: &mut Peer, header: &str, keep_from: Lsn) -
             } else {
                 None
             };
+        }
+        // A trim flushes. With one for each order, a slow disk would never reach the answer.
+        if let Some(from) = keep {
+            shared.lock_store().trim(&writer, from)?;
         }
     }
 }
