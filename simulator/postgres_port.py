@@ -434,11 +434,11 @@ class SimPostgres:
     async def clone(self, member: str, judge: OldDataJudge | None = None) -> None:
         await clone(self._server, member, self._takes, judge)
 
-    async def read_local_copy(self) -> Copy:
+    async def read_local_copy(self) -> tuple[Copy, Lsn]:
         await self._gate()
         if (data := self._server.data) is None:
             raise PostgresCommandFailed("there is no data directory")
-        return build_node_copy(self._server.name, data.history, data.wal.end)
+        return build_node_copy(self._server.name, data.history, data.wal.end), data.wal.end
 
     async def begin_timeline(self, skipped: tuple[int, ...]) -> None:
         await begin_timeline(self._server, skipped, self._takes)

@@ -2,11 +2,11 @@
 
 import structlog
 
-from flightmode.errors import PostgresError
+from flightmode.errors import FlightmodeError, PostgresError
 from flightmode.model.action import ListCopies
 from flightmode.model.copy_survey import WITNESS_COPY, CopySurvey
-from flightmode.model.longest_history import Copy, build_node_copy
-from flightmode.model.lsn import Lsn
+from flightmode.model.longest_history import Copy, SilentCopy, build_node_copy
+from flightmode.model.lsn import NOWHERE, WAL_PAGE_BYTES, Lsn
 from flightmode.model.witness_wal import StandbyWal
 from flightmode.postgres.port import LocalWal, OtherCopies
 
@@ -14,22 +14,37 @@ _log = structlog.get_logger("agent.copies")
 
 
 async def list_copies(order: ListCopies, local: LocalWal, others: OtherCopies | None) -> CopySurvey:
-    """Return this node's copy, and then the others."""
+    """Return this node's copy if it can be read, and then the others."""
+    read: tuple[Copy, ...] = ()
     try:
-        own = await local.read_local_copy()
+        own, next_end = await local.read_local_copy()
+        read = (own,)
     except (PostgresError, OSError) as failure:
         _log.warning("could not read this node's WAL", why=str(failure))
-        own = order.at_least
-    if others is None:
-        return CopySurvey((own,))
-    try:
-        wal = StandbyWal(order.system_identifier, own.history, own.end, own.history)
-        found = await others.survey(wal, asks_witness=True, within_s=order.within_s)
-    finally:
-        await others.remove_fetched()
-    # The result is in each later view, so it has only the ends.
-    ends = [build_node_copy(x.name, x.history, x.end) if isinstance(x, Copy) else x for x in found.copies]
+        own, next_end = order.at_least, NOWHERE
+    found = CopySurvey() if others is None else await _survey_others(order, own, others)
+    ends = [_keep_end(each, own, next_end) if isinstance(each, Copy) else each for each in found.copies]
     if found.witness_damage is not None:
         # The fetch broke off beyond our end.  So the witness has more, although nobody knows how much.
         ends.append(build_node_copy(WITNESS_COPY, own.history, Lsn(own.end + 1)))
-    return CopySurvey((own, *ends))
+    return CopySurvey((*read, *ends))
+
+
+async def _survey_others(order: ListCopies, own: Copy, others: OtherCopies) -> CopySurvey:
+    try:
+        wal = StandbyWal(order.system_identifier, own.history, own.end, own.history)
+        return await others.survey(wal, asks_witness=True, within_s=order.within_s)
+    except (FlightmodeError, OSError) as failure:
+        _log.warning("could not ask the other copies", why=str(failure))
+        return CopySurvey((SilentCopy("the witness or a storage", str(failure)),))
+    finally:
+        await others.remove_fetched()
+
+
+def _keep_end(copy: Copy, own: Copy, next_end: Lsn) -> Copy:
+    """The result is in each later view, so it has only the ends.
+
+    A busy primary flushes and sends whole pages.  A copy that ends inside our next record has no further commit.
+    """
+    is_cut = copy.history == own.history and own.end < copy.end < next_end and copy.end % WAL_PAGE_BYTES == 0
+    return build_node_copy(copy.name, copy.history, own.end if is_cut else copy.end)

@@ -12,6 +12,7 @@ from flightmode.errors import ConfigInvalid, DataUnreadable
 from flightmode.model.cluster_state import ClusterState
 from flightmode.model.failover_readiness_results import NodeReadiness
 from flightmode.model.longest_history import Copy
+from flightmode.model.lsn import Lsn
 from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import FenceView, PostgresView
 from flightmode.postgres.datadir.begin_timeline import begin_timeline
@@ -88,7 +89,7 @@ class CurrentMajor:
         else:
             await PostgresServer(await self._load_config_for_major(major)).clone(member)
 
-    async def read_local_copy(self) -> Copy:
+    async def read_local_copy(self) -> tuple[Copy, Lsn]:
         return await read_local_copy(self.config)
 
     async def begin_timeline(self, skipped: tuple[int, ...]) -> None:

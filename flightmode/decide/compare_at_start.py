@@ -56,7 +56,7 @@ def hold_for_longest_history(view: View) -> Decision | None:
     if not _may_have_served(view, own, [*stores, *_build_node_copies(nodes)]):
         return _complete_claimant(view, _list_lacking(own, stores))
     heard = _build_node_copies([each for each in nodes if each.has_replayed_all and is_member_fresh(view, each.name)])
-    able = [each for each in heard if can_take_over(view, each.name)]
+    able = [each for each in heard if can_take_over(view, each.name) and _is_comparable(view, listed, each.name)]
     longest = find_longest_history([own, *able]).base_copy
     if longest is not None and longest != own.name and cluster_state_of(view).pause is None:
         return _give_term(view, longest, f"the disk of {own.name} has lost the WAL after {own.end}")
@@ -125,6 +125,13 @@ def _build_own_copy(view: View, listed: tuple[Copy | SilentCopy, ...]) -> Copy:
     read = [each for each in listed if isinstance(each, Copy) and each.name == view.me.name]
     seen = build_node_copy(view.me.name, server.history or TimelineHistory(1), end)
     return max([*read, seen], key=lambda each: each.end)
+
+
+def _is_comparable(view: View, listed: JobResult, standby: str) -> bool:
+    """While only a lower bound of this node's WAL is known, a standby that lacks commits may seem to have more."""
+    is_replayed = view.server.run is PostgresRunState.STANDBY and view.memory.starved_at == view.server.replayed
+    is_read = any(each.name == view.me.name for each in listed.copies)
+    return is_read or is_replayed or standby in cluster_state_of(view).sync
 
 
 def _list_other_nodes(view: View) -> list[MemberRecord]:

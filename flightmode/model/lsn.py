@@ -33,10 +33,16 @@ NOWHERE = Lsn(0)
 """The position before all WAL. It stands for an unknown position, or for no WAL at all."""
 
 
+def skip_page_header(at: int, segment_bytes: int) -> int:
+    """Return the first position from `at` on that can belong to a record."""
+    if at % WAL_PAGE_BYTES:
+        return at
+    return at + (_PAGE_HEADER_BYTES if at % segment_bytes else _SEGMENT_HEADER_BYTES)
+
+
 def find_record_end(at: int, length: int, segment_bytes: int, *, is_switch: bool) -> Lsn:
     """Return the replay position after a record.  Each further page begins with a header."""
     while length > (room := WAL_PAGE_BYTES - at % WAL_PAGE_BYTES):
-        at, length = at + room, length - room
-        at += _PAGE_HEADER_BYTES if at % segment_bytes else _SEGMENT_HEADER_BYTES
+        at, length = skip_page_header(at + room, segment_bytes), length - room
     unit = segment_bytes if is_switch else 8
     return Lsn(-(-(at + length) // unit) * unit)

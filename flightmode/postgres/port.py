@@ -217,8 +217,11 @@ class OtherCopies(Protocol):
 class LocalWal(Protocol):
     """The WAL in this node's data directory."""
 
-    async def read_local_copy(self) -> Copy:
-        """Return how far a recovery gets.  PostgreSQL need not run.  Raises PostgresError, OSError."""
+    async def read_local_copy(self) -> tuple[Copy, Lsn]:
+        """Return how far a recovery gets, and where the next record ends at the earliest.
+
+        PostgreSQL need not run.  Raises PostgresError, OSError.
+        """
 
     async def begin_timeline(self, skipped: tuple[int, ...]) -> None:
         """Recover the stopped primary, and begin the timeline after `skipped`.  Raises PostgresError."""

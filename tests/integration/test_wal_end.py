@@ -21,12 +21,29 @@ async def test_the_end_is_where_a_recovery_ends(machine: Machine) -> None:
     for last in ("pg_logical_emit_message(true, 'a', repeat('x', 5000000))", "pg_switch_wal()"):
         await ams.sql(f"SELECT {last}")
         await ams.stop(signal.SIGQUIT)
-        own = await read_local_copy(ams.config)
+        own, _ = await read_local_copy(ams.config)
         await ams.start(PostgresRole.STANDBY)
         seen = await ams.until("it has replayed all", lambda seen: seen.starved)
         assert (own.history, own.end) == (seen.history, seen.replayed)
         await ams.server.promote()
         await ams.until("it is promoted", lambda seen: seen.run is PostgresRunState.PRIMARY)
+
+
+async def test_a_record_that_is_cut_off_shows_its_end_and_a_timeline_begins_before_it(machine: Machine) -> None:
+    ams = await machine.primary()
+    await ams.sql("SELECT pg_switch_wal()")
+    ((at, name, offset),) = await ams.sql(
+        "SELECT at::text, file_name, file_offset"
+        " FROM pg_logical_emit_message(true, 'a', repeat('x', 50000)) at, pg_walfile_name_offset(at)"
+    )
+    await ams.stop(signal.SIGQUIT)
+    with (ams.config.data_dir / "pg_wal" / name).open("r+b") as file:
+        file.seek((offset // 8192 - 1) * 8192)
+        file.write(bytes(3 * 8192))
+    own, next_end = await read_local_copy(ams.config)
+    assert own.end + 50000 < next_end == Lsn.parse(at)
+    await begin_timeline(ams.config, (2,))
+    assert (await read_local_copy(ams.config))[0].history.timeline_end_lsn(1) == own.end
 
 
 async def test_a_clone_marks_the_data_that_was_ahead(machine: Machine) -> None:
@@ -55,7 +72,7 @@ async def test_a_crashed_primary_begins_a_timeline_at_its_end_and_its_standby_fo
     await fra.stop()
     await ams.sql("CREATE TABLE later AS SELECT 1")
     await ams.stop(signal.SIGKILL)
-    end = (await read_local_copy(ams.config)).end
+    end = (await read_local_copy(ams.config))[0].end
     await begin_timeline(ams.config, (2,))
     await ams.start(PostgresRole.PRIMARY)
     seen = await ams.observe()

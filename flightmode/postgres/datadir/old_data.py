@@ -22,7 +22,7 @@ async def find_old_data_fate(config: PostgresConfig, judge: OldDataJudge, leader
     data = own = None
     try:
         if (data := await DataDirReader(config).read()) is not None:
-            own = await read_local_copy(config)
+            own, _ = await read_local_copy(config)
     except (PostgresError, OSError) as failure:
         _log.warning("could not read the old data", why=str(failure))
     return OldDataFate.KEPT if data is None else judge(data, own, leader_end)

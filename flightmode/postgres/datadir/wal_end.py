@@ -1,6 +1,8 @@
 """Finds the end of the WAL in a data directory, without a server.  The control file has only a lower bound."""
 
+import os
 import re
+import struct
 import tempfile
 from pathlib import Path
 from typing import Final
@@ -8,7 +10,7 @@ from typing import Final
 from flightmode.errors import DataUnreadable
 from flightmode.model.backup_archive import WalSegment
 from flightmode.model.longest_history import Copy, build_node_copy
-from flightmode.model.lsn import Lsn, find_record_end
+from flightmode.model.lsn import Lsn, find_record_end, skip_page_header
 from flightmode.postgres.datadir import controldata, timeline_history
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import build_program_argv
@@ -19,12 +21,13 @@ from flightmode.process import ProgramUser, run_program
 _SEGMENT: Final = re.compile(r"[0-9A-F]{24}")
 _LAST_GOOD: Final = re.compile(r"error in WAL record at ([0-9A-F]+/[0-9A-F]+):")
 _RECORD: Final = re.compile(r"rmgr: (\w+) +len \(rec/tot\): +\d+/ *(\d+),.*? desc: (\w*)")
+_HEADER_BYTES: Final = 24
 
 
-async def read_local_copy(config: PostgresConfig) -> Copy:
+async def read_local_copy(config: PostgresConfig) -> tuple[Copy, Lsn]:
     """Return how far a recovery gets: to the last record after the checkpoint whose checksum is right.
 
-    Raises PostgresError, OSError.
+    Also returns where the next record ends at the earliest.  Raises PostgresError, OSError.
     """
     control = controldata.parse_fields(await run_as_postgres(config, build_program_argv.controldata_argv(config)))
     start, size = Lsn.parse(control["Latest checkpoint location"]), int(control["Bytes per WAL segment"])
@@ -39,11 +42,24 @@ async def read_local_copy(config: PostgresConfig) -> Copy:
 
         last = Lsn.parse(_require_match(_LAST_GOOD, await dump(start, "--quiet"))[1])
         manager, length, kind = _require_match(_RECORD, await dump(last, "--limit=1")).groups()
+        end = find_record_end(last, int(length), size, is_switch=(manager, kind) == ("XLOG", "SWITCH"))
+        next_end = await run_in_thread(_find_next_end, Path(links), last, end, size)
     history = await run_in_thread(timeline_history.read_history, config.data_dir, timelines[last // size])
     if history is None:
         raise DataUnreadable(f"pg_wal lacks the history of timeline {timelines[last // size]}")
-    end = find_record_end(last, int(length), size, is_switch=(manager, kind) == ("XLOG", "SWITCH"))
-    return build_node_copy(config.name, history, end)
+    return build_node_copy(config.name, history, end), next_end
+
+
+def _find_next_end(links: Path, last: Lsn, end: Lsn, size: int) -> Lsn:
+    """Read the length of the record that is cut off.  Its header counts if it points to `last` (xlogrecord.h)."""
+    at = start = skip_page_header(end, size)
+    header = b""
+    for _ in range(2):
+        with (links / WalSegment(1, at // size).file_name(size)).open("rb", buffering=0) as file:
+            header += os.pread(file.fileno(), 8, at % size)
+        at = skip_page_header(at + 8, size)
+    length, _, previous = struct.unpack("=IIQ", header)
+    return find_record_end(start, length if previous == last else _HEADER_BYTES, size, is_switch=False)
 
 
 def _require_match(pattern: re.Pattern[str], said: str) -> re.Match[str]:

@@ -1,17 +1,20 @@
 """After a boot, a leader runs no primary while a copy that answers has more WAL (S15)."""
 
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
+from flightmode.agent.list_copies import list_copies
 from flightmode.decide import decide
-from flightmode.model.action import StartPostgres, SwapState
+from flightmode.model.action import ListCopies, StartPostgres, SwapState
 from flightmode.model.cluster_state import FORCED, LONGEST, ClusterState, CommitMode, RequestKind, StandbyCompletion
+from flightmode.model.copy_survey import CopySurvey
 from flightmode.model.longest_history import Copy, SilentCopy, build_node_copy
 from flightmode.model.lsn import Lsn
 from flightmode.model.member import ObservedMember
 from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.view import JobKind, View
+from flightmode.model.view import JobKind, JobResult, View
 from flightmode.store import codec
 from tests.unit.decide.views import (
     CRASHED,
@@ -84,6 +87,26 @@ def booted(
 )
 def test_the_next_step(seen_now: View, step: str) -> None:
     assert ", ".join(verbs(decide(seen_now))) == step
+
+
+@pytest.mark.parametrize("listed", [result(JobKind.COPIES), result(JobKind.COPIES, error="FM699: no space")])
+def test_a_leader_whose_wal_was_not_read_replays_it_before_it_yields_to_a_lagging_standby(listed: JobResult) -> None:
+    assert verbs(decide(replace(booted(SYNC, fra(MORE), EQUAL), results=(listed,)))) == ["switch over"]
+    before = replace(booted(RESERVED, fra(MORE), EQUAL, new_timeline=5), results=(listed,))
+    assert StartPostgres(PostgresRole.STANDBY, 3, None, None) in decide(before).actions
+    assert "switch over" not in verbs(decide(replace(before, server=replace(DETACHED, starved=False))))
+    assert verbs(decide(replace(before, server=replace(DETACHED, starved=True)))) == ["switch over"]
+
+
+@pytest.mark.parametrize(("theirs", "counted"), [(8192, 8000), (16384, 16384), (8200, 8200), (None, None)])
+async def test_half_a_record_is_no_further_wal_and_a_failed_look_keeps_our_end(
+    theirs: int | None, counted: int | None
+) -> None:
+    own, ports = build_node_copy("ams", ON_3, Lsn(8000)), AsyncMock()
+    ports.read_local_copy.return_value = own, Lsn(16384)
+    ports.survey.side_effect = [CopySurvey((build_node_copy("wit", ON_3, Lsn(theirs)),)) if theirs else OSError()]
+    first, second = (await list_copies(ListCopies(3, "1", Copy("ams", ON_3), 2), ports, ports)).copies
+    assert (first, second.end if isinstance(second, Copy) else None) == (own, counted)
 
 
 def test_the_journal_and_the_api_can_read_the_copies() -> None:
