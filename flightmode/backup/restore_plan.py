@@ -36,7 +36,7 @@ class WitnessRange:
     numbers: frozenset[int]
     """The numbers of its segments.  None of them is stored."""
     end: Lsn
-    """The end of its last complete record."""
+    """The end of its last complete record, or of the stored WAL if that is later."""
 
 
 @dataclass(frozen=True, slots=True)

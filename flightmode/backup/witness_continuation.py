@@ -23,9 +23,12 @@ def can_witness_continue(recovery: RestorePlan) -> bool:
 def first_wanted_lsn(recovery: RestorePlan) -> Lsn:
     """Return from where the witness's WAL is wanted.
 
-    The last segments were uploaded side by side, so one of them may be missing.  The others overlap.
+    That is the first hole after the backup, but at least the last stored segments, which are compared.
     """
-    return Lsn(max(0, recovery.end - AT_ONCE * recovery.segment_bytes))
+    size = recovery.segment_bytes
+    numbers = range(recovery.backups[0].start // size, recovery.end // size)
+    holes = (n * size for n in numbers if recovery.segment_to_replay(n).file_name(size) not in recovery.files)
+    return Lsn(min(next(holes, recovery.end), max(0, recovery.end - AT_ONCE * size)))
 
 
 def follow_witness_history(catalog: BackupCatalog, recovery: RestorePlan, log: WitnessLog) -> RestorePlan:
@@ -60,16 +63,21 @@ def add_witness_range(recovery: RestorePlan, log: WitnessLog) -> RestorePlan:
     `recovery` is the result of `follow_witness_history`.
     """
     size, history, start = recovery.segment_bytes, recovery.branch.history, recovery.backups[0].start
-    if log.end <= max(recovery.end, recovery.branch.until):
-        raise WitnessWalUnavailable("it has nothing after the stored WAL")
-    names = {n: recovery.segment_to_replay(n).file_name(size) for n in range(start // size, -(-log.end // size))}
+    known = max(recovery.end, recovery.branch.until)
+    end = max(log.end, known)
+    names = {n: recovery.segment_to_replay(n).file_name(size) for n in range(start // size, -(-end // size))}
     stored = {number: recovery.files[name].checksum for number, name in names.items() if name in recovery.files}
     offered = {number: log.checksums[name] for number, name in names.items() if name in log.checksums}
+    if log.end <= known:
+        # It can still fill a hole, but only with whole segments.
+        offered = {number: checksum for number, checksum in offered.items() if number < log.end // size}
+        if offered.keys() <= stored.keys():
+            raise WitnessWalUnavailable("it has nothing after the stored WAL")
     for number, name in names.items():
         if number in recovery.foreign or (number in stored and offered.get(number) not in (None, stored[number])):
             raise WitnessWalUnavailable(f"the stored segment {name} has other content")
     copies = [Copy(name, history, join_segments(x, size)) for name, x in (("storage", stored), ("witness", offered))]
-    if (reached := find_unbroken_end(copies, history, start)) < log.end:
+    if (reached := find_unbroken_end(copies, history, start)) < end:
         hole = f"neither it nor the backups have the segment {names[reached // size]}"
         raise WitnessWalUnavailable(f"{hole}, so the restored data will lack its commits up to {log.end}")
-    return replace(recovery, witness=WitnessRange(frozenset(offered.keys() - stored.keys()), log.end))
+    return replace(recovery, witness=WitnessRange(frozenset(offered.keys() - stored.keys()), end))

@@ -63,7 +63,7 @@ class WitnessInquiry:
         system_identifier = catalog.contents.system_identifier or ""
         log = await self.source.fetch_log(system_identifier, first_wanted_lsn(recovery))
         followed = follow_witness_history(catalog, recovery, log)
-        if followed.end < recovery.end:
+        if first_wanted_lsn(followed) < first_wanted_lsn(recovery):
             # A failover has forked before the end of the stored WAL.
             log = await self.source.fetch_log(system_identifier, first_wanted_lsn(followed))
             followed = follow_witness_history(catalog, recovery, log)

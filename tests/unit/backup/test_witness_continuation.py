@@ -5,7 +5,12 @@ from dataclasses import replace
 import pytest
 
 from flightmode.backup.restore_plan import RestorePlan, WitnessRange, plan_restore, required_end_lsn
-from flightmode.backup.witness_continuation import add_witness_range, can_witness_continue, follow_witness_history
+from flightmode.backup.witness_continuation import (
+    add_witness_range,
+    can_witness_continue,
+    first_wanted_lsn,
+    follow_witness_history,
+)
 from flightmode.errors import WitnessWalUnavailable
 from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, BackupCatalog, LineageBranch
 from flightmode.model.lsn import Lsn
@@ -86,3 +91,16 @@ def test_an_unfit_log_is_refused(catalog: BackupCatalog, offered: WitnessLog, wh
 def test_a_moment_of_an_abandoned_branch_does_without_the_witness() -> None:
     assert can_witness_continue(plan_restore(WENT_BACK, 150.0))
     assert not can_witness_continue(plan_restore(WENT_BACK, 50.0))
+
+
+@pytest.mark.parametrize(("last", "end"), [(12, 12 * SIZE + 100), (6, 12 * SIZE)], ids=["ahead", "behind"])
+def test_the_witness_fills_an_old_hole(last: int, end: int) -> None:
+    catalog = stored(1, 2, *range(5, 12))
+    first = first_wanted_lsn(plan_restore(catalog, None)) // SIZE
+    recovery = extend(catalog, log(*map(name_of, range(min(first, last), last + 1))))
+    assert (recovery.witness_numbers - {12}, required_end_lsn(recovery, None)) == ({3, 4}, end)
+
+
+def test_a_part_of_a_segment_fills_no_hole() -> None:
+    with pytest.raises(WitnessWalUnavailable, match="neither it nor the backups"):
+        extend(stored(1, 2, 5), log(name_of(3), name_of(4)))
