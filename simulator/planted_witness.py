@@ -202,7 +202,7 @@ _BY_PLAN = (
         "a-forced-standby-with-another-history",
         Mutant(
             "a forced node with unsent WAL ignores the newer history",
-            (("decide/plan_completion.py", "find_newest_history([*led, *seen, own])", "own.history"),),
+            (("decide/plan_completion.py", "find_newest_history([*led, *ours, own])", "own.history"),),
             breaks=("S14",),
         ),
     ),

@@ -107,22 +107,23 @@ class WitnessAndStorages:
         return build_storage_copy(name, catalog)
 
     async def _ask_witness(self, standby: StandbyWal, within_s: float) -> CopySurvey:
-        place = self._locate_files(WITNESS_COPY)
+        place, has_more = self._locate_files(WITNESS_COPY), False
         try:
             log, history = await self._fetch_log(place, Lsn(standby.end - 1), within_s)
             is_diverged = find_shared_end(standby.newest_history, history, standby.end) < standby.end
             if is_diverged and history.timeline >= standby.history.timeline:
+                has_more = log.end > find_shared_end(standby.history, history, standby.end)
                 # A rebuild needs the WAL from the end of the backups on.
                 await run_in_thread(shutil.rmtree, place)
                 log, history = await self._fetch_log(place, NOWHERE, within_s)
         except WitnessWalUnavailable as failure:
             # The first segment may hold only what the standby has.
-            has_more = len(await run_in_thread(_list_segment_sizes, place)) > 1
+            has_more = has_more or len(await run_in_thread(_list_segment_sizes, place)) > 1
             return CopySurvey((SilentCopy(WITNESS_COPY, failure.message),), failure.message if has_more else None)
         if log.system_identifier != standby.system_identifier:
             return CopySurvey((SilentCopy(WITNESS_COPY, "its newest WAL is of another database"),))
         damage = None if log.problem is None else f"the witness's WAL broke off at {log.end}: {log.problem}"
-        if damage is not None and log.end <= find_shared_end(standby.history, history, standby.end):
+        if damage is not None and not has_more and log.end <= find_shared_end(standby.history, history, standby.end):
             return CopySurvey((SilentCopy(WITNESS_COPY, damage),))
         return CopySurvey((Copy(WITNESS_COPY, history, (WalRange(log.begin, log.end),)),), damage)
 
@@ -154,8 +155,10 @@ class WitnessAndStorages:
         return self._locate_files(copy) / name
 
     async def fetch_wal(self, plan: LongestHistory) -> tuple[Piece, str] | None:
+        # A failed rebuild must not take the room of the next plan.
+        await run_in_thread(rebuild_from_backup.remove_directory, self.read_config())
         wanted = await run_in_thread(self._list_unfetched, plan)
-        await self._check_room(len(wanted) * self._size, "the WAL")
+        await self._check_room(self._place, len(wanted) * self._size, "the WAL")
         for at in range(0, len(wanted), AT_ONCE):
             failures = await asyncio.gather(*(self._fetch_segment(*each) for each in wanted[at : at + AT_ONCE]))
             if any(failures):
@@ -192,8 +195,8 @@ class WitnessAndStorages:
                 os.truncate(path, plan.end % size)
                 os.truncate(path, size)
 
-    async def _check_room(self, more_bytes: int, what: str) -> None:
-        disk = await run_in_thread(shutil.disk_usage, self._place)
+    async def _check_room(self, place: Path, more_bytes: int, what: str) -> None:
+        disk = await run_in_thread(shutil.disk_usage, place)
         lacking = more_bytes + self.disk_floor * disk.total - disk.free
         if lacking > 0:
             raise StandbyIncomplete(f"this node's disk lacks {lacking / 1e6:,.0f} MB for {what}")
@@ -229,7 +232,7 @@ class WitnessAndStorages:
         config, (archive, catalog) = self.read_config(), self._stored[plan.base_copy]
         backup = next(each for each in catalog.contents.complete if each.label == plan.base.backup)
         restored = await run_in_thread(rebuild_from_backup.create_directory, config)
-        await self._check_room(backup.database_bytes, "a rebuild from the backups")
+        await self._check_room(restored.data_dir, backup.database_bytes, "a rebuild from the backups")
         await archive.restore(restored.data_dir, backup.label)
         await run_in_thread(rebuild_from_backup.turn_into_standby, config, restored)
         # The old pg_wal, and with it the fetched WAL, may be on another disk.

@@ -82,6 +82,7 @@ def _begin_completion(view: View, request: ClusterRequest) -> Decision:
         may_rebuild=True,
         drops_commits=request.drop_commits,
         stops_at_any_loss=request.stop_at_any_loss,
+        reserved_timeline=state.timeline,
     )
     return make_decision(view, "following: complete", why, complete, memory=memory, wake_s=SOON_S)
 

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from flightmode.model.action import CompleteStandby
-from flightmode.model.copy_survey import THIS_NODE, CopySurvey
+from flightmode.model.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
 from flightmode.model.longest_history import (
     Base,
     Copy,
@@ -33,8 +33,12 @@ def plan_completion(
     others = (*survey.copies, *order.nodes, *order.silent_nodes)
     seen = [each for each in others if isinstance(each, Copy)]
     led = [] if order.history is None else [Copy(order.leader, order.history)]
-    live = find_newest_history([*led, *seen, own])
+    strange = _list_strange_storages(order, own, seen)
+    ours = [each for each in seen if each not in strange]
+    live = find_newest_history([*led, *ours, own])
     stores = [_remove_failed(each, failed) for each in survey.copies if isinstance(each, Copy)]
+    # One damaged file spoils a whole chain of backups, so the storages take turns.
+    stores.sort(key=lambda copy: sum(isinstance(each, tuple) and each[0] == copy.name for each in failed))
     if not order.may_rebuild:
         stores = [replace(each, bases=()) for each in stores]
     best = rebuilt = find_longest_history(stores, live)
@@ -47,10 +51,19 @@ def plan_completion(
     else:
         reached = next((each.timeline for each in live.ancestors if best.end <= each.end), live.timeline)
         best = replace(best, history=live.truncate_at(reached))
-    # What lies off the live history was never acknowledged, or a person has given it up before.
-    held = [build_node_copy(each.name, live, find_shared_end(each.history, live, each.end)) for each in seen]
+    # The cluster has left what they have off the live history before, and this plan does not touch it.
+    held = [build_node_copy(each.name, live, find_shared_end(each.history, live, each.end)) for each in ours]
     unknown = tuple(each for each in others if isinstance(each, SilentCopy))
-    return replace(best, left_out=list_dropped(held, best.history, best.end), unknown=unknown)
+    return replace(best, left_out=list_dropped([*held, *strange, own], best.history, best.end), unknown=unknown)
+
+
+def _list_strange_storages(order: CompleteStandby, own: Copy, seen: Sequence[Copy]) -> list[Copy]:
+    """Return those with a timeline that no machine knows.  A copy of the cluster may have stored it."""
+    if order.history is None:
+        return []
+    machines = (own, *order.nodes, *(each for each in seen if each.name == WITNESS_COPY))
+    highest = max(order.reserved_timeline, order.history.timeline, find_newest_history(machines).timeline)
+    return [each for each in seen if each.history.timeline > highest]
 
 
 def _leads_to(own: TimelineHistory, live: TimelineHistory) -> bool:

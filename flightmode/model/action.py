@@ -295,6 +295,8 @@ class CompleteStandby:
     """The job may replace the data directory by a backup.  It keeps the old one (I10)."""
     drops_commits: bool = False
     stops_at_any_loss: bool = False
+    reserved_timeline: int = 0
+    """The `leader` may have begun it without publishing it."""
 
 
 @frozen

@@ -11,7 +11,7 @@ import pytest
 from flightmode.agent import other_copies
 from flightmode.agent.complete_standby import CompletionJob
 from flightmode.agent.other_copies import WitnessAndStorages
-from flightmode.errors import StandbyIncomplete
+from flightmode.errors import StandbyIncomplete, WitnessWalUnavailable
 from flightmode.model.action import CompleteStandby
 from flightmode.model.backup_archive import WalSegment
 from flightmode.model.cluster_state import StandbyCompletion
@@ -65,3 +65,22 @@ async def test_a_log_with_other_bytes_changes_nothing(tmp_path: Path, monkeypatc
 async def test_a_replay_that_stops_early_fails_the_job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(StandbyIncomplete, match="replay stands"):
         await complete(tmp_path, monkeypatch, b"a" * 16, STANDBY.end)
+
+
+async def test_a_witness_that_has_shown_commits_and_falls_silent_is_a_loss(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fetch(_source: object, _secrets: object, into: Path, begin: Lsn) -> FetchedWal:
+        if not begin:
+            raise WitnessWalUnavailable("it is gone")
+        await asyncio.to_thread(into.mkdir)
+        (into / "00000002.history").write_text("1\t0/100000\tswitch\n")
+        return FetchedWal("7", 2, 2, SIZE, Lsn(SIZE), END)
+
+    monkeypatch.setattr(other_copies, "fetch_wal", fetch)
+    monkeypatch.setattr(add_to_standby, "await_replay", AsyncMock(return_value=STANDBY))
+    monkeypatch.setattr(add_to_standby, "read_segment_bytes", AsyncMock(return_value=SIZE))
+    config = Mock(data_dir=tmp_path / "data", uid=os.getuid(), gid=os.getgid())
+    copies = WitnessAndStorages(lambda: config, ["wit"], tmp_path, {}, 0.0)
+    with pytest.raises(StandbyIncomplete, match="would lose commits"):
+        await CompletionJob(CompleteStandby(2, "fra"), copies, Mock(), Mock()).run()

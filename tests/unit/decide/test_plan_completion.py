@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from flightmode.decide.plan_completion import plan_completion
 from flightmode.model.action import CompleteStandby
-from flightmode.model.copy_survey import THIS_NODE, CopySurvey
+from flightmode.model.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
 from flightmode.model.lsn import Lsn
 from flightmode.model.witness_wal import StandbyWal
 from tests.unit.model.test_longest_history import FAILED_OVER, FIRST, FORCED, node, piece, store
@@ -47,3 +47,23 @@ def test_a_long_absence_takes_a_newer_backup_unless_that_fails() -> None:
     survey = CopySurvey((storage,), rebuild_bytes=500)
     assert plan_completion(ORDER, BEHIND, survey).base_copy == "first"
     assert plan_completion(ORDER, BEHIND, survey, [("first", storage.bases[0])]).base_copy == THIS_NODE
+
+
+def test_a_rebuild_drops_this_nodes_own_commits_unless_the_failover_was_ordinary() -> None:
+    skipped = CopySurvey((replace(WITNESS, history=FORCED), STORAGE))
+    assert plan_completion(ORDER, DIVERGED, skipped).left_out == (piece(THIS_NODE, 100, 150),)
+    assert plan_completion(ORDER, DIVERGED, BOTH).left_out == ()
+
+
+def test_a_timeline_that_only_a_storage_knows_is_named_and_not_followed() -> None:
+    ours, theirs = store(WITNESS_COPY, FIRST, (40, 300)), store("first", FORCED, (10, 200), backup=(10, 20))
+    order, survey = replace(ORDER, history=FIRST), CopySurvey((ours, theirs))
+    plan = plan_completion(order, BEHIND, survey)
+    assert (plan.history, plan.end, plan.left_out) == (FIRST, 300, (piece("first", 100, 200),))
+    assert plan_completion(replace(order, reserved_timeline=3), BEHIND, survey).history == FORCED
+
+
+def test_after_a_failed_backup_the_other_storage_is_tried() -> None:
+    first = replace(STORAGE, bases=(replace(STORAGE.bases[0], backup="incremental"), *STORAGE.bases))
+    survey = CopySurvey((WITNESS, first, replace(STORAGE, name="second")))
+    assert plan_completion(ORDER, DIVERGED, survey, [("first", first.bases[0])]).base_copy == "second"
