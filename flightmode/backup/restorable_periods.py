@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.model.backup_archive import BackupReport, BaseBackup, LineageBranch, RehearsalReport, WalReport
-from flightmode.model.longest_history import Base, Copy, WalRange
+from flightmode.model.longest_history import Base, Copy, WalRange, find_shared_end
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 
@@ -106,10 +106,15 @@ def restorable_spans(backups: Sequence[BaseBackup], branches: Sequence[LineageBr
     """Return the restorable periods, oldest first.  `backups`: those of all branches."""
     backups = sorted(backups, key=lambda each: each.ended_wall_s)
     return tuple(
-        RestorableSpan(from_s, to_s, abandoned=branch is not branches[-1])
+        RestorableSpan(from_s, to_s, abandoned=_is_abandoned(branch, branches[-1]))
         for branch in branches
         for from_s, to_s in _periods_between_gaps(branch, usable_backups(branch, backups))
     )
+
+
+def _is_abandoned(branch: LineageBranch, live: LineageBranch) -> bool:
+    """A start after a power cut may begin a branch too (S15), and that keeps all the stored WAL."""
+    return find_shared_end(branch.history, live.history, branch.until) < branch.until
 
 
 def _periods_between_gaps(branch: LineageBranch, backups: Sequence[BaseBackup]) -> Iterator[tuple[float, float]]:

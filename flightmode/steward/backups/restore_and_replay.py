@@ -304,7 +304,7 @@ def _target_unreached_error(
     if recovery.next_wall_s is not None:
         first = datetime.fromtimestamp(ceil(recovery.next_wall_s), UTC).isoformat(" ")
         how += (
-            ". That is the history that a restore in place or a forced failover has abandoned. "
-            f"The one after it begins at {first}"
+            ". That is the history that a restore in place or a forced failover has abandoned, "
+            f"or that a power cut has ended. The one after it begins at {first}"
         )
     return MomentUnreachable(f"{text}. Its last commit was at {last}. {how}")

@@ -83,6 +83,13 @@ def test_without_a_backup_no_moment_can_be_restored() -> None:
     assert restorable_spans((), (LIVE,)) == ()
 
 
+@pytest.mark.parametrize("dropped_bytes", [0, 8])
+def test_a_skipped_timeline_abandons_a_period_only_if_it_drops_wal(dropped_bytes: int) -> None:
+    history = TimelineHistory(3, (TimelineSwitch(1, Lsn(LIVE.until - dropped_bytes)),))
+    spans = restorable_spans((FIRST,), (LIVE, replace(LIVE, history=history)))
+    assert [each.abandoned for each in spans] == [dropped_bytes > 0, False]
+
+
 def test_behind_a_gap_nothing_can_be_restored_before_the_next_backup() -> None:
     branch, later = replace(LIVE, gaps=(ArchiveGap(Lsn(200), Lsn(300), 2000),)), backup(3000, 300)
     assert restorable_spans((FIRST,), (branch,)) == (RestorableSpan(1011, 2000),)
