@@ -13,6 +13,8 @@ GUARD_DIR: Final = "/var/lib/flightmode-etcd-guard"
 STARTS: Final = "starts"
 """The file in the unit's runtime directory with the times of the starts since the last boot, stop or kill."""
 ENDPOINTS_VARIABLE: Final = "FLIGHTMODE_ETCD_ENDPOINTS"
+MEMBER_VARIABLE: Final = "FLIGHTMODE_ETCD_MEMBER"
+"""The ID of the member for which `node replace` has prepared this machine."""
 
 
 class EtcdData(Enum):
@@ -33,6 +35,9 @@ class EtcdSeat(Enum):
     ABSENT = auto()
     FOUNDER = auto()
     """A voter that has never served."""
+    ANNOUNCED = auto()
+    """As INVITED, but `node replace` has yet to clear this machine's data.  A learner that joined now would
+    lose its log, and still get its vote: etcd promotes by the last position that it has heard."""
     INVITED = auto()
     """A learner that has never served.  A learner has cast no vote."""
     TAKEN = auto()
@@ -52,7 +57,7 @@ def choose_start_step(data: EtcdData, seat: EtcdSeat, *, is_rejoining: bool) -> 
     """`is_rejoining`: this machine has removed its own member.  One that an operator has removed stays out."""
     if data is EtcdData.WHOLE or (data, seat) == (EtcdData.NONE, EtcdSeat.FOUNDER):
         return EtcdStartStep.START
-    if seat is EtcdSeat.INVITED:
+    if seat is EtcdSeat.INVITED or (seat is EtcdSeat.ANNOUNCED and (is_rejoining or data is EtcdData.NONE)):
         # The leader may expect a learner that has crashed to have entries.
         return EtcdStartStep.REMOVE if is_rejoining and data is EtcdData.CRASHES else EtcdStartStep.JOIN
     if seat in (EtcdSeat.TAKEN, EtcdSeat.FOUNDER):

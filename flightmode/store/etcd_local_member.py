@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from flightmode.model.etcd_start import ENDPOINTS_VARIABLE, STARTS, EtcdData
+from flightmode.model.etcd_start import ENDPOINTS_VARIABLE, MEMBER_VARIABLE, STARTS, EtcdData
 from flightmode.process import durable_write
 from flightmode.store.etcd_data_files import inspect_member_dir
 
@@ -29,6 +29,7 @@ class LocalEtcdMember:
         self.name, self.peer_url = self._options["name"], self._options["initial-advertise-peer-urls"]
         endpoints = os.environ.get(ENDPOINTS_VARIABLE, "").split()
         self.others = [each for each in endpoints if each != self._options["advertise-client-urls"]]
+        self.prepared_id = int(os.environ.get(MEMBER_VARIABLE, "0"), 16)
         self.data = Path(self._options["data-dir"], "member")
         self.served, self.rejoining = guard_dir / "served", guard_dir / "rejoining"
         self._starts = Path(os.environ.get("RUNTIME_DIRECTORY", guard_dir), STARTS)

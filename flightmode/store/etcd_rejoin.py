@@ -28,7 +28,7 @@ async def arrange_start(local: LocalEtcdMember) -> dict[str, str] | None:
         async for _ in Poll(_TRIES_S, _AGAIN_S):
             members, known = await _ask_majority(stores)
             mine, data = _find_own_member(local, known), local.judge_data()
-            seat = EtcdSeat.UNKNOWN if members is None else _classify_seat(mine)
+            seat = EtcdSeat.UNKNOWN if members is None else classify_seat(mine, local.prepared_id)
             step = choose_start_step(data, seat, is_rejoining=local.rejoining.exists())
             if step is EtcdStartStep.START:
                 return {}
@@ -94,17 +94,22 @@ def _find_own_member(local: LocalEtcdMember, known: Sequence[EtcdMember]) -> Etc
     return next((each for each in known if local.peer_url in each.peer_urls and each.name in ("", local.name)), None)
 
 
-def _classify_seat(mine: EtcdMember | None) -> EtcdSeat:
+def classify_seat(mine: EtcdMember | None, prepared_id: int) -> EtcdSeat:
+    """Judge the member that a majority has at this machine's address."""
     if mine is None:
         return EtcdSeat.ABSENT
     if mine.client_urls:
         return EtcdSeat.TAKEN
-    return EtcdSeat.INVITED if mine.learner else EtcdSeat.FOUNDER
+    if not mine.learner:
+        return EtcdSeat.FOUNDER
+    return EtcdSeat.INVITED if mine.id == prepared_id else EtcdSeat.ANNOUNCED
 
 
 def _describe_step(local: LocalEtcdMember, step: EtcdStartStep, seat: EtcdSeat) -> str:
     if step is EtcdStartStep.WAIT and seat is EtcdSeat.ABSENT:
         return f"etcd has no member {local.name}. On your own machine: flightmode node replace {local.name} --force"
+    if step is EtcdStartStep.WAIT and seat is EtcdSeat.ANNOUNCED:
+        return f"{local.name} is being replaced. If that has stopped, on your own machine: flightmode node finish"
     return {
         EtcdStartStep.WAIT: f"{local.data} is damaged or gone: waiting for a majority of the other members",
         EtcdStartStep.REMOVE: f"{local.data} is damaged or gone: removing its member",

@@ -18,6 +18,7 @@ from flightmode.config import Config
 from flightmode.errors import RequestRefused, RequestUnfinished, StoreUnknown
 from flightmode.model.api_and_ssh_address import bracket_ipv6
 from flightmode.model.durable_shell import render_durable_move
+from flightmode.model.etcd_start import MEMBER_VARIABLE
 from flightmode.model.plural import format_count
 from flightmode.polling import Poll
 from flightmode.provision.desired_state import ETCD, ETCD_DROP_INS, STATE, DesiredFile, Ownership
@@ -203,6 +204,7 @@ def build_join_drop_in(member: int, known: Sequence[EtcdMember], config: Config)
     text = f"""# {_member_id_marker(member)}
 [Service]
 Environment=ETCD_INITIAL_CLUSTER_STATE=existing
+Environment={MEMBER_VARIABLE}={member:x}
 Environment="ETCD_INITIAL_CLUSTER={others}"
 """
     return DesiredFile(DROP_IN, text.encode(), Ownership(0o644, "root:root"), ())

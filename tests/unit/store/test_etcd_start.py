@@ -12,11 +12,11 @@ from flightmode.model.etcd_start import EtcdData, EtcdSeat, EtcdStartStep, choos
 from flightmode.store.etcd_local_member import LocalEtcdMember
 
 STEPS = {
-    # The seat is: unknown, absent, a founder's, invited, taken.
-    EtcdData.WHOLE: "START START START START START",
-    EtcdData.NONE: "START START START JOIN REMOVE",
-    EtcdData.FORGOT: "WAIT WAIT REMOVE JOIN REMOVE",
-    EtcdData.CRASHES: "START START REMOVE JOIN REMOVE",
+    # The seat is: unknown, absent, a founder's, announced, invited, taken.
+    EtcdData.WHOLE: "START START START START START START",
+    EtcdData.NONE: "START START START JOIN JOIN REMOVE",
+    EtcdData.FORGOT: "WAIT WAIT REMOVE WAIT JOIN REMOVE",
+    EtcdData.CRASHES: "START START REMOVE START JOIN REMOVE",
 }
 
 
@@ -29,6 +29,7 @@ def test_a_member_that_forgot_never_starts_as_itself_and_resumes_its_own_replace
     for seat, is_rejoining in product(EtcdSeat, (False, True)):
         assert choose_start_step(EtcdData.FORGOT, seat, is_rejoining=is_rejoining) is not EtcdStartStep.START
     assert choose_start_step(EtcdData.FORGOT, EtcdSeat.ABSENT, is_rejoining=True) is EtcdStartStep.ADD
+    assert choose_start_step(EtcdData.FORGOT, EtcdSeat.ANNOUNCED, is_rejoining=True) is EtcdStartStep.JOIN
 
 
 @pytest.fixture

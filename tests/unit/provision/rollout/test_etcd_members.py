@@ -10,7 +10,9 @@ from typing import cast
 import pytest
 
 from flightmode.config import parse_config
+from flightmode.config.etcd_command import etcd_argv
 from flightmode.errors import RequestUnfinished, RequestWrong, StoreUnknown
+from flightmode.model.etcd_start import EtcdSeat
 from flightmode.operations.nodes.reinstall import check_replaceable
 from flightmode.provision.rollout.reconcile_etcd_members import (
     DROP_IN,
@@ -26,7 +28,9 @@ from flightmode.provision.rollout.reconcile_etcd_members import (
     promote_learners,
     remove_stray_member,
 )
+from flightmode.store.etcd_local_member import LocalEtcdMember
 from flightmode.store.etcd_members import EtcdHealth, EtcdMember, EtcdMembers
+from flightmode.store.etcd_rejoin import classify_seat
 from tests.unit.provision.test_plan import CONFIG, TEXT
 from tests.unit.provision.test_uninstall import SYSTEMCTL
 from tests.unit.statuses import status_of
@@ -162,6 +166,17 @@ async def test_who_comes_is_told_of_just_the_members_that_there_are() -> None:
     text = build_join_drop_in(number, members.known, CONFIG).content.decode()
     told = 'Environment="ETCD_INITIAL_CLUSTER=ams=https://10.0.0.1:2380,fra=https://10.0.0.2:2380"'
     assert told in text.splitlines()
+
+
+async def test_a_machine_is_invited_only_once_it_has_this_members_drop_in(monkeypatch: pytest.MonkeyPatch) -> None:
+    members = Members(three().known[:1])
+    number = await add_member(members.calls, CONFIG, "fra")
+    for prepared, seat in ((number + 1, EtcdSeat.ANNOUNCED), (number, EtcdSeat.INVITED)):
+        for line in build_join_drop_in(prepared, members.known, CONFIG).content.decode().splitlines()[2:]:
+            name, _, value = line.removeprefix("Environment=").strip('"').partition("=")
+            monkeypatch.setenv(name, value)
+        local = LocalEtcdMember(Path(), etcd_argv(CONFIG, "fra", Path(), Path()))
+        assert classify_seat(members.known[-1], local.prepared_id) is seat
 
 
 def test_nodes_that_etcd_goes_on_without_are_lost_and_have_not_moved() -> None:
