@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.backup.storage_copy import build_storage_copy
+from flightmode.decide.older_witness_logs import choose_older_logs, may_lack_older_wal
 from flightmode.errors import (
     ArchiveError,
     ArchiveUnreachable,
@@ -25,7 +26,7 @@ from flightmode.model.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
 from flightmode.model.longest_history import Copy, LongestHistory, Piece, SilentCopy, WalRange, find_shared_end
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.timeline import TimelineHistory, history_file_name, parse_history_file
-from flightmode.model.witness_wal import FetchedWal, StandbyWal
+from flightmode.model.witness_wal import FetchedWal, ListedLog, StandbyWal
 from flightmode.postgres.datadir import rebuild_from_backup
 from flightmode.postgres.datadir.preserve_wal_across_rewind import remove_saved_segments, saved_wal_dir
 from flightmode.postgres.settings import PostgresConfig
@@ -35,7 +36,7 @@ from flightmode.postgres.wal import add_to_standby
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.port import BackupArchive
 from flightmode.timeouts import limit_time
-from flightmode.witness_wal.fetch import fetch_wal
+from flightmode.witness_wal.fetch import fetch_wal, list_logs, select_log
 from flightmode.witness_wal.last_record import read_wal_end
 
 _FETCH_S: Final = 30.0
@@ -43,6 +44,8 @@ _SLOWEST_BYTES_PER_S: Final = 100_000
 """A fetch may take `_FETCH_S`, and the time that its WAL needs at this speed."""
 _LOOK_S: Final = 1.0
 _LIST_S: Final = 120.0
+_MOST_OLDER_LOGS: Final = 16
+"""A witness must not hold up a failover with an endless list."""
 _LEAST_REBUILD_BYTES: Final = 1 << 30
 
 
@@ -76,7 +79,8 @@ class WitnessAndStorages:
         looks = asyncio.gather(*(self._ask_storage(name, standby, min(within_s, _LIST_S)) for name in self.storages))
         try:
             found = await self._ask_witness(standby, within_s) if asks_witness and self.source else CopySurvey()
-            copies = found.copies + tuple(each for each in await looks if each is not None)
+            # An older log comes last, so that it only gives what no other copy has.
+            copies = (*found.copies[:1], *filter(None, await looks), *found.copies[1:])
         finally:
             looks.cancel()
             await asyncio.gather(looks, return_exceptions=True)
@@ -108,29 +112,67 @@ class WitnessAndStorages:
 
     async def _ask_witness(self, standby: StandbyWal, within_s: float) -> CopySurvey:
         place, has_more = self._locate_files(WITNESS_COPY), False
+        since, until_s = Lsn(standby.end - 1), time.monotonic() + within_s
         try:
-            log, history = await self._fetch_log(place, Lsn(standby.end - 1), within_s)
+            log, history = await self._fetch_log(place, since, within_s)
             is_diverged = find_shared_end(standby.newest_history, history, standby.end) < standby.end
             if is_diverged and history.timeline >= standby.history.timeline:
                 has_more = log.end > find_shared_end(standby.history, history, standby.end)
                 # A rebuild needs the WAL from the end of the backups on.
                 await run_in_thread(shutil.rmtree, place)
-                log, history = await self._fetch_log(place, NOWHERE, within_s)
+                since = NOWHERE
+                log, history = await self._fetch_log(place, since, within_s)
         except WitnessWalUnavailable as failure:
             # The first segment may hold only what the standby has.
             has_more = has_more or len(await run_in_thread(_list_segment_sizes, place)) > 1
             return CopySurvey((SilentCopy(WITNESS_COPY, failure.message),), failure.message if has_more else None)
         if log.system_identifier != standby.system_identifier:
             return CopySurvey((SilentCopy(WITNESS_COPY, "its newest WAL is of another database"),))
+        older = await self._ask_older_logs(log, history, since, until_s)
         damage = None if log.problem is None else f"the witness's WAL broke off at {log.end}: {log.problem}"
         if damage is not None and not has_more and log.end <= find_shared_end(standby.history, history, standby.end):
-            return CopySurvey((SilentCopy(WITNESS_COPY, damage),))
-        return CopySurvey((Copy(WITNESS_COPY, history, (WalRange(log.begin, log.end),)),), damage)
+            return CopySurvey((SilentCopy(WITNESS_COPY, damage), *older))
+        return CopySurvey((Copy(WITNESS_COPY, history, (WalRange(log.begin, log.end),)), *older), damage)
 
-    async def _fetch_log(self, place: Path, begin: Lsn, within_s: float) -> tuple[FetchedWal, TimelineHistory]:
+    async def _ask_older_logs(
+        self, newest: FetchedWal, history: TimelineHistory, since: Lsn, until_s: float
+    ) -> list[Copy | SilentCopy]:
+        """Each is a copy of its own, because a storage may fill the hole after it."""
+        if not may_lack_older_wal(newest, history, since):
+            return []
+        try:
+            async with limit_time(min(until_s - time.monotonic(), _FETCH_S)):
+                chosen = choose_older_logs(await list_logs(self.source or ()), newest, history, since)
+        except (WitnessWalUnavailable, TimeoutError):
+            return [SilentCopy(f"an older log of {WITNESS_COPY}", "it has not listed its logs")]
+        found: list[Copy | SilentCopy] = []
+        for log, is_usable in chosen[:_MOST_OLDER_LOGS]:
+            name = f"log {log.number} of {WITNESS_COPY}"
+            if is_usable:
+                found += await self._ask_older_log(name, log, since, until_s - time.monotonic())
+            else:
+                found.append(SilentCopy(name, "its WAL differs from the newest log's, or can't be read"))
+        if chosen[_MOST_OLDER_LOGS:]:
+            found.append(SilentCopy(f"an older log of {WITNESS_COPY}", f"only {_MOST_OLDER_LOGS} are read"))
+        return found
+
+    async def _ask_older_log(self, name: str, log: ListedLog, since: Lsn, within_s: float) -> list[Copy | SilentCopy]:
+        try:
+            got, history = await self._fetch_log(self._locate_files(name), since, within_s, log)
+        except WitnessWalUnavailable as failure:
+            return [SilentCopy(name, failure.message)]
+        if (got.system_identifier, got.timeline) != (log.system_identifier, log.timeline) or got.end > log.end:
+            return [SilentCopy(name, "it is not the log that was listed")]
+        copy = Copy(name, history, (WalRange(got.begin, got.end),))
+        return [copy] if got.problem is None else [copy, SilentCopy(f"the rest of {name}", got.problem)]
+
+    async def _fetch_log(
+        self, place: Path, begin: Lsn, within_s: float, older: ListedLog | None = None
+    ) -> tuple[FetchedWal, TimelineHistory]:
         """Raises WitnessWalUnavailable."""
-        began_s = time.monotonic()
-        fetching = asyncio.create_task(fetch_wal(self.source or (), (self.secret_file,), place, begin))
+        began_s, source = time.monotonic(), self.source or ()
+        source = source if older is None else select_log(source, older)
+        fetching = asyncio.create_task(fetch_wal(source, (self.secret_file,), place, begin))
         try:
             while not (await asyncio.wait({fetching}, timeout=_LOOK_S))[0]:
                 arrived, took_s = sum(await run_in_thread(_list_segment_sizes, place)), time.monotonic() - began_s

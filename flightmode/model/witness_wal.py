@@ -76,6 +76,17 @@ class FetchedWal:
 
 
 @frozen
+class ListedLog:
+    """A log that the witness says it has.  Only a fetch proves it."""
+
+    number: int
+    system_identifier: str
+    timeline: int
+    begin: Lsn
+    end: Lsn
+
+
+@frozen
 class WitnessLog:
     """Fetched WAL, as the plan of a restore sees it."""
 

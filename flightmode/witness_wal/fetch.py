@@ -8,7 +8,7 @@ from pathlib import Path
 
 from flightmode.errors import ProgramMissing, WitnessWalUnavailable
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.witness_wal import PROGRAM, FetchedWal
+from flightmode.model.witness_wal import PROGRAM, FetchedWal, ListedLog
 from flightmode.process import run_program
 
 
@@ -29,13 +29,27 @@ async def fetch_wal(source: Sequence[str], secrets: Sequence[Path], into: Path, 
     Raises WitnessWalUnavailable.  The caller removes `into`, also after an error.
     """
     keys = (word for path in secrets for word in ("--secret-file", str(path)))
+    told = json.loads(await _run_command("fetch", *source, *keys, "--into", str(into), "--from", str(int(begin))))
+    return FetchedWal(**{**told, "begin": Lsn(told["begin"]), "end": Lsn(told["end"])})
+
+
+async def list_logs(source: Sequence[str]) -> list[ListedLog]:
+    """Return the witness's logs, the oldest first.  Raises WitnessWalUnavailable."""
+    logs = json.loads(await _run_command("list", *source))["logs"]
+    return [ListedLog(x["log"], x["system_identifier"], x["timeline"], Lsn(x["begin"]), Lsn(x["end"])) for x in logs]
+
+
+def select_log(source: Sequence[str], log: ListedLog) -> list[str]:
+    """Return a source from which `fetch_wal` reads only this log."""
+    return [*source, "--log", str(log.number)]
+
+
+async def _run_command(*arguments: str) -> str:
     try:
-        argv = [str(find_program()), "fetch", *source, *keys, "--into", str(into), "--from", str(int(begin))]
-        result = await run_program(argv, {})
+        result = await run_program([str(find_program()), *arguments], {})
     except (OSError, ProgramMissing) as failure:
         raise WitnessWalUnavailable(f"can't fetch the witness's WAL: {failure}") from None
     if result.status != 0:
         why = result.complaint.strip().removeprefix(f"{PROGRAM}: ") or f"exit status {result.status}"
         raise WitnessWalUnavailable(f"can't fetch the witness's WAL: {why}")
-    told = json.loads(result.output)
-    return FetchedWal(**{**told, "begin": Lsn(told["begin"]), "end": Lsn(told["end"])})
+    return result.output

@@ -17,7 +17,7 @@ from flightmode.model.backup_archive import WalSegment
 from flightmode.model.cluster_state import StandbyCompletion
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory
-from flightmode.model.witness_wal import FetchedWal, FetchedWalEnd, StandbyWal
+from flightmode.model.witness_wal import FetchedWal, FetchedWalEnd, ListedLog, StandbyWal
 from flightmode.postgres.wal import add_to_standby
 
 SIZE = 1 << 20
@@ -28,7 +28,13 @@ OWN = b"a" * 8 + b"r" * (SIZE - 8)
 
 
 async def complete(
-    room: Path, monkeypatch: pytest.MonkeyPatch, offered: bytes, reached: Lsn, *, drops: bool = False
+    room: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    offered: bytes,
+    reached: Lsn,
+    *,
+    drops: bool = False,
+    fetcher: object = None,
 ) -> StandbyCompletion:
     async def fetch(_source: object, _secrets: object, into: Path, _begin: Lsn) -> FetchedWal:
         await asyncio.to_thread(into.mkdir)
@@ -37,7 +43,7 @@ async def complete(
 
     (room / "data/pg_wal").mkdir(parents=True)
     (room / "data/pg_wal" / NAME).write_bytes(OWN)
-    monkeypatch.setattr(other_copies, "fetch_wal", fetch)
+    monkeypatch.setattr(other_copies, "fetch_wal", fetcher or fetch)
     monkeypatch.setattr(other_copies, "read_wal_end", AsyncMock(return_value=FetchedWalEnd(END, None)))
     replays = [STANDBY, STANDBY, replace(STANDBY, end=reached)]
     monkeypatch.setattr(add_to_standby, "await_replay", AsyncMock(side_effect=replays))
@@ -84,3 +90,23 @@ async def test_a_witness_that_has_shown_commits_and_falls_silent_is_a_loss(
     copies = WitnessAndStorages(lambda: config, ["wit"], tmp_path, {}, 0.0)
     with pytest.raises(StandbyIncomplete, match="would lose commits"):
         await CompletionJob(CompleteStandby(2, "fra"), copies, Mock(), Mock()).run()
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+async def test_an_older_log_before_a_hole_is_added_or_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_readable: bool
+) -> None:
+    async def fetch(source: list[str], _secrets: object, into: Path, _begin: Lsn) -> FetchedWal:
+        if source != ["wit", "--log", "4"]:
+            return FetchedWal("7", 1, 1, SIZE, Lsn(3 * SIZE), Lsn(4 * SIZE))
+        if not is_readable:
+            raise WitnessWalUnavailable("it is gone")
+        await asyncio.to_thread(into.mkdir)
+        (into / NAME).write_bytes((b"a" * 16).ljust(SIZE, b"\0"))
+        return FetchedWal("7", 1, 1, SIZE, Lsn(SIZE), END)
+
+    monkeypatch.setattr(other_copies, "list_logs", AsyncMock(return_value=[ListedLog(4, "7", 1, Lsn(0), END)]))
+    done = await complete(tmp_path, monkeypatch, b"", END, drops=True, fetcher=fetch)
+    assert done.dropped[0].startswith("the witness has WAL up to 0/400000")
+    assert done.unknown == (() if is_readable else ("It is unknown what log 4 of the witness has: it is gone",))
+    assert (tmp_path / "data/pg_wal" / NAME).read_bytes() == (b"a" * 16 + OWN[16:] if is_readable else OWN)
