@@ -7,6 +7,7 @@ a new one begins behind WAL that nobody has stored.
 from typing import Final
 
 from flightmode.backup.restorable_periods import list_restorable_copies
+from flightmode.backup.second_storage_plan import is_first_storage_failing
 from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupReport, WalReport
 from flightmode.model.longest_history import Copy
 from flightmode.model.restorable_wal import RestorableWal
@@ -24,7 +25,8 @@ def summarize_storages(
 ) -> RestorableWal:
     """Leave out a storage that fails: it may have lost what it had."""
     copies: tuple[Copy, ...] = ()
-    if stored and kept and stored.lineage and stored.problem is None and stored.system_identifier == system:
+    works = not is_first_storage_failing(stored, kept)
+    if works and stored and kept and stored.lineage and stored.system_identifier == system:
         copies += list_restorable_copies("the first storage", stored.lineage.live_branch, kept.backups)
     if second is not None and second.system_identifier == system:
         copies += second.copies

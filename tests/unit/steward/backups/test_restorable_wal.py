@@ -41,6 +41,7 @@ def test_wal_behind_a_gap_counts_only_with_a_sound_backup_behind_it() -> None:
 def test_a_storage_that_fails_or_has_an_older_database_does_not_count() -> None:
     second = summarize_storages("7", STORED, BackupReport("ams", 0.0, (OLD,)), None)
     assert list_ends(replace(STORED, problem="gone"), NEW, second=second) == [30]
+    assert not summarize_storages("7", STORED, BackupReport("ams", 0.0, (NEW,), hindrance="no listing"), None).copies
     assert list_ends(replace(STORED, system_identifier="6"), NEW, second=replace(second, system_identifier="6")) == []
 
 
