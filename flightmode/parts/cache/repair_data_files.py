@@ -80,9 +80,7 @@ def _cut_logs(directory: Path, logs: Sequence[Path]) -> Iterator[str]:
         later = logs[number + 1 :]
         if not is_only_tail or any(map(_size_bytes, later)):
             write_private(directory / DAMAGED, "")
-            kept = shutil.copytree(directory, _clear_place_for_damaged(directory))
-            for each in (*kept.iterdir(), kept, kept.parent):
-                durable_write.sync_path(each)
+            kept = _copy_damaged_files(directory)
             yield f"{log} has lost more than its end, so the other server's data comes first. A copy is in {kept}"
         yield f"cutting {_size_bytes(log) - end} unreadable bytes off {log}"
         # The later logs go first, so that an interruption leaves no hidden gap.
@@ -90,6 +88,18 @@ def _cut_logs(directory: Path, logs: Sequence[Path]) -> Iterator[str]:
             _truncate(each, 0)
         _truncate(log, end)
         return
+
+
+def _copy_damaged_files(directory: Path) -> Path:
+    """Refuse a copy that would take over half of the free room, which PostgreSQL needs too."""
+    kept = _clear_place_for_damaged(directory)
+    lacking = 2 * sum(map(_size_bytes, directory.iterdir())) - shutil.disk_usage(directory).free
+    if lacking > 0:
+        raise OSError(f"{directory} is damaged, and is copied before its repair: free {lacking // 10**6 + 1:,} MB")
+    shutil.copytree(directory, kept)
+    for each in (*kept.iterdir(), kept, kept.parent):
+        durable_write.sync_path(each)
+    return kept
 
 
 def _scan_log(path: Path) -> tuple[int, bool]:

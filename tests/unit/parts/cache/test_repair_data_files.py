@@ -1,6 +1,7 @@
 """Where a log of commands is cut."""
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -41,3 +42,12 @@ def test_nothing_behind_a_gap_is_applied_and_such_a_loss_is_marked(
     assert tuple(each.read_bytes() for each in logs) == after
     assert (data / DAMAGED).exists() == (tmp_path / "data.damaged").exists() == is_damaged
     assert not list(repair_data_files(data, "redis-server"))
+
+
+def test_the_copy_of_damaged_files_does_not_fill_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (data := tmp_path / "data").mkdir()
+    (log := data / "appendonly.aof.1.base.aof").write_bytes(bytes(99) + PUSH)
+    monkeypatch.setattr("shutil.disk_usage", Mock(return_value=Mock(free=200)))
+    with pytest.raises(OSError, match="free 1 MB"):
+        list(repair_data_files(data, "redis-server"))
+    assert (log.read_bytes(), list(tmp_path.iterdir())) == (bytes(99) + PUSH, [data])
