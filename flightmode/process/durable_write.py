@@ -93,7 +93,7 @@ def sync_directory(path: Path) -> None:
     try:
         sync_path(path)
     except OSError as failure:
-        if failure.errno not in (errno.EINVAL, errno.EACCES):
+        if failure.errno not in (errno.EINVAL, errno.EBADF, errno.ENOTSUP, errno.EACCES):
             raise
 
 

@@ -14,7 +14,7 @@ from flightmode.model import floating_address, staging_site
 from flightmode.model.config_referenced_file import NamedFile
 from flightmode.model.member import NodeKind
 from flightmode.notify.build_channels import HEARTBEAT_SECRET
-from flightmode.pki.passwords import BOTH
+from flightmode.pki.passwords import BOTH, SECRETS
 from flightmode.pki.private_files import make_private_directory, write_private
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.process import durable_write
@@ -114,6 +114,8 @@ def copy_secrets_to_node_dir(home: Path, name: str, kind: NodeKind, named: Colle
     extra = named if kind is NodeKind.DATABASE else ()
     # The user may have edited these: see `list_copy_conflicts`.
     kept = [each for each in (ENVIRONMENT, *extra) if (mine / each).exists() and not is_blank(mine / each)]
+    # The copy may be all that is left of a damaged password.
+    kept += [each for each in SECRETS if is_blank(home / "secrets" / each)]
     for original in sorted((home / "secrets").iterdir()):
         if original.name not in kept and (_is_for_a_node(original.name, kind) or original.name in extra):
             durable_write.write_file(mine / original.name, original.read_bytes(), stat.S_IMODE(original.stat().st_mode))

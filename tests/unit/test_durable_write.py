@@ -1,8 +1,10 @@
 """The order of flushes and renames, in Python and in shell."""
 
+import errno
 import os
 import subprocess
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,7 +15,9 @@ from flightmode.model.durable_shell import (
     render_flushed,
     render_open_cache,
 )
+from flightmode.model.member import NodeKind
 from flightmode.process import durable_write
+from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
 
 
 def test_the_content_is_flushed_before_the_rename_and_the_directory_after_it(
@@ -41,6 +45,21 @@ def test_a_failed_write_leaves_the_old_file_and_no_draft(tmp_path: Path) -> None
     with pytest.raises(KeyboardInterrupt), durable_write.replacing(tmp_path / "a"):
         raise KeyboardInterrupt
     assert [each.read_text() for each in tmp_path.iterdir()] == ["old"]
+
+
+def test_a_folder_may_have_no_flush_but_not_fail_in_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "fsync", Mock(side_effect=[OSError(errno.ENOTSUP, "none"), OSError(errno.EIO, "broken")]))
+    durable_write.sync_directory(tmp_path)
+    with pytest.raises(OSError, match="broken"):
+        durable_write.sync_directory(tmp_path)
+
+
+def test_a_blank_password_does_not_replace_its_copy(tmp_path: Path) -> None:
+    (tmp_path / "secrets").mkdir()
+    for content in (b"password", bytes(8)):
+        (tmp_path / "secrets/replication").write_bytes(content)
+        copy_secrets_to_node_dir(tmp_path, "ams", NodeKind.DATABASE, ())
+    assert (tmp_path / "nodes/ams/secrets/replication").read_bytes() == b"password"
 
 
 def trace(script: str, directory: Path) -> tuple[int, list[str]]:

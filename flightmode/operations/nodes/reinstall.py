@@ -119,7 +119,7 @@ def _accept_new_host_key(cluster_dir: ClusterDir, name: str) -> Iterator[None]:
     try:
         yield
     except BaseException:
-        durable_write.write_file(known, before, 0o644)
+        durable_write.write_file(known.resolve(), before, 0o644)
         raise
 
 
