@@ -18,8 +18,10 @@ async def test_it_starts_unless_its_control_file_is_damaged(damage: Callable[[Pa
         node = await machine.primary()
         await node.stop()
         config = node.config
-        (pid := config.data_dir / "postmaster.pid").write_text("1\n")
-        for path in (*config.data_dir.glob("*.conf"), *config.log.parent.glob("*.proven"), config.passfile, pid):
+        locks = (config.data_dir / "postmaster.pid", config.socket_dir / f".s.PGSQL.{config.port}.lock")
+        for path in locks:
+            path.write_text("1\n")
+        for path in (*config.data_dir.glob("*.conf"), *config.log.parent.glob("*.proven"), config.passfile, *locks):
             damage(path)
         seen = await node.start(PostgresRole.PRIMARY, admit=False)
         assert (seen.admits_clients, seen.refused_settings) == (False, ())
