@@ -10,7 +10,7 @@ from flightmode.backup.storage_copy import join_segments
 from flightmode.backup.timeline_lineage import advance_lineage, keeps_commits, replace_live_branch
 from flightmode.errors import MomentUnreachable, WitnessWalUnavailable
 from flightmode.model.backup_archive import AT_ONCE, BackupCatalog
-from flightmode.model.longest_history import Copy, find_unbroken_end
+from flightmode.model.longest_history import Copy, build_node_copy, find_unbroken_end, list_dropped
 from flightmode.model.lsn import Lsn
 from flightmode.model.witness_wal import WitnessLog
 
@@ -29,6 +29,14 @@ def first_wanted_lsn(recovery: RestorePlan) -> Lsn:
     numbers = range(recovery.backups[0].start // size, recovery.end // size)
     holes = (n * size for n in numbers if recovery.segment_to_replay(n).file_name(size) not in recovery.files)
     return Lsn(min(next(holes, recovery.end), max(0, recovery.end - AT_ONCE * size)))
+
+
+def has_later_commits(catalog: BackupCatalog, recovery: RestorePlan, log: WitnessLog) -> bool:
+    """Whether a restore of only the stored WAL drops commits of this log.  An older timeline was left before."""
+    live = recovery.branch.history
+    if log.system_identifier != catalog.contents.system_identifier or log.history.timeline < live.timeline:
+        return False
+    return bool(list_dropped([build_node_copy("witness", log.history, log.end)], live, recovery.end))
 
 
 def follow_witness_history(catalog: BackupCatalog, recovery: RestorePlan, log: WitnessLog) -> RestorePlan:

@@ -16,6 +16,7 @@ from flightmode.model.durable_shell import render_durable_move
 from flightmode.remote.ssh import SSH_ERRORS, SshHost, SshInput, SshOutput
 from flightmode.timeouts import limit_time
 
+HAS_NONE: Final = "it has none"
 _NAME: Final = re.compile(r"wal(\.of-[0-9T]+)?/[0-9]{10}/(header\.json|[0-9A-F]{16}\.pieces)")
 _PATIENCE_S: Final = 30.0
 _LEAST_BYTES_PER_S: Final = 100_000
@@ -31,7 +32,9 @@ def list_carried_stores(carried_dir: Path) -> list[Path]:
     return [*carried_dir.glob("wal"), *sorted(carried_dir.glob("wal.of-*"), reverse=True)]
 
 
-async def carry_witness_store(witness: SshHost, store_dir: Path, primary: SshHost, carried_dir: Path) -> str:
+async def carry_witness_store(
+    witness: SshHost, store_dir: Path, primary: SshHost, carried_dir: Path, *, needs_all: bool = False
+) -> str:
     """Replace `carried_dir` on the primary, and return a line that says what it has.
 
     The stores that were moved aside come too, so a repeated run finds the same WAL.  Raises
@@ -44,8 +47,8 @@ async def carry_witness_store(witness: SshHost, store_dir: Path, primary: SshHos
     try:
         most_bytes = int(made.out) // _SHARE_OF_DISK
         files, is_whole = await _stream_files(witness, _render_pack(store_dir), primary, draft, most_bytes)
-        if not files:
-            raise WitnessWalUnavailable("it has none" if is_whole else f"{primary.name} has no room for it")
+        if not files or (needs_all and not is_whole):
+            raise WitnessWalUnavailable(HAS_NONE if is_whole else f"{primary.name} has no room for it")
         moved = await primary.run(f"rm -rf {kept} && {render_durable_move(draft, kept, is_tree=True)}")
         if moved.status != 0:
             raise WitnessWalUnavailable(f"{primary.name} can't keep it: {moved.err.strip()}")

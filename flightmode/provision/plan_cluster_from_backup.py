@@ -29,6 +29,8 @@ class BackupStartPoint:
     """The stanza that the operator has named."""
     zone: str | None = None
     """The operator's time zone, in which the node then prints times."""
+    drop_commits: bool = False
+    """The operator gives up the witness's commits that can't be added."""
 
 
 def refuse_traffic_steering(config: Config) -> None:
@@ -93,6 +95,7 @@ def restore_step(config: Config, name: str, backup: BackupStartPoint) -> Provisi
     words = [PROGRAM, "restore", "--as-database", "--node", name]
     words += [] if backup.at is None else ["--at", backup.at]
     words += [] if backup.backups_of is None else ["--backups-of", backup.backups_of]
+    words += ["--drop-commits"] if backup.drop_commits else []
     data, restored, started = (
         shlex.quote(str(locations_of(config, name).data_dir / each))
         for each in ("PG_VERSION", stanza_ancestry_file.NAME, STARTED)

@@ -52,7 +52,7 @@ MUTANTS: Final = (
     _bug(
         "B6: the witness's log is used after a hole",
         "backup/witness_continuation.py",
-        "history, start)) < log.end:",
+        "history, start)) < end:",
         "history, start)) < 0:",
     ),
     _bug(

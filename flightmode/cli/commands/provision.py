@@ -44,6 +44,9 @@ TakesTraffic = Annotated[
 RunsJobs = Annotated[
     bool, typer.Option("--run-jobs", help="With --from-backup: production is gone, so this cluster may run the jobs.")
 ]
+DropsCommits = Annotated[
+    bool, typer.Option("--drop-commits", help="With --from-backup: give up the witness's commits that can't be added.")
+]
 Updates = Annotated[
     bool | None,
     typer.Option(
@@ -68,6 +71,7 @@ def provision(
     backups_of: BackupsOf = None,
     takes_traffic: TakesTraffic = False,
     runs_jobs: RunsJobs = False,
+    drop_commits: DropsCommits = False,
     updates: Updates = None,
     wait_s: Wait = 120.0,
     verbose: Verbose = False,
@@ -86,11 +90,13 @@ def provision(
     """
     flags = {"--take-web-traffic": takes_traffic or None, "--run-jobs": runs_jobs or None}
     if not from_backup:
-        _refuse_backup_options({"--at": at, "--backups-of": backups_of, **flags})
+        _refuse_backup_options(
+            {"--at": at, "--backups-of": backups_of, "--drop-commits": drop_commits or None, **flags}
+        )
     cluster_dir = load_cluster_dir(config)
     require_nothing_pending(cluster_dir)
     names, report = cluster_dir.select_machines(only or cluster_dir.machines), make_progress_printer(json=json)
-    backup = _parse_backup_options(cluster_dir, at, backups_of) if from_backup else None
+    backup = _parse_backup_options(cluster_dir, at, backups_of, drop_commits=drop_commits) if from_backup else None
     if from_backup and not takes_traffic:
         refuse_traffic_steering(cluster_dir.config)
     if from_backup and not runs_jobs:
@@ -145,11 +151,13 @@ def _refuse_backup_options(given: dict[str, object]) -> None:
         raise RequestWrong(f"{option} needs --from-backup", hint="flightmode provision --help")
 
 
-def _parse_backup_options(cluster_dir: ClusterDir, at: str | None, backups_of: str | None) -> BackupStartPoint:
+def _parse_backup_options(
+    cluster_dir: ClusterDir, at: str | None, backups_of: str | None, *, drop_commits: bool
+) -> BackupStartPoint:
     """Validate the options for a cluster from a backup.  Raises NoBackups, MomentUnclear."""
     require_backups_configured(cluster_dir)
     wall_s = parse_at_option(at, cluster_dir)
-    return BackupStartPoint(None if wall_s is None else format_utc(wall_s), backups_of, local_zone_name())
+    return BackupStartPoint(None if wall_s is None else format_utc(wall_s), backups_of, local_zone_name(), drop_commits)
 
 
 def show_plan(plans: Sequence[HostPlan], *, json: bool) -> None:

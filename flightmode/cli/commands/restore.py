@@ -49,6 +49,9 @@ Tables = Annotated[
 ]
 Schema = Annotated[str | None, typer.Option("--into", metavar="SCHEMA", help="Put the rows of --table in this schema.")]
 Database = Annotated[str | None, typer.Option("--database", help="The database of --table, if it is ambiguous.")]
+DropsCommits = Annotated[
+    bool, typer.Option("--drop-commits", help="With --as-database: give up the witness's commits that can't be added.")
+]
 
 
 def restore(
@@ -60,6 +63,7 @@ def restore(
     first: Annotated[bool, typer.Option("--as-database", help="Restore into this node, which has no data.")] = False,
     in_place: Annotated[bool, typer.Option("--in-place", help="Roll the whole cluster back to --at.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="With --in-place: do not ask for the cluster's name.")] = False,
+    drop_commits: DropsCommits = False,
     backups_of: BackupsOf = None,
     config: ConfigPath = DEFAULT_CONFIG,
     node: NodeName = None,
@@ -86,6 +90,7 @@ def restore(
         wall_s = parse_at_option(at, cluster_dir)
         choosing = build_backup_chooser(cluster_dir, me, doing.scratch, doing.report, backups_of)
         if first:
+            doing = replace(doing, may_drop_commits=drop_commits or wall_s is not None)
             _print_restored_database(run_cancellable(restore_node(cluster_dir, me, doing, choosing, wall_s)), json=json)
             return
         if in_place:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import ArchiveError, WitnessWalUnavailable
+from flightmode.errors import ArchiveError, NoRoomForCopy, WitnessWalUnavailable
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import history_file_name, parse_history_file
 from flightmode.model.witness_wal import FetchedWal, WitnessLog
@@ -111,7 +111,7 @@ class WitnessLogFetcher:
                     raise WitnessWalUnavailable(f"it has not arrived within {took_s:.0f} s")
                 disk = shutil.disk_usage(into.parent)
                 if disk.free < disk.total * _LEAST_FREE:
-                    raise WitnessWalUnavailable(f"{_ON_DISK} has no room for it")
+                    raise NoRoomForCopy(f"{_ON_DISK} has no room for it")
             return task.result()
         finally:
             task.cancel()

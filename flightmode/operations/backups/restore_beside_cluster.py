@@ -72,6 +72,8 @@ class NodeRestore:
     """That of the chosen backups."""
     look_ahead: LookAhead | None = None
     """Also gets the moment one record after `before`."""
+    may_drop_commits: bool = True
+    """Whether it goes on without commits that the witness has, and that can't be added."""
 
     def with_backups(self, chosen: ChosenBackups) -> Self:
         """Return a restore from these backups.  The running cluster knows only its own."""
@@ -117,7 +119,7 @@ class NodeRestore:
             await self._wait_until_archived(await self._finish_wal_segment(recovery.backups[0].start), wall_s)
             recovery = await self._plan_recovery(wall_s, before)
         asks = not is_primary and recovery.is_live and self.mark is not None
-        inquiry = None if self.witness is None else WitnessInquiry(self.witness, self.report)
+        inquiry = None if self.witness is None else WitnessInquiry(self.witness, self.report, self.may_drop_commits)
         try:
             if inquiry is not None and wall_s is None and not is_primary:
                 # An earlier copy may occupy the space.

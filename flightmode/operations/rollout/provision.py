@@ -114,7 +114,7 @@ async def provision(
     """
     began_s = time.monotonic()
     if backup is not None:
-        await _prepare_restore(cluster_dir, names, report)
+        await _prepare_restore(cluster_dir, names, backup, report)
     databases = DatabaseCreator(cluster_dir, wait_s, report, any(_has_postgres(cluster_dir, n) for n in names), lost)
     planning = partial(_connect_and_plan, cluster_dir, names, extra, report, lost)
     async with _plan_with_os_updates(cluster_dir, planning, updates, report) as planned:
@@ -240,9 +240,11 @@ async def execute_plans(
     await restart_hosts_in_turn(cluster_dir, [later for _, later in halves], does, say, wait_s=wait_s)
 
 
-async def _prepare_restore(cluster_dir: ClusterDir, names: Sequence[str], report: Report) -> None:
+async def _prepare_restore(
+    cluster_dir: ClusterDir, names: Sequence[str], backup: BackupStartPoint, report: Report
+) -> None:
     _require_backup_passphrase(cluster_dir)
-    await take_over_old_witness(cluster_dir, names, report)
+    await take_over_old_witness(cluster_dir, names, report, needs_all=backup.at is None and not backup.drop_commits)
 
 
 def _require_backup_passphrase(cluster_dir: ClusterDir) -> None:

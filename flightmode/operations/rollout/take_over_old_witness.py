@@ -23,13 +23,14 @@ from flightmode.errors import (
 )
 from flightmode.model.durable_shell import render_durable_move
 from flightmode.model.printable import escape_unprintable
+from flightmode.operations.backups.continue_with_witness import build_loss_refusal
 from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.operations.clients.ssh import connect_to_hosts, ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.provision import etcd_quorum_probe, old_nodes_probe
 from flightmode.provision.apply import plan_all_hosts, run_plans
-from flightmode.provision.carry_witness_store import carry_witness_store
+from flightmode.provision.carry_witness_store import HAS_NONE, carry_witness_store
 from flightmode.provision.desired_state import ETC, ETCD, TOML
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
@@ -60,14 +61,17 @@ class _InspectedMachines:
     """Whether only the witness has a part of a cluster."""
 
 
-async def take_over_old_witness(cluster_dir: ClusterDir, names: Sequence[str], report: Report) -> None:
+async def take_over_old_witness(
+    cluster_dir: ClusterDir, names: Sequence[str], report: Report, *, needs_all: bool = False
+) -> None:
     """Copy the witness's WAL to the node that restores, and then free the witness for the new cluster.
 
     Raises RequestWrong if the witness still serves a cluster.  Also raises HostUnfit, StepFailed, HostUnreachable.
+    With `needs_all`, raises RequestRefused if some of the WAL does not arrive.
     """
     async with _inspect_machines(cluster_dir, names, report) as found:
         if found is not None and not found.has_data:
-            await _copy_wal(cluster_dir, found.witness, found.first, report)
+            await _copy_wal(cluster_dir, found.witness, found.first, report, needs_all=needs_all)
         if found is not None and found.is_left_over:
             await _remove_old_cluster(cluster_dir, found.witness, report)
 
@@ -184,13 +188,18 @@ async def _refuse_serving_witness(cluster_dir: ClusterDir, witness: SshHost) -> 
     raise RequestWrong(text, hint="flightmode explain everything-is-gone")
 
 
-async def _copy_wal(cluster_dir: ClusterDir, witness: SshHost, primary: SshHost, report: Report) -> None:
+async def _copy_wal(
+    cluster_dir: ClusterDir, witness: SshHost, primary: SshHost, report: Report, *, needs_all: bool
+) -> None:
     store_dir = locations_of(cluster_dir.config, witness.name).witness_wal_dir
     carried_dir = locations_of(cluster_dir.config, primary.name).carried_wal_dir
     try:
-        report(await carry_witness_store(witness, store_dir, primary, carried_dir))
+        report(await carry_witness_store(witness, store_dir, primary, carried_dir, needs_all=needs_all))
     except (WitnessWalUnavailable, HostUnreachable) as failure:
-        report(Caution(f"the WAL of {witness.name} was not copied: {failure.message}"))
+        text = f"the WAL of {witness.name} was not copied: {failure.message}"
+        if needs_all and failure.message != HAS_NONE:
+            raise build_loss_refusal(text) from None
+        report(Caution(text))
 
 
 async def _remove_old_cluster(cluster_dir: ClusterDir, witness: SshHost, report: Report) -> None:

@@ -1,6 +1,8 @@
 """Which of the witness's WAL a restore takes (B1, B2, B3)."""
 
+from contextlib import nullcontext
 from dataclasses import replace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -11,11 +13,12 @@ from flightmode.backup.witness_continuation import (
     first_wanted_lsn,
     follow_witness_history,
 )
-from flightmode.errors import WitnessWalUnavailable
+from flightmode.errors import NoRoomForCopy, RequestRefused, WitnessWalUnavailable
 from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, BackupCatalog, LineageBranch
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.witness_wal import WitnessLog
+from flightmode.operations.backups.continue_with_witness import WitnessInquiry
 from tests.unit.steward.backups.fake_restore import SIZE, Storage, name_of
 
 FIRST = TimelineHistory(1)
@@ -104,3 +107,24 @@ def test_the_witness_fills_an_old_hole(last: int, end: int) -> None:
 def test_a_part_of_a_segment_fills_no_hole() -> None:
     with pytest.raises(WitnessWalUnavailable, match="neither it nor the backups"):
         extend(stored(1, 2, 5), log(name_of(3), name_of(4)))
+
+
+@pytest.mark.parametrize(
+    ("catalog", "answer", "is_refused"),
+    [
+        (stored(1, 2), log(name_of(4)), True),
+        (stored(1, 2), NoRoomForCopy("no room"), True),
+        (stored(1, 2), replace(NEXT, problem="a bad piece"), True),
+        (stored(1, 2), NEXT, False),
+        (stored(1, 2, 3), NEXT, False),
+        (WENT_BACK, NEXT, False),
+        (stored(1, 2), WitnessWalUnavailable("it is silent"), False),
+    ],
+)
+async def test_later_commits_are_left_out_only_with_consent(
+    catalog: BackupCatalog, answer: object, is_refused: bool
+) -> None:
+    source, recovery = Mock(fetch_log=AsyncMock(side_effect=[answer, answer])), plan_restore(catalog, None)
+    await WitnessInquiry(source, Mock()).extend_plan(catalog, recovery)
+    with pytest.raises(RequestRefused, match="--drop-commits") if is_refused else nullcontext():
+        await WitnessInquiry(source, Mock(), may_drop_commits=False).extend_plan(catalog, recovery)
