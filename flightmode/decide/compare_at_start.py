@@ -18,6 +18,7 @@ from flightmode.decide.primary_permission import build_swap, cluster_state_of
 from flightmode.decide.successor import can_take_over
 from flightmode.model.action import CompleteStandby, Detach, ListCopies, StartPostgres
 from flightmode.model.cluster_state import FORCED, LONGEST, CommitMode, LeaderChange, RequestKind
+from flightmode.model.copy_survey import WITNESS_COPY
 from flightmode.model.decision import Decision
 from flightmode.model.longest_history import (
     Copy,
@@ -25,6 +26,7 @@ from flightmode.model.longest_history import (
     SilentCopy,
     build_node_copy,
     find_longest_history,
+    find_shared_end,
     list_dropped,
 )
 from flightmode.model.major_upgrade import HOLDING
@@ -51,6 +53,9 @@ def hold_for_longest_history(view: View) -> Decision | None:
     if listed is None or view.memory.comparing_since_s is None:
         return _ask_copies(view)
     own = _build_own_copy(view, listed.copies)
+    strange = _list_strange_storages(view)
+    copies = (SilentCopy(x.name, "it follows another history") if x in strange else x for x in listed.copies)
+    listed = replace(listed, copies=tuple(copies))
     stores = [each for each in listed.copies if isinstance(each, Copy) and each.name != own.name]
     nodes = _list_other_nodes(view)
     if not _may_have_served(view, own, [*stores, *_build_node_copies(nodes)]):
@@ -112,7 +117,7 @@ def _ask_copies(view: View) -> Decision:
     is_backed = view.store.saw_term_begin or any(is_member_fresh(view, each) for each in state.sync)
     within_s = _ASK_IN_SYNC_S if is_backed else view.policy.start_patience_s
     ask = ListCopies(state.term, state.system_identifier, _build_own_copy(view, ()), within_s)
-    memory = replace(view.memory, comparing_since_s=view.now_s)
+    memory = replace(view.memory, comparing_since_s=view.now_s, reserved_before=state.timeline)
     return make_decision(
         view, "leading: compare", "checking that no copy has more WAL than this node", ask, memory=memory
     )
@@ -125,6 +130,20 @@ def _build_own_copy(view: View, listed: tuple[Copy | SilentCopy, ...]) -> Copy:
     read = [each for each in listed if isinstance(each, Copy) and each.name == view.me.name]
     seen = build_node_copy(view.me.name, server.history or TimelineHistory(1), end)
     return max([*read, seen], key=lambda each: each.end)
+
+
+def _list_strange_storages(view: View) -> list[Copy]:
+    """Return those with a timeline that no machine knows: a copy of the cluster has stored it.
+
+    One that forks after this node's end still proves a loss, as after a reset of all machines to a snapshot.
+    """
+    listed = _find_result(view, JobKind.COPIES)
+    seen = () if listed is None else tuple(each for each in listed.copies if isinstance(each, Copy))
+    own = _build_own_copy(view, seen)
+    machines = [own, *_build_node_copies(_list_other_nodes(view)), *(x for x in seen if x.name == WITNESS_COPY)]
+    highest = max(view.memory.reserved_before, *(each.history.timeline for each in machines))
+    higher = (each for each in seen if each.history.timeline > highest)
+    return [each for each in higher if find_shared_end(each.history, own.history, each.end) <= own.end]
 
 
 def _is_comparable(view: View, listed: JobResult, standby: str) -> bool:
@@ -202,6 +221,7 @@ def _reserve_timeline(view: View, why: str) -> Decision:
     The previous leader lacks this term's commits, so no failed promotion may hand the lead back.
     """
     state, timeline = cluster_state_of(view), timeline_for_claim(view, forced=True)
+    timeline = max([timeline, *(each.history.timeline + 2 for each in _list_strange_storages(view))])
     previous = state.previous if LONGEST in state.reason else None
     alone = replace(state, mode=CommitMode.SOLO, sync=(), timeline=timeline, previous=previous, given=False)
     memory = replace(view.memory, new_timeline=timeline, was_promotable=state.sync)
@@ -258,7 +278,10 @@ def _is_complete(view: View, result: JobResult, lacking: tuple[Piece, ...]) -> b
 
 def _begin_completion(view: View, lacking: tuple[Piece, ...]) -> Decision:
     term, is_attached = view.memory.term, view.server.following is not None or view.server.receiver is not None
-    step = Detach(term) if is_attached else CompleteStandby(term, view.me.name, drops_commits=_is_loss_accepted(view))
+    order = CompleteStandby(term, view.me.name, drops_commits=_is_loss_accepted(view))
+    if _list_strange_storages(view):
+        order = replace(order, history=view.server.history, reserved_timeline=view.memory.reserved_before)
+    step = Detach(term) if is_attached else order
     return make_decision(view, "leading: complete", f"{_describe_lack(lacking)}: adding it", step, wake_s=SOON_S)
 
 

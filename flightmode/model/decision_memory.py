@@ -149,6 +149,8 @@ class DecisionMemory:
     """This agent has seen neither a primary nor a streaming standby here, so the disk may have lost WAL (S15)."""
     comparing_since_s: float | None = None
     """When this leader asked how much WAL the other copies have."""
+    reserved_before: int = 0
+    """The timeline that was reserved then."""
     new_timeline: int | None = None
     """The number that it has reserved, because a copy was silent or had more."""
     was_promotable: tuple[str, ...] = ()

@@ -14,6 +14,7 @@ from flightmode.model.longest_history import Copy, SilentCopy, build_node_copy
 from flightmode.model.lsn import Lsn
 from flightmode.model.member import ObservedMember
 from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.view import JobKind, JobResult, View
 from flightmode.store import codec
 from tests.unit.decide.views import (
@@ -143,3 +144,21 @@ def test_the_standby_that_gets_the_term_compares_too_and_never_hands_it_back() -
     given = view(store=store(replace(SOLO, reason=LONGEST)), fence=IDLE)
     assert verbs(decide(replace(given, server=DETACHED, memory=memory(2)))) == ["ListCopies"]
     assert verbs(decide(replace(given, server=STOPPED_STANDBY, memory=memory(promoting_since_s=NOW_S)))) == []
+
+
+@pytest.mark.parametrize(
+    ("fork", "reserved", "is_ours"), [(HERE - 8, 3, False), (HERE, 3, False), (HERE, 5, True), (MORE, 3, True)]
+)
+def test_a_timeline_that_a_copy_of_the_cluster_has_stored_stops_no_leader(
+    fork: int, reserved: int, is_ours: bool
+) -> None:
+    history = TimelineHistory(5, (*ON_3.ancestors, TimelineSwitch(3, Lsn(fork))))
+    storage = build_node_copy("the first storage", history, Lsn(MORE + 8))
+    before = booted(replace(SYNC, timeline=reserved), DEAD, storage, 61)
+    asked = decide(replace(before, results=())).memory
+    reserve = decide(replace(before, memory=replace(asked, comparing_since_s=NOW_S - 61)))
+    swap = reserve.actions[0]
+    assert isinstance(swap, SwapState)
+    start = decide(replace(before, store=replace(before.store, state=swap.state), memory=reserve.memory))
+    role, skipped = (PostgresRole.STANDBY, ()) if is_ours else (PostgresRole.PRIMARY, (4, 5, 6))
+    assert StartPostgres(role, 3, None, None, skipped) in start.actions
