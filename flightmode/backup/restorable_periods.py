@@ -1,7 +1,7 @@
 """Decides which backups count, and which moments can be restored (B6)."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from flightmode.model.backup_archive import BackupReport, BaseBackup, LineageBranch, RehearsalReport, WalReport
@@ -11,6 +11,8 @@ from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 
 _ROUNDED_S: Final = 1.0
 """pgBackRest rounds the time at which a backup ended down to a second."""
+_SEAM_S: Final = 0.002
+"""A branch that resumes another begins within this time of its newest moment."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,11 +107,16 @@ def reported_branches(stored: WalReport, backups: Sequence[BaseBackup]) -> tuple
 def restorable_spans(backups: Sequence[BaseBackup], branches: Sequence[LineageBranch]) -> tuple[RestorableSpan, ...]:
     """Return the restorable periods, oldest first.  `backups`: those of all branches."""
     backups = sorted(backups, key=lambda each: each.ended_wall_s)
-    return tuple(
-        RestorableSpan(from_s, to_s, abandoned=_is_abandoned(branch, branches[-1]))
-        for branch in branches
-        for from_s, to_s in _periods_between_gaps(branch, usable_backups(branch, backups))
-    )
+    spans = list[RestorableSpan]()
+    for branch in branches:
+        abandoned = _is_abandoned(branch, branches[-1])
+        for from_s, to_s in _periods_between_gaps(branch, usable_backups(branch, backups)):
+            last = spans[-1] if spans and from_s == branch.began_wall_s else None
+            if last is not None and last.abandoned == abandoned and from_s <= last.to_wall_s + _SEAM_S:
+                spans[-1] = replace(last, to_wall_s=to_s)
+            else:
+                spans.append(RestorableSpan(from_s, to_s, abandoned))
+    return tuple(spans)
 
 
 def _is_abandoned(branch: LineageBranch, live: LineageBranch) -> bool:

@@ -140,12 +140,23 @@ def advance_lineage(
     return Lineage((*lineage.branches[:-1], live), highest)
 
 
-def new_branch_start_time(lineage: Lineage, seen_s: float, since_s: float | None) -> float:
+def resumes_branch(branch: LineageBranch, new: TimelineHistory, resumed: Collection[int]) -> bool:
+    """Whether `new` has all of the branch's stored WAL, and only starts after a boot have skipped numbers (S15)."""
+    old = branch.history
+    if old.timeline not in new.timelines or new.truncate_at(old.timeline) != old:
+        return False
+    skips = {one for one, following in pairwise(new.timelines[len(old.ancestors) :]) if following != one + 1}
+    return skips.issubset(resumed) and new.contains_position(old.timeline, branch.until)
+
+
+def new_branch_start_time(lineage: Lineage, seen_s: float, since_s: float | None, *, resumes: bool = False) -> float:
     """Return the moment from which a primary's history was certainly the live one.
 
     It was first seen at `seen_s`, which can be much later than its start at `since_s`.  But its
     clock may have been behind then, so it gets no moment that the previous branch is known to have.
+    A history that `resumes` that branch gets all later moments.
     """
+    since_s = 0.0 if resumes else since_s
     if since_s is None:
         return seen_s
     live = lineage.live_branch

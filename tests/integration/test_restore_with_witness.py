@@ -14,6 +14,7 @@ from flightmode.model.backup_archive import BackupKind
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.operations.backups.fetch_witness_log import WitnessLogFetcher
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
+from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.process.drop_root_file_rights import limit_writes_to_user
@@ -114,3 +115,23 @@ async def test_a_failover_that_the_backups_never_saw_is_followed_and_silence_fai
     restored = await with_witness(scene, patience_s=0.5).start_scratch_server(None)
     assert "was not used: it has not arrived" in str(restored.witness_note)
     assert await batches_in(bench.copy) == [1]
+
+
+async def test_the_moments_before_a_power_cut_are_restored_from_the_next_timeline() -> None:
+    async with bench_of() as bench:
+        own = bench.primary.config
+        duty = WalArchiveDuty(LocalWal(own), bench.archive, SegmentReader(own, own.data_dir.with_name("read")))
+        await bench.archive.prepare()
+        await bench.archive.back_up(BackupKind.FULL)
+        await bench.write(1)
+        await LocalWal(own).end_segment()
+        await duty.work_without_etcd()
+        second_s = await bench.write(2)
+        await bench.write(3)
+        await bench.primary.stop(signal.SIGQUIT)
+        await begin_timeline(own, (2,))
+        await bench.primary.start(PostgresRole.PRIMARY)
+        await bench.write(4)
+        await LocalWal(own).end_segment()
+        await duty.work_without_etcd()
+        assert await bench.batches(second_s) == [1, 2]

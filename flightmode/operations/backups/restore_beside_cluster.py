@@ -8,7 +8,7 @@ from typing import Final, Self
 
 from flightmode.backup.choose_storage import OTHER_CLUSTER
 from flightmode.backup.restore_plan import RestorePlan, plan_restore
-from flightmode.backup.timeline_lineage import advance_lineage, new_branch_start_time
+from flightmode.backup.timeline_lineage import advance_lineage, new_branch_start_time, resumes_branch
 from flightmode.errors import ArchiveTaken, ArchiveUnreachable, MomentUnreachable, PostgresError, RequestWrong
 from flightmode.model.backup_archive import AT_ONCE, BackupCatalog, Lineage, expected_segments
 from flightmode.model.lsn import Lsn
@@ -176,7 +176,8 @@ class NodeRestore:
                 return found
             lineage = replace(known, highest=lineage.highest)
         # The steward may not have recorded this primary's timeline yet.
-        began_s = new_branch_start_time(lineage, time.time(), written.since_wall_s)
+        resumes = resumes_branch(lineage.live_branch, written.history, written.resumed)
+        began_s = new_branch_start_time(lineage, time.time(), written.since_wall_s, resumes=resumes)
         lineage = advance_lineage(lineage, written.history, began_s, written.segment_bytes)
         return replace(found, lineage=lineage)
 

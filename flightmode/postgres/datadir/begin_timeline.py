@@ -29,3 +29,4 @@ async def begin_timeline(config: PostgresConfig, skipped: tuple[int, ...]) -> No
     data = await DataDirReader(config).read()
     if data is None or data.timeline <= max(skipped) or not data.was_primary:
         raise PostgresCommandFailed(f"PostgreSQL's recovery has failed: {done.complaint.strip()[-600:]}")
+    await run_in_thread(timeline_history.mark_resumed, config, data.timeline)

@@ -23,6 +23,7 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 
 _NAME: Final = re.compile(r"[0-9A-F]{8}\.history")
+_RESUMED: Final = "resumed after a boot"
 
 
 def read_standby_timelines(data_dir: Path, position: Lsn, segment_bytes: int) -> tuple[int, int]:
@@ -51,6 +52,22 @@ def read_history(data_dir: Path, timeline: int) -> TimelineHistory | None:
     except FileNotFoundError:
         return None
     return parse_history_file(timeline, text) if text and "\0" not in text else None
+
+
+def mark_resumed(config: PostgresConfig, timeline: int) -> None:
+    """Note in a new history file, before anybody has read it, that the same primary went on from its end.
+
+    The note replaces the reason, which is free text.  Each later timeline inherits it.
+    """
+    path = _history_path(config.data_dir, timeline)
+    switches = path.read_text().rpartition("\t")[0]
+    durable_file_operations.write_durably(config, path, f"{switches}\t{_RESUMED}\n")
+
+
+def read_resumed(data_dir: Path, timeline: int) -> frozenset[int]:
+    """Return the ancestors whose end has the note of `mark_resumed`."""
+    lines = _history_path(data_dir, timeline).read_text().splitlines() if timeline > 1 else []
+    return frozenset(int(each.split()[0]) for each in lines if each.endswith(f"\t{_RESUMED}"))
 
 
 class TimelineHistoryCache:

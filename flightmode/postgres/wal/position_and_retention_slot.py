@@ -59,6 +59,8 @@ class WalWritePosition:
     immediate checkpoint, because its control file still names the old timeline."""
     since_wall_s: float | None = None
     """Since when this server has run on this timeline without a break."""
+    resumed: frozenset[int] = frozenset()
+    """The timelines from whose end the same primary went on after a boot."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +108,8 @@ class LocalWal:
         # A promotion writes this file.  A restore has written it before the server's start.
         promoted_s = (self.wal / history_file_name(timeline)).stat().st_mtime if timeline > 1 else 0.0
         since_s = max(started_s, promoted_s)
-        return WalWritePosition(system, Lsn.parse(position), known, size, settled, checkpoint_s, since_s)
+        resumed = history.read_resumed(self._config.data_dir, timeline)
+        return WalWritePosition(system, Lsn.parse(position), known, size, settled, checkpoint_s, since_s, resumed)
 
     async def read_replay_position(self) -> WalReplayPosition | None:
         """Return the replay position, or None on a primary or a standby that has just started."""

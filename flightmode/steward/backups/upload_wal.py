@@ -18,6 +18,7 @@ from flightmode.backup.timeline_lineage import (
     lineage_fingerprint,
     new_branch_start_time,
     replace_live_branch,
+    resumes_branch,
 )
 from flightmode.errors import ArchiveError, ArchiveTaken, StoredFileDiffers
 from flightmode.model.backup_archive import (
@@ -164,7 +165,10 @@ class WalUploader:
         if theirs > history.timeline:
             text = f"the backups follow timeline {theirs}, but this primary has {history.timeline}"
             raise ArchiveTaken(text, hint="flightmode status")
-        began_s = new_branch_start_time(catalog.lineage, now.first_seen_wall_s, now.written.since_wall_s)
+        resumes = resumes_branch(catalog.lineage.live_branch, history, now.written.resumed)
+        began_s = new_branch_start_time(
+            catalog.lineage, now.first_seen_wall_s, now.written.since_wall_s, resumes=resumes
+        )
         lineage = advance_lineage(catalog.lineage, history, began_s, size)
         catalog = await self._fill_passphrase_gap(replace(catalog, lineage=lineage), now)
         given_up: tuple[ArchiveGap, ...] = ()

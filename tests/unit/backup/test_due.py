@@ -14,6 +14,7 @@ from flightmode.backup.restorable_periods import (
 )
 from flightmode.backup.restore_plan import plan_restore
 from flightmode.backup.schedule import BackupSchedule, due_backup_kind
+from flightmode.backup.timeline_lineage import new_branch_start_time, resumes_branch
 from flightmode.errors import MomentUnreachable
 from flightmode.model.backup_archive import (
     ArchiveGap,
@@ -129,3 +130,11 @@ def test_backups_of_what_a_cluster_has_gone_back_from_lead_nowhere() -> None:
     history = TimelineHistory(2, (TimelineSwitch(1, Lsn(200)),))
     later, new = backup(3000, 300), replace(backup(4000, 250), timeline=2)
     assert backups_on_timeline(history, (FIRST, later, new)) == (FIRST, new)
+
+
+@pytest.mark.parametrize(("resumed", "dropped_bytes", "periods"), [({1}, 0, 1), ({1}, 8, 2), (set(), 0, 2)])
+def test_a_start_after_a_power_cut_leaves_no_gap(resumed: set[int], dropped_bytes: int, periods: int) -> None:
+    history = TimelineHistory(3, (TimelineSwitch(1, Lsn(LIVE.until - dropped_bytes)),))
+    began_s = new_branch_start_time(Lineage((LIVE,)), 1e6, 1e6, resumes=resumes_branch(LIVE, history, resumed))
+    later = replace(LIVE, history=history, began_wall_s=began_s, newest_wall_s=2e6)
+    assert (len(restorable_spans((FIRST,), (LIVE, later))), began_s == 1e6) == (periods, periods == 2)
