@@ -154,6 +154,7 @@ def _describe_completion(view: View, completion: StandbyCompletion) -> str:
     said = [f"It has every commit up to {moment}WAL position {completion.position}."]
     if completion.old_data is not None:
         said.append(f"It was rebuilt from a backup, and its old data is kept in {completion.old_data}.")
+        said.append("A backup has no logical replication slots: if you had any, see `flightmode explain FM648`.")
     if completion.added_bytes and completion.sources:
         said.append(f"It got {completion.added_bytes:,} bytes of WAL from {' and '.join(completion.sources)}.")
     said += (f"Given up with --drop-commits: {each}." for each in completion.dropped)

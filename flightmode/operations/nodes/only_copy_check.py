@@ -10,6 +10,7 @@ def check_data_dispensable(status: Status, name: str, *, drop_commits: bool, is_
     """Return the sentence for the person.  `is_leaving`: the machine goes, with the directories that it keeps.
 
     Raises RequestRefused if the node answers with commits that the primary lacks, unless `drop_commits`.
+    If that is unknown, only a machine that leaves is refused: `reinit` keeps the data.
     """
     node = next((each for each in status.nodes if each.name == name), None)
     if node is None or not node.heard:
@@ -27,6 +28,14 @@ def check_data_dispensable(status: Status, name: str, *, drop_commits: bool, is_
         raise RequestRefused(text, hint=StandbyWasAhead.hint)
     if lost:
         return f"The cluster gives up what {name} has: {lost}.{silent}"
+    # An older release never knows.  A leader hands over first.
+    is_in_step = node.streaming or (status.state is not None and status.state.leader == name)
+    if node.only_here is None and is_leaving and not (drop_commits or is_in_step):
+        text = (
+            f"nothing was done: it is unknown whether {name} has commits that the primary lacks.{silent} "
+            "Wait until it follows the primary, or add --drop-commits"
+        )
+        raise RequestRefused(text, hint="flightmode status")
     if node.only_here is None:
         return f"It is unknown whether {name} has commits that the primary lacks.{silent}"
     return f"No acknowledged commit is lost with the data of {name}.{silent}"

@@ -116,3 +116,9 @@ def test_a_node_that_answers_counts_as_a_copy_also_outside_flightmode_toml() -> 
     view = views.follower(store=replace(LATE, members=(*LATE.members, ber)), server=DETACHED)
     (order,) = (each for each in decide(view).actions if isinstance(each, CompleteStandby))
     assert [(each.name, each.end) for each in order.nodes] == [("ber", HERE)]
+
+
+@pytest.mark.parametrize("old_data", [None, "data.old-1"])
+def test_a_rebuild_says_that_the_logical_slots_are_gone(old_data: str | None) -> None:
+    said = outcome_of(after_job(StandbyCompletion(HERE, old_data=old_data))).why
+    assert ("no logical replication slots" in said) == (old_data is not None)

@@ -98,4 +98,9 @@ def test_a_command_says_what_it_loses_and_needs_the_option() -> None:
     assert "No acknowledged commit is lost" in check(keeps, is_leaving=False)
     assert "What wit has is unknown" in check(fra)
     assert "fra does not answer, so it is unknown" in check(replace(fra, heard=False))
-    assert "unknown whether fra" in check(replace(fra, only_here=None))
+    unknown = replace(fra, only_here=None)
+    assert "unknown whether fra" in check(replace(unknown, streaming=True))
+    assert "unknown whether fra" in check(unknown, is_leaving=False)
+    assert "unknown whether fra" in check(unknown, drop_commits=True)
+    with pytest.raises(RequestRefused, match="unknown whether fra"):
+        check(unknown)

@@ -109,6 +109,7 @@ class World:
                 "name": name,
                 "kind": each.kind.value,
                 "heard": name in self.alive,
+                "only_here": "",
                 "streaming": name in standbys,
                 "sync": name in standbys[:1],
             }
