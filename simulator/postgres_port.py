@@ -440,8 +440,9 @@ class SimPostgres:
             raise PostgresCommandFailed("there is no data directory")
         return build_node_copy(self._server.name, data.history, data.wal.end), data.wal.end
 
-    async def begin_timeline(self, skipped: tuple[int, ...]) -> None:
+    async def begin_timeline(self, skipped: tuple[int, ...]) -> bool:
         await begin_timeline(self._server, skipped, self._takes)
+        return True
 
     async def fetch_missing_wal(self, member: str) -> None:
         if self._server.data is None:

@@ -381,8 +381,13 @@ class ActionExecutor:
         command = await self._postgres.write_start_config(
             action.role, following=action.following, admit=action.role is PostgresRole.STANDBY
         )
-        if action.skipped and action.role is PostgresRole.PRIMARY:
-            await self._wal.begin_timeline(action.skipped)
+        if (
+            action.skipped
+            and action.role is PostgresRole.PRIMARY
+            and not await self._wal.begin_timeline(action.skipped)
+        ):
+            await self._start_postgres(verbs.StartPostgres(PostgresRole.STANDBY, action.term, None, None), counted_s)
+            return
         self._require_term(action.term)
         until_s = action.deadline_s
         if action.role is PostgresRole.PRIMARY:

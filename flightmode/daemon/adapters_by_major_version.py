@@ -92,8 +92,8 @@ class CurrentMajor:
     async def read_local_copy(self) -> tuple[Copy, Lsn]:
         return await read_local_copy(self.config)
 
-    async def begin_timeline(self, skipped: tuple[int, ...]) -> None:
-        await begin_timeline(self.config, skipped)
+    async def begin_timeline(self, skipped: tuple[int, ...]) -> bool:
+        return await begin_timeline(self.config, skipped)
 
     async def fetch_missing_wal(self, member: str) -> None:
         await self._refilling.fetch_missing_wal(member)

@@ -223,8 +223,11 @@ class LocalWal(Protocol):
         PostgreSQL need not run.  Raises PostgresError, OSError.
         """
 
-    async def begin_timeline(self, skipped: tuple[int, ...]) -> None:
-        """Recover the stopped primary, and begin the timeline after `skipped`.  Raises PostgresError."""
+    async def begin_timeline(self, skipped: tuple[int, ...]) -> bool:
+        """Recover the stopped primary, and begin the timeline after `skipped`.  Raises PostgresError.
+
+        False: only a server under the fence reaches all the files, so a promotion must begin it.
+        """
 
 
 class WalRefiller(Protocol):

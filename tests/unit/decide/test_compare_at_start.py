@@ -1,13 +1,14 @@
 """After a boot, a leader runs no primary while a copy that answers has more WAL (S15)."""
 
 from dataclasses import replace
-from unittest.mock import AsyncMock
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from flightmode.agent.list_copies import list_copies
 from flightmode.decide import decide
-from flightmode.model.action import ListCopies, StartPostgres, SwapState
+from flightmode.model.action import ListCopies, Promote, StartPostgres, SwapState
 from flightmode.model.cluster_state import FORCED, LONGEST, ClusterState, CommitMode, RequestKind, StandbyCompletion
 from flightmode.model.copy_survey import CopySurvey
 from flightmode.model.longest_history import Copy, SilentCopy, build_node_copy
@@ -16,6 +17,7 @@ from flightmode.model.member import ObservedMember
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.view import JobKind, JobResult, View
+from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.store import codec
 from tests.unit.decide.views import (
     CRASHED,
@@ -162,3 +164,11 @@ def test_a_timeline_that_a_copy_of_the_cluster_has_stored_stops_no_leader(
     start = decide(replace(before, store=replace(before.store, state=swap.state), memory=reserve.memory))
     role, skipped = (PostgresRole.STANDBY, ()) if is_ours else (PostgresRole.PRIMARY, (4, 5, 6))
     assert StartPostgres(role, 3, None, None, skipped) in start.actions
+
+
+async def test_a_hidden_tablespace_leaves_the_new_timeline_to_a_promotion(tmp_path: Path) -> None:
+    (tmp_path / "pg_tblspc").mkdir()
+    (tmp_path / "pg_tblspc" / "16400").symlink_to(tmp_path / "hidden")
+    assert not await begin_timeline(Mock(data_dir=tmp_path), (4,))
+    actions = decide(replace(booted(RESERVED, DEAD, EQUAL, new_timeline=5), server=DETACHED)).actions
+    assert [each.skipped for each in actions if isinstance(each, Promote)] == [(4,)]
