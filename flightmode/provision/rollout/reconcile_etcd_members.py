@@ -76,8 +76,12 @@ async def promote_learners(members: EtcdMembers, config: Config, names: Collecti
     urls, last = {_peer_url(config, name): name for name in names}, "etcd does not answer"
     async for _ in Poll(within_s, _AGAIN_S):
         try:
-            waiting = [each for each in await members.list() if each.learner and urls.keys() & set(each.peer_urls)]
-            if not waiting:
+            found = [each for each in await members.list() if urls.keys() & set(each.peer_urls)]
+            waiting = [each for each in found if each.learner]
+            if absent := urls.keys() - {url for each in found for url in each.peer_urls}:
+                # Its guard may be about to add it again.
+                last = f"etcd has no member at {', '.join(sorted(absent))}"
+            elif not waiting:
                 return
             for each in waiting:
                 last = f"no contact from {', '.join(each.peer_urls)}"

@@ -159,6 +159,11 @@ async def test_who_comes_has_no_vote_before_it_has_started() -> None:
     await promote_learners(members.calls, CONFIG, ["fra"], within_s=0.0)
 
 
+async def test_an_absent_member_does_not_count_as_promoted() -> None:
+    with pytest.raises(RequestUnfinished, match="etcd has no member at"):
+        await promote_learners(Members(three().known[:1]).calls, CONFIG, ["ams", "fra"], within_s=0.0)
+
+
 async def test_who_comes_is_told_of_just_the_members_that_there_are() -> None:
     """etcd exits if its initial list doesn't match the actual members.  Here `wit` is lost."""
     members = Members(three().known[:1])
