@@ -66,3 +66,18 @@ def test_a_crowd_a_start_and_an_unknown_cause_are_no_fault_of_the_node() -> None
     states = ("XX000", "58P01", "57P03", "53300", "53200", "")
     assert [each for each in states if may_be_own_fault(each, PostgresRunState.PRIMARY)] == ["XX000", "58P01", "57P03"]
     assert not may_be_own_fault("57P03", PostgresRunState.STARTING)
+
+
+@pytest.mark.parametrize(
+    ("sqlstate", "why", "is_copied"),
+    [
+        ("58P01", 'could not access file "pg_hint_plan": No such file or directory', False),
+        ("58P01", "konnte nicht auf Datei »$libdir/anon« zugreifen: Datei oder Verzeichnis nicht gefunden", False),
+        ("XX000", 'incompatible library "/usr/lib/postgresql/15/lib/anon.so": version mismatch', False),
+        ("58P01", 'could not open file "global/pg_filenode.map": No such file or directory', True),
+        ("58P01", "could not access status of transaction 731", True),
+    ],
+)
+def test_a_missing_library_is_no_damage_of_the_data(sqlstate: str, why: str, is_copied: bool) -> None:
+    decision = decide(build_standby(replace(LOGIN, sqlstate=sqlstate, why=why)))
+    assert (decision.memory.task_stage == "clone") == is_copied
