@@ -7,6 +7,7 @@ import pytest
 from flightmode.decide import decide
 from flightmode.decide.only_copy import describe_only_copy, judge_old_data
 from flightmode.errors import RequestRefused
+from flightmode.model.cluster_state import LONGEST
 from flightmode.model.longest_history import build_node_copy
 from flightmode.model.lsn import Lsn
 from flightmode.model.member import MemberRecord
@@ -62,6 +63,14 @@ def test_only_proven_data_is_outdated(
     assert judge_old_data("fra", state, leader, DATA, own, Lsn(leader_end)) == fate
     assert judge_old_data("fra", state, leader, DATA, None, FAR) is OldDataFate.KEPT
     assert judge_old_data("fra", state, leader, replace(DATA, system_identifier="1"), own, FAR) is OldDataFate.KEPT
+
+
+def test_an_ordinary_failover_that_skips_a_number_raises_no_alarm() -> None:
+    assert DATA is not None
+    state, own = replace(SOLO, previous="fra", timeline=5), build_node_copy("fra", ON_3, HERE)
+    states = (state, replace(state, previous=None), replace(state, timeline=3), replace(state, reason=LONGEST))
+    fates = [judge_old_data("fra", each, forked(5, HERE - 8), DATA, own, FAR) for each in states]
+    assert fates == [OldDataFate.KEPT, *[OldDataFate.AHEAD] * 3]
 
 
 @pytest.mark.parametrize(("timeline", "action"), [(4, "Rewind"), (5, "Clone")])
