@@ -10,6 +10,7 @@ from functools import partial
 
 from flightmode.config.schema import Postgres
 from flightmode.model.app_paths import JOB_SETTINGS
+from flightmode.model.etcd_start import GUARD_DIR
 from flightmode.model.host_process_releases import AGAIN, CURRENT, release_from_path
 from flightmode.model.optional_part_host_facts import AppFacts, CacheFacts, EntryHostFacts
 from flightmode.process.landlock import CREATE_RULESET, LEAST_VERSION
@@ -170,6 +171,7 @@ class HostFacts:
     predates_wal: bool = False
     """Whether the installed release lacks `flightmode-wal`, and refuses its settings and `[backup.second]`."""
     has_stored_wal: bool = False
+    has_etcd_markers: bool = False
     lacks_landlock: bool = False
     proxy_user: str = ""
     """The user of the running proxy.  Empty if none runs."""
@@ -296,6 +298,7 @@ done
 {REBOOT_SCRIPT}
 {_UNKNOWN_KEYS}
 {_USERS}
+[ ! -e {GUARD_DIR} ] || echo etcdmarkers
 ! nft list table inet flightmode_firewall >/dev/null 2>&1 || echo firewall
 [ ! -s {AUTHORITY} ] || echo "authority $(read_file {AUTHORITY} | base64 -w 0)"
 [ ! -s {REVOKED_ON_HOST} ] || echo "revoked $(read_file {REVOKED_ON_HOST} | base64 -w 0)"
@@ -448,6 +451,7 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
         predates_node_group="ungrouped" in found,
         predates_wal="unwitnessed" in found,
         has_stored_wal="wal" in found,
+        has_etcd_markers="etcdmarkers" in found,
         lacks_landlock="nolandlock" in found,
         proxy_user=one("pooler", ""),
         above_data=ParentDirState(one("above", ParentDirState.THEIRS)),

@@ -12,6 +12,7 @@ from flightmode.model.app_paths import STAGING
 from flightmode.model.app_paths import USER as APP_USER
 from flightmode.model.entry_controller_settings import CONTROLLER
 from flightmode.model.entry_controller_settings import USER as ENTRY_USER
+from flightmode.model.etcd_start import GUARD_DIR
 from flightmode.model.host_process_releases import CURRENT
 from flightmode.model.node_users import PROXY_USER
 from flightmode.pki.passwords import HEARTBEAT_KEY
@@ -32,6 +33,7 @@ from flightmode.provision.desired_state import (
     PROXY_SOCKET,
     STEWARD,
     TOML,
+    UNITS,
     WAL_UNITS,
     DesiredFile,
     DesiredHost,
@@ -114,6 +116,7 @@ def plan_host_steps(
         *_plan_data_dir_parent(wanted, facts),
         *_plan_settings_check(config, wanted, facts),
         *plan_wal_cleanup(wanted, facts, is_new_cluster=is_new_cluster),
+        *_plan_etcd_marker_removal(facts),
         *(each for each in writes if each not in late),
         *_plan_certificate_reload(wanted, facts),
         *_plan_kernel_settings(wanted, facts),
@@ -145,6 +148,13 @@ def _list_obstacles(
     if not facts.release:  # A machine that serves must not block a run that helps the others.
         unfit += tuple(memory_requirements.report_too_little_memory(wanted, facts.memory_mb))
     return unfit
+
+
+def _plan_etcd_marker_removal(facts: HostFacts) -> list[ProvisionStep]:
+    """An older release's `destroy` leaves them.  A new cluster's etcd would take its first start for a loss of data."""
+    if not facts.has_etcd_markers or TOML in facts.held or f"{UNITS}/{ETCD}" in facts.held:
+        return []
+    return [ProvisionStep("remove an earlier cluster's etcd markers", f"rm -rf {GUARD_DIR}")]
 
 
 def _plan_data_dir_parent(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
