@@ -213,6 +213,8 @@ def _local_warnings(view: View) -> tuple[str, ...]:
     taken = ", ".join(view.server.taken_out)
     if taken:
         warnings.append(f"FM646: removed a manual setting of {taken}: Flightmode manages it")
+    for copy in view.server.damaged_conf:
+        warnings.append(f"FM646: a damaged file may have lost some of your settings: check them, and delete {copy}")
     if view.server.last_words and view.server.run in (PostgresRunState.STARTING, PostgresRunState.SILENT):
         warnings.append(f"FM211: PostgreSQL refuses logins: {view.server.last_words}")
     elif (login := view.logins.refused) is not None:

@@ -209,9 +209,7 @@ class HeartbeatsMissing(NodeWarning):
 
 
 class SettingReverted(NodeWarning):
-    """ALTER SYSTEM had changed a setting that Flightmode controls. The change was removed a few
-    minutes ago.
-    """
+    """A setting was removed: ALTER SYSTEM had changed one that Flightmode controls, or its line was damaged."""
 
     code = "FM646"
     hint = "flightmode config --help"

@@ -197,6 +197,8 @@ class PostgresView:
     retention: WalRetention = NOTHING_RETAINED
     usable_walsenders: int | None = None
     """max_wal_senders, less the connections that are not a member's; None: unknown."""
+    damaged_conf: tuple[str, ...] = ()
+    """The copies of the files of settings that have lost damaged lines."""
 
     def find_replica(self, name: str) -> ReplicationRow | None:
         return next((row for row in self.replicas if row.name == name), None)

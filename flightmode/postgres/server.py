@@ -173,6 +173,7 @@ class PostgresServer:
             stray_settings=self._audit.stray_settings,
             refused_settings=tuple(dict.fromkeys((*self._conf.refused, *self._access.refused, *self._audit.in_files))),
             taken_out=self._conf.last_word.removed_settings,
+            damaged_conf=self._conf.last_word.damaged_copies,
             outgrown=self._audit.outgrown and self._audit.started == self._answered,
             prepared=self._is_prepared(seen.run),
             newest_timeline=newest,
@@ -237,6 +238,7 @@ class PostgresServer:
         try:
             self._audit = await audit_settings(self._looking, self._config, self._answered, _LOOK_S)
             await self._writing.write_with_timeout("the passwords", self._rewrite_password_file, WITHIN_S)
+            await self._disk_of_data.read("its damaged settings", self._conf.last_word.find_damaged_copies)
             as_made = partial(roles.are_roles_intact, self._config, dict(self._audit.roles))
             if not await self._disk_of_data.read("its roles", as_made):
                 self._prepared = ""

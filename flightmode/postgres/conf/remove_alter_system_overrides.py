@@ -22,6 +22,7 @@ from flightmode.postgres.system import durable_file_operations
 _log = structlog.get_logger("postgres.last_word")
 
 _TOLD_S: Final = 600.0
+_USER_FILES: Final = ("postgresql.conf", "postgresql.auto.conf")
 
 
 class OverrideRemover:
@@ -30,6 +31,8 @@ class OverrideRemover:
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
         self._taken_out: dict[str, float] = {}
+        self.damaged_copies: tuple[str, ...] = ()
+        """The paths of the copies of damaged files.  Each is a warning until a person deletes it."""
 
     def remove_overrides(self, refused: Iterable[str] = ()) -> None:
         """Remove the overrides.
@@ -38,7 +41,7 @@ class OverrideRemover:
 
         The settings in `refused`, which PostgreSQL would not start with, are removed too.
         """
-        conf, auto = (self._config.data_dir / name for name in ("postgresql.conf", "postgresql.auto.conf"))
+        conf, auto = (self._config.data_dir / name for name in _USER_FILES)
         text = conf.read_text() if conf.exists() else ""
         durable_file_operations.write_durably(self._config, conf, settings.append_include_line(text))
         text = auto.read_text() if auto.exists() else ""
@@ -54,12 +57,20 @@ class OverrideRemover:
 
     def remove_damaged_lines(self) -> None:
         """Remove the lines with NUL bytes, with which PostgreSQL would not start."""
-        for name in ("postgresql.conf", "postgresql.auto.conf", settings.CONF):
+        for name in (*_USER_FILES, settings.CONF):
             path = self._config.data_dir / name
             if path.exists() and b"\0" in path.read_bytes():
                 _log.warning("a file of settings is damaged: dropping its unreadable lines", path=str(path))
+                if name in _USER_FILES:
+                    copy = path.with_name(f"{name}.damaged")
+                    durable_file_operations.write_durably(self._config, copy, path.read_text().replace("\0", ""))
                 whole = (line for line in path.read_text().splitlines(keepends=True) if "\0" not in line)
                 durable_file_operations.write_durably(self._config, path, "".join(whole))
+
+    def find_damaged_copies(self) -> None:
+        """Update `damaged_copies`."""
+        paths = (self._config.data_dir / f"{name}.damaged" for name in _USER_FILES)
+        self.damaged_copies = tuple(str(each) for each in paths if each.exists())
 
     @property
     def removed_settings(self) -> tuple[str, ...]:
