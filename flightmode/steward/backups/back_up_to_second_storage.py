@@ -48,7 +48,8 @@ class SecondStorageBackups:
         """A failure is reported and not raised: the expiry that follows may make room."""
         stored = await context.reports.read_report(WalReport, ARCHIVE_DUTY)
         kept = await context.reports.read_report(BackupReport, BACKUP_DUTY)
-        if not is_first_storage_failing(stored, kept):
+        do_backups_fail = self.priority.does_first_keep_failing and kept is not None and kept.problem is not None
+        if not (do_backups_fail or is_first_storage_failing(stored, kept)):
             self.progress.backup_problem = None
             return
         pause_s = min(_LOOK_EVERY_S, self.schedule.every_s / 10)
@@ -56,7 +57,8 @@ class SecondStorageBackups:
             return
         self._looked_s = context.wall_s
         try:
-            if (kind := await self._choose_kind(context, kept)) is not None:
+            kind = await self._choose_kind(context, kept)
+            if kind is not None and not await self.priority.wait_for_retry():
                 await self._back_up(BackupKind.FULL if self._is_cut_short else kind)
         except FlightmodeError as failure:
             _log.warning("a backup to the second storage has failed", why=failure.message)

@@ -177,9 +177,11 @@ class BaseBackupDuty:
         kind = due_backup_kind(self._plan, made, stored.gaps, wall_s)
         if made and made[-1].unreadable:
             kind = BackupKind.FULL
+        # A second storage that hangs delays a retry by at most one period.
+        pause_s = max(_AGAIN_S, self._plan.every_s) if self.priority.is_second_standing_in else _AGAIN_S
         if request is not None:
             kind = BackupKind.FULL if kind is BackupKind.FULL else request.kind
-        elif kind is None or 0 <= wall_s - self._failed_s < _AGAIN_S:
+        elif kind is None or 0 <= wall_s - self._failed_s < pause_s:
             return None
         # An interrupted backup leaves files that only a full backup cleans up.  And an incremental
         # backup builds on the newest one, which must not be an abandoned one.
@@ -219,10 +221,11 @@ class BaseBackupDuty:
             if spread_s is None:
                 # A server that was just promoted has to write its timeline into its control file.
                 await self._server.checkpoint()
-            await self._archive.back_up(kind, spread_s)
+            await self.priority.run_first(self._archive.back_up(kind, spread_s))
         except ArchiveError as failure:
             self._cut_short = isinstance(failure, BackupCutShort)
             self._failed_s = context.wall_s
+            self.priority.first_failures += request is None
             _log.warning("a backup has failed", kind=str(kind), why=failure.message)
             return str(failure)
         finally:
