@@ -58,6 +58,8 @@ from flightmode.store.etcd_leader_placement import EtcdPlacement
 from flightmode.store.etcd_maintenance import EtcdUpkeep
 from flightmode.store.signed_request_guard import RequestGuard
 from flightmode.timeouts import limit_time
+from flightmode.witness_wal.commands import witness_source
+from flightmode.witness_wal.fetch import list_logs
 from flightmode.witness_wal.order_files import WalSenderFiles, WitnessAddress
 
 if TYPE_CHECKING:
@@ -241,9 +243,9 @@ async def _open_adapters(
         pulse = _build_heartbeats(config, me, places, clock)
         nodes = dict(zip(endpoints, config.nodes, strict=True))
         placing = EtcdPlacement(store.members, nodes)
-        surveyor = ReadinessSurveyor(
-            clock, placing, postgres, places.state_dir, partial(read_secrets_progress, me.kind, places.secrets_dir)
-        )
+        source, secrets = witness_source(config, me.name), partial(read_secrets_progress, me.kind, places.secrets_dir)
+        logs = None if source is None else partial(list_logs, source)
+        surveyor = ReadinessSurveyor(clock, placing, postgres, places.state_dir, secrets, logs)
         keeper = EtcdSpaceKeeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
         hands = AgentAdapters(clock, guard, name, postgres, fence, placing, pulse, surveyor, keeper, logins=logins)
         hands = replace(hands, local_wal=postgres)

@@ -1,10 +1,15 @@
-"""Chooses the witness's older logs that have WAL which a fetch of its newest log has not given (S14)."""
+"""Chooses the witness's older logs that have WAL which its newest log, or the leader, lacks (S14, S15)."""
 
 from collections.abc import Sequence
+from typing import Final
 
-from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.cluster_state import LONGEST, ClusterState
+from flightmode.model.lsn import NOWHERE, WAL_PAGE_BYTES, Lsn
 from flightmode.model.timeline import TimelineHistory
 from flightmode.model.witness_wal import FetchedWal, ListedLog
+
+_LONG_RECORD_BYTES: Final = 34 * WAL_PAGE_BYTES
+"""A record has images of at most 33 pages."""
 
 
 def may_lack_older_wal(newest: FetchedWal, history: TimelineHistory, since: Lsn) -> bool:
@@ -31,3 +36,16 @@ def choose_older_logs(
         elif log.timeline != newest.timeline and max(begin, newest.end) < end:
             chosen.append((log, True))
     return chosen
+
+
+def list_logs_ahead(logs: Sequence[ListedLog], state: ClusterState, history: TimelineHistory) -> tuple[int, ...]:
+    """Return the numbers of the logs with WAL beyond the fork that a leader's start has made.
+
+    The witness only gets flushed WAL, so a disk has lost that.  But an honest disk's WAL may end inside
+    a record, at the end of a page.  A person has chosen the fork of a forced failover or a restore.
+    """
+    is_of_start = state.timeline == history.timeline and (state.previous is None or LONGEST in state.reason)
+    if not is_of_start or not history.ancestors or (fork := history.ancestors[-1]).timeline + 1 == history.timeline:
+        return ()
+    ours = (x for x in logs if (x.system_identifier, x.timeline) == (state.system_identifier, fork.timeline))
+    return tuple(x.number for x in ours if x.end - fork.end > (0 if x.end % WAL_PAGE_BYTES else _LONG_RECORD_BYTES))

@@ -68,6 +68,9 @@ def check_node_warnings(facts: HealthFacts) -> Iterator[Finding]:
                 f"it was ahead of the primary: {', '.join(member.kept_ahead)} may have commits that the cluster lacks"
             )
             yield _finding_from_warning(member, Level.ALARM, f"{StandbyWasAhead.code}: {text}")
+        if member.readiness is not None and (logs := member.readiness.witness_logs_ahead):
+            text = f"the witness was ahead: its log {', '.join(map(str, logs))} may have commits that the cluster lacks"
+            yield _finding_from_warning(member, Level.ALARM, f"{StandbyWasAhead.code}: {text}")
         for warning in member.warnings if heard else ():
             if not (warning.startswith(HeartbeatsMissing.code) and is_renewing_secrets(facts)):
                 yield _finding_from_warning(member, Level.WARNING, warning)

@@ -44,6 +44,8 @@ class NodeReadiness:
     """Whether the file of the proxies' library is there.  None: a witness, or an older release."""
     has_room_for_copy: bool | None = None
     """Whether a new copy of the data fits beside the old one.  None: it is unknown."""
+    witness_logs_ahead: tuple[int, ...] = ()
+    """The witness's logs with WAL that this leader lacked at its start."""
 
 
 @frozen
