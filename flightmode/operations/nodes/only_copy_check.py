@@ -17,7 +17,7 @@ def check_data_dispensable(status: Status, name: str, *, drop_commits: bool, is_
         last = f" It last reported {node.only_here}." if node is not None and node.only_here else ""
         return f"{name} does not answer, so it is unknown whether it has commits that the primary lacks.{last}"
     if node.kind == "witness":
-        return _describe_witness(status, name)
+        return _check_witness(status, name, may_drop=drop_commits or not is_leaving)
     kept = [f"the commits in {each}" for each in node.kept_ahead if is_leaving]
     lost = " and ".join(filter(None, (node.only_here, *kept)))
     silent = "".join(
@@ -41,10 +41,16 @@ def check_data_dispensable(status: Status, name: str, *, drop_commits: bool, is_
     return f"No acknowledged commit is lost with the data of {name}.{silent}"
 
 
-def _describe_witness(status: Status, name: str) -> str:
+def _check_witness(status: Status, name: str, *, may_drop: bool) -> str:
     logs = None if status.witness_wal is None else status.witness_wal.older_logs
     if logs is None:
         return f"It is unknown whether {name} has WAL that the primary lacks."
+    if logs and not may_drop:
+        text = (
+            f"nothing was done: {name} keeps {format_count(logs, 'older log')} of WAL, perhaps with the only copy of "
+            "some commits. Move that WAL to another machine, or add --drop-commits"
+        )
+        raise RequestRefused(text, hint="flightmode explain FM692")
     if logs:
         return f"{name} leaves with {format_count(logs, 'older log')} of WAL: see `flightmode explain FM692`."
     return f"No acknowledged commit is lost with the WAL of {name}."

@@ -12,7 +12,7 @@ from flightmode.model.longest_history import build_node_copy
 from flightmode.model.lsn import Lsn
 from flightmode.model.member import MemberRecord
 from flightmode.model.old_data import OldDataFate
-from flightmode.model.status import Status, StatusNode
+from flightmode.model.status import Status, StatusNode, StatusWitnessWal
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.nodes.only_copy_check import check_data_dispensable
 from tests.unit.decide.views import (
@@ -113,3 +113,13 @@ def test_a_command_says_what_it_loses_and_needs_the_option() -> None:
     assert "unknown whether fra" in check(unknown, drop_commits=True)
     with pytest.raises(RequestRefused, match="unknown whether fra"):
         check(unknown)
+
+
+def test_a_witness_with_older_logs_leaves_only_with_the_option() -> None:
+    wal = StatusWitnessWal("wit", 0, False, True, 1)
+    status = Status(nodes=(StatusNode("wit", "witness", heard=True),), witness_wal=wal)
+    with pytest.raises(RequestRefused, match="--drop-commits"):
+        check_data_dispensable(status, "wit", drop_commits=False, is_leaving=True)
+    assert "1 older log" in check_data_dispensable(status, "wit", drop_commits=True, is_leaving=True)
+    status = replace(status, witness_wal=replace(wal, older_logs=0))
+    assert "No acknowledged commit" in check_data_dispensable(status, "wit", drop_commits=False, is_leaving=True)
