@@ -9,7 +9,7 @@ from flightmode.backup.restore_plan import RestorePlan, WitnessRange, plan_resto
 from flightmode.backup.storage_copy import join_segments
 from flightmode.backup.timeline_lineage import advance_lineage, keeps_commits, replace_live_branch
 from flightmode.errors import MomentUnreachable, WitnessWalUnavailable
-from flightmode.model.backup_archive import AT_ONCE, BackupCatalog
+from flightmode.model.backup_archive import AT_ONCE, BackupCatalog, WalSegment
 from flightmode.model.longest_history import Copy, build_node_copy, find_unbroken_end, list_dropped
 from flightmode.model.lsn import Lsn
 from flightmode.model.witness_wal import WitnessLog
@@ -89,3 +89,30 @@ def add_witness_range(recovery: RestorePlan, log: WitnessLog) -> RestorePlan:
         hole = f"neither it nor the backups have the segment {names[reached // size]}"
         raise WitnessWalUnavailable(f"{hole}, so the restored data will lack its commits up to {log.end}")
     return replace(recovery, witness=WitnessRange(frozenset(offered.keys() - stored.keys()), end))
+
+
+def plan_with_older_logs(
+    catalog: BackupCatalog, recovery: RestorePlan, log: WitnessLog, why: str
+) -> tuple[RestorePlan, WitnessLog]:
+    """Return the plan that gets furthest with the older logs, and the log in which it ends.
+
+    `why` says why `log` alone is of no use.  Raises WitnessWalUnavailable.
+    """
+    why += "" if log.older_problem is None else f". What its older logs have is unknown: {log.older_problem}"
+    logs = (log, *(replace(each, problem=why) for each in log.older))
+    for at, last in enumerate(logs):
+        # A recovery along an earlier timeline would not stop at the fork.
+        if not log.history.contains_position(last.history.timeline, last.end):
+            continue
+        earlier = {name: x.checksums[name] for x in logs[at + 1 :] for name in _list_whole_segments(x)}
+        joined = replace(last, checksums={**earlier, **last.checksums})
+        try:
+            return add_witness_range(follow_witness_history(catalog, recovery, joined), joined), joined
+        except WitnessWalUnavailable:
+            continue
+    raise WitnessWalUnavailable(why)
+
+
+def _list_whole_segments(log: WitnessLog) -> list[str]:
+    size = log.segment_bytes
+    return [name for name in log.checksums if WalSegment.parse(name, size).number < log.end // size]

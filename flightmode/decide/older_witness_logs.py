@@ -23,7 +23,7 @@ def choose_older_logs(
 ) -> list[tuple[ListedLog, bool]]:
     """Return those with more WAL of `history` after `since`, the newest first, and whether each may be used.
 
-    The fetch has compared each log that overlaps its begin, or its end on the same timeline.  One that it has
+    The fetch has compared each log that overlaps its start, or its end on the same timeline.  One that it has
     not joined may have other WAL at the same positions.
     """
     chosen = []

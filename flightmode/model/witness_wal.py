@@ -99,6 +99,10 @@ class WitnessLog:
     """The end of its last complete record."""
     problem: str | None = None
     """Why it ends before the witness's log does."""
+    older: "tuple[WitnessLog, ...]" = ()
+    """The logs of this history that end before it begins, the newest first."""
+    older_problem: str | None = None
+    """Why `older` may lack one."""
 
 
 @frozen

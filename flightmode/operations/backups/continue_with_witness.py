@@ -11,6 +11,7 @@ from flightmode.backup.witness_continuation import (
     first_wanted_lsn,
     follow_witness_history,
     has_later_commits,
+    plan_with_older_logs,
 )
 from flightmode.errors import NoRoomForCopy, RequestRefused, WitnessWalUnavailable
 from flightmode.model.backup_archive import BackupCatalog
@@ -85,7 +86,10 @@ class WitnessInquiry:
             # A failover has forked before the end of the stored WAL.
             log = await self.source.fetch_log(system_identifier, first_wanted_lsn(followed))
             followed = follow_witness_history(catalog, recovery, log)
-        return add_witness_range(followed, log), log
+        try:
+            return add_witness_range(followed, log), log
+        except WitnessWalUnavailable as failure:
+            return plan_with_older_logs(catalog, recovery, log, failure.message)
 
     def _say(self, note: str) -> None:
         self.note = note

@@ -12,13 +12,14 @@ import tempfile
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
+from flightmode.decide.older_witness_logs import choose_older_logs
 from flightmode.errors import ArchiveError, NoRoomForCopy, WitnessWalUnavailable
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import history_file_name, parse_history_file
+from flightmode.model.timeline import TimelineHistory, history_file_name, parse_history_file
 from flightmode.model.witness_wal import FetchedWal, WitnessLog
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
@@ -26,7 +27,8 @@ from flightmode.process import ProgramUser
 from flightmode.process.drop_root_file_rights import limit_thread_to_user
 from flightmode.process.file_lock import try_lock_file
 from flightmode.process.symlink_safe_path import GuardedPath
-from flightmode.witness_wal.fetch import fetch_wal
+from flightmode.timeouts import limit_time
+from flightmode.witness_wal.fetch import fetch_wal, list_logs, select_log
 from flightmode.witness_wal.last_record import read_wal_end
 
 _ON_DISK: Final = "/var/tmp"
@@ -35,6 +37,7 @@ _PREFIX: Final = "flightmode-witness-"
 _LEAST_BYTES_PER_S: Final = 200_000
 _LEAST_FREE: Final = 0.03
 _LOOK_S: Final = 0.2
+_MOST_OLDER_LOGS: Final = 16
 
 
 @dataclass(slots=True)
@@ -50,6 +53,7 @@ class WitnessLogFetcher:
     _home: Path | None = None
     _lock: int | None = None
     """The locked descriptor of `_home`, which tells other runs that it is in use."""
+    _older_files: dict[str, Path] = field(default_factory=dict)
 
     async def fetch_log(self, system_identifier: str, begin: Lsn) -> WitnessLog:
         await asyncio.to_thread(_remove_abandoned_homes, self.config.uid)
@@ -67,12 +71,13 @@ class WitnessLogFetcher:
     def _copy_file(self, name: str, into: Path) -> None:
         assert self._home is not None
         try:
-            durable_file_operations.copy(self._home / "wal" / name, into)
+            durable_file_operations.copy(self._older_files.get(name, self._home / "wal" / name), into)
             durable_file_operations.chown_to_postgres(self.config, into)
         except OSError as failure:
             raise WitnessWalUnavailable(f"the witness's segment {name} can't be copied: {failure}") from None
 
     def remove_fetched(self) -> None:
+        self._older_files.clear()
         if self._home is not None:
             shutil.rmtree(self._home, ignore_errors=True)
             self._home = None
@@ -89,15 +94,54 @@ class WitnessLogFetcher:
         try:
             secrets = _write_secrets(home, passphrases)
             fetched = await self._fetch_in_time(source, secrets, home / "wal", begin)
+            if fetched.system_identifier != system_identifier:
+                raise WitnessWalUnavailable("it is another cluster's")
+            older, problem = await self._fetch_older(source, secrets, home, fetched, begin)
         finally:
             self._hand_over(home)
-        if fetched.system_identifier != system_identifier:
-            raise WitnessWalUnavailable("it is another cluster's")
-        user = ProgramUser(self.config.uid, self.config.gid)
-        end = await read_wal_end(self.config.bin_dir, home / "wal", fetched, user)
+        log = await self._read_log(home / "wal", fetched)
+        for place, each in older.items():
+            try:
+                found = await self._read_log(place, each)
+            except WitnessWalUnavailable as failure:
+                problem = failure.message
+                continue
+            self._older_files |= {name: place / name for name in found.checksums}
+            log = replace(log, older=(*log.older, found))
+        return replace(log, older_problem=problem)
+
+    async def _read_log(self, place: Path, fetched: FetchedWal) -> WitnessLog:
+        end = await read_wal_end(self.config.bin_dir, place, fetched, ProgramUser(self.config.uid, self.config.gid))
         if end is None:
             raise WitnessWalUnavailable("it has no complete record")
-        return await asyncio.to_thread(_describe_log, GuardedPath(home / "wal"), fetched, end.position)
+        return await asyncio.to_thread(_describe_log, GuardedPath(place), fetched, end.position)
+
+    async def _fetch_older(
+        self, source: Sequence[str], secrets: Sequence[Path], home: Path, newest: FetchedWal, begin: Lsn
+    ) -> tuple[dict[Path, FetchedWal], str | None]:
+        """Fetch the logs before a hole, and say why one could not be read.  No two share a segment."""
+        if newest.begin <= begin:
+            return {}, None
+        found, limit = dict[Path, FetchedWal](), newest.begin
+        try:
+            async with limit_time(self.patience_s):
+                listed = await list_logs(source)
+            with limit_thread_to_user(0, 0):
+                history = _read_history(home / "wal", newest)
+            for at, (log, _) in enumerate(choose_older_logs(listed, newest, history, begin)[:_MOST_OLDER_LOGS]):
+                if log.end > limit:
+                    continue
+                place = home / f"wal-{at}"
+                got = await self._fetch_in_time(select_log(source, log), secrets, place, begin)
+                with limit_thread_to_user(0, 0):
+                    is_ancestor = _read_history(place, got) == history.truncate_at(log.timeline)
+                if is_ancestor and got.system_identifier == newest.system_identifier and got.end <= limit:
+                    found[place], limit = got, got.begin
+        except WitnessWalUnavailable as failure:
+            return found, failure.message
+        except TimeoutError:
+            return found, "it has not listed them"
+        return found, None
 
     async def _fetch_in_time(
         self, source: Sequence[str], secrets: Sequence[Path], into: Path, begin: Lsn
@@ -122,7 +166,7 @@ class WitnessLogFetcher:
         with limit_thread_to_user(0, 0):
             for each in home.glob("secret-*"):
                 each.unlink()
-            for each in (*home.glob("wal/*"), *home.glob("wal"), home):
+            for each in (*home.glob("wal*/*"), *home.glob("wal*"), home):
                 durable_file_operations.chown_to_postgres(self.config, each)
 
 
@@ -165,6 +209,10 @@ def _describe_log(directory: Path, fetched: FetchedWal, end: Lsn) -> WitnessLog:
     for name in (each.name for each in directory.iterdir() if not each.suffix):
         with (directory / name).open("rb") as file:
             checksums[name] = hashlib.file_digest(file, "sha1").hexdigest()
-    text = (directory / history_file_name(fetched.timeline)).read_text() if fetched.timeline > 1 else ""
-    history = parse_history_file(fetched.timeline, text)
+    history = _read_history(directory, fetched)
     return WitnessLog(fetched.system_identifier, history, fetched.segment_bytes, checksums, end, fetched.problem)
+
+
+def _read_history(directory: Path, fetched: FetchedWal) -> TimelineHistory:
+    text = (directory / history_file_name(fetched.timeline)).read_text() if fetched.timeline > 1 else ""
+    return parse_history_file(fetched.timeline, text)
