@@ -92,7 +92,7 @@ class WitnessAndStorages:
         return self._place / copy.replace(" ", "-")
 
     async def _ask_storage(self, name: str, standby: StandbyWal, within_s: float) -> Copy | SilentCopy | None:
-        """None: the cluster has no such storage."""
+        """Return what a storage holds.  None: the cluster has no such storage."""
         try:
             if (archive := await run_in_thread(self.storages[name])) is None:
                 return None
@@ -169,7 +169,7 @@ class WitnessAndStorages:
     async def _fetch_log(
         self, place: Path, begin: Lsn, within_s: float, older: ListedLog | None = None
     ) -> tuple[FetchedWal, TimelineHistory]:
-        """Raises WitnessWalUnavailable."""
+        """Fetch one log of the witness.  Raises WitnessWalUnavailable."""
         began_s, source = time.monotonic(), self.source or ()
         source = source if older is None else select_log(source, older)
         fetching = asyncio.create_task(fetch_wal(source, (self.secret_file,), place, begin))

@@ -20,7 +20,7 @@ class StorageJoin:
 
 
 def plan_storage_join(looks: StorageLooks) -> StorageJoin | None:
-    """None: one storage is as good, or their WAL may be of two servers."""
+    """Plan a restore from both storages.  None: one is as good, or their WAL may be of two servers."""
     read = {role: each for role, each in looks.items() if isinstance(each, BackupCatalog)}
     # A storage without a backup does not know the size of a segment.
     size = next((each.contents.segment_bytes for each in read.values() if each.contents.complete), None)

@@ -40,6 +40,7 @@ EXCEPTIONS = {
         "parts/history/recorder/writer.py": 1,
     },
     "scratch that nothing reads after a boot": {
+        "agent/other_copies.py": 1,
         "operations/backups/fetch_witness_log.py": 1,
         "operations/nodes/cluster_move_precheck.py": 1,
         "parts/dashboard/operations/local_server.py": 1,

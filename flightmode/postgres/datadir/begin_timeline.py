@@ -33,7 +33,7 @@ async def begin_timeline(config: PostgresConfig, skipped: tuple[int, ...]) -> bo
     argv = (str(config.bin_dir / "postgres"), "--single", "-D", str(config.data_dir), *_SETTINGS, "template1")
     environment = dict(await run_in_thread(server_environment, config))
     done = await run_program(argv, environment, user=ProgramUser(config.uid, config.gid), given=b"\n")
-    # The exit status also tells of the login, which does not matter.
+    # The exit status also reports the login, which does not matter.
     data = await DataDirReader(config).read()
     if data is None or data.timeline <= max(skipped) or not data.was_primary:
         raise PostgresCommandFailed(f"PostgreSQL's recovery has failed: {done.complaint.strip()[-600:]}")

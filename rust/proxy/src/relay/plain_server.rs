@@ -66,7 +66,7 @@ impl Relay {
         let is_pools = |code: &str| ["08", "28", "53", "57"].iter().any(|class| code.starts_with(class));
         match failure {
             ConnectError::Refused { sqlstate, message, .. } if !is_pools(sqlstate) => {
-                self.disconnect(sqlstate, message)
+                self.disconnect(sqlstate, message);
             }
             _ => self.request_server(),
         }
