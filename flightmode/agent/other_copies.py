@@ -80,7 +80,8 @@ class WitnessAndStorages:
         try:
             found = await self._ask_witness(standby, within_s) if asks_witness and self.source else CopySurvey()
             # An older log comes last, so that it only gives what no other copy has.
-            copies = (*found.copies[:1], *filter(None, await looks), *found.copies[1:])
+            stored = [each for each in await looks if each is not None]
+            copies = (*found.copies[:1], *stored, *found.copies[1:])
         finally:
             looks.cancel()
             await asyncio.gather(looks, return_exceptions=True)

@@ -154,7 +154,8 @@ def _harmful_findings(status: Status) -> Sequence[StatusFinding]:
 def _outage_signal(status: Status) -> AlertSignal | None:
     harms = _harmful_findings(status)
     if not harms:
-        return _build_lone_start_signal(status.node) if status.has_never_read_etcd else None
+        # Such a node has a finding, unless a drill explains it.
+        return _build_lone_start_signal(status.node) if status.has_never_read_etcd and status.findings else None
     first, *further = harms
     has_no_primary = first.code in STOPS_CUSTOMERS
     is_cut_off = has_no_primary and not status.store_reachable

@@ -28,6 +28,7 @@ _WORK: Final[Mapping[str, str]] = {
     JobKind.CLONE: "copying the data",
     JobKind.REFILL: "fetching missing WAL from the backups",
     JobKind.COMPLETE: "getting WAL from the witness and the backups",
+    JobKind.COPIES: "comparing its WAL with the other copies",
     JobKind.REWIND: "rewinding its data",
     JobKind.START: "starting PostgreSQL",
     JobKind.STOP: "stopping PostgreSQL",

@@ -10,6 +10,7 @@ from tests.hosts.power_lab import buying, open_shop, until_recovered
 pytestmark = [
     pytest.mark.hosts,
     pytest.mark.story,
+    pytest.mark.long,
     pytest.mark.timeout(1800),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]

@@ -154,6 +154,7 @@ def cut_node_replace(site: Shop) -> None:
     cut_and_repeat(site, words)
 
 
+@pytest.mark.long
 def test_each_command_survives_a_cut_and_finishes_when_typed_again() -> None:
     with described_shop() as site:
         cut_first_provision(site)
@@ -191,6 +192,7 @@ def cut_by_seed(site: Shop, customers: Customers, seed: int) -> tuple[float, flo
     return back_s, whole_s
 
 
+@pytest.mark.long
 def test_the_shop_returns_by_itself_after_each_cut_and_loses_no_order() -> None:
     with open_shop() as site, buying(site) as customers:
         times = [cut_by_seed(site, customers, seed) for seed in range(CUTS)]

@@ -49,7 +49,7 @@ MOST_PARTS_MB = 6
 def test_only_a_database_node_s_agent_loads_psycopg_and_does_so_at_its_start(node: str, has_database: bool) -> None:
     ran = subprocess.run([sys.executable, "-c", AGENT, node], input=TEXT, stdout=subprocess.PIPE, text=True, check=True)
     loaded = set(json.loads(ran.stdout))
-    for module in ("psycopg.conninfo", "flightmode.postgres.server", "flightmode.agent.complete_standby"):
+    for module in ("psycopg.conninfo", "flightmode.postgres.server", "flightmode.agent.other_copies"):
         assert (module in loaded) == has_database, module
     assert not loaded & {"rich", "starlette", "uvicorn"}
 

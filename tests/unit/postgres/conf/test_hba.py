@@ -8,7 +8,7 @@ import pytest
 
 from flightmode.postgres import settings
 from flightmode.postgres.conf.hba import HbaFile
-from flightmode.postgres.system import durable_file_operations
+from flightmode.process import durable_write
 from tests.unit.postgres.sample_node import CONFIG
 
 
@@ -34,7 +34,7 @@ def test_a_rewrite_admits_clients_at_every_moment(tmp_path: Path, monkeypatch: p
     access.write(admit=True)
     os.utime(access.path, (1000, 1000))
     seen: list[bool] = []
-    monkeypatch.setattr(durable_file_operations, "sync_directory", lambda _: seen.append(access.admits_clients(1001)))
+    monkeypatch.setattr(durable_write, "sync_directory", lambda _: seen.append(access.admits_clients(1001)))
     access._write_unchecked_rules()
     access._apply_or_revert_rules({})
     assert seen == [True, True]
