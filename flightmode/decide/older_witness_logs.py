@@ -32,9 +32,9 @@ def choose_older_logs(
             continue
         begin, end = max(log.begin, since), min(log.end, history.timeline_end_lsn(log.timeline) or log.end)
         if begin < min(end, newest.begin):
-            chosen.append((log, end <= newest.begin))
+            chosen.append((log, end <= newest.begin and not log.may_differ))
         elif log.timeline != newest.timeline and max(begin, newest.end) < end:
-            chosen.append((log, True))
+            chosen.append((log, not log.may_differ))
     return chosen
 
 

@@ -84,6 +84,8 @@ class ListedLog:
     timeline: int
     begin: Lsn
     end: Lsn
+    may_differ: bool = False
+    """A later primary had other WAL at the same positions, or the witness does not say."""
 
 
 @frozen

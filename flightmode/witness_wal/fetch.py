@@ -36,7 +36,17 @@ async def fetch_wal(source: Sequence[str], secrets: Sequence[Path], into: Path, 
 async def list_logs(source: Sequence[str]) -> list[ListedLog]:
     """Return the witness's logs, the oldest first.  Raises WitnessWalUnavailable."""
     logs = json.loads(await _run_command("list", *source))["logs"]
-    return [ListedLog(x["log"], x["system_identifier"], x["timeline"], Lsn(x["begin"]), Lsn(x["end"])) for x in logs]
+    return [
+        ListedLog(
+            x["log"],
+            x["system_identifier"],
+            x["timeline"],
+            Lsn(x["begin"]),
+            Lsn(x["end"]),
+            x.get("diverged") is not False,
+        )
+        for x in logs
+    ]
 
 
 def select_log(source: Sequence[str], log: ListedLog) -> list[str]:

@@ -131,6 +131,8 @@ class WitnessLogFetcher:
             for at, (log, _) in enumerate(choose_older_logs(listed, newest, history, begin)[:_MOST_OLDER_LOGS]):
                 if log.end > limit:
                     continue
+                if log.may_differ:
+                    return found, f"log {log.number} may have WAL that a later primary has replaced"
                 place = home / f"wal-{at}"
                 got = await self._fetch_in_time(select_log(source, log), secrets, place, begin)
                 with limit_thread_to_user(0, 0):

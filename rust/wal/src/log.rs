@@ -128,6 +128,7 @@ impl Log {
             begin: self.begin(),
             end: self.end(),
             bytes: self.bytes(),
+            diverged: Some(self.is_kept()),
         }
     }
 

@@ -79,6 +79,8 @@ pub struct LogSummary {
     pub begin: Lsn,
     pub end: Lsn,
     pub bytes: u64,
+    /// Whether a later primary had other WAL at the same positions. An older witness does not say.
+    pub diverged: Option<bool>,
 }
 
 impl From<Control> for Message {

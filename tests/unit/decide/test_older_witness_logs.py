@@ -1,5 +1,7 @@
 """An older log counts where it has WAL of the cluster's history that the newest lacks."""
 
+from dataclasses import replace
+
 import pytest
 
 from flightmode.decide.older_witness_logs import choose_older_logs, may_lack_older_wal
@@ -30,6 +32,8 @@ def test_the_choice_of_a_log(
     log = ListedLog(1, system, timeline, Lsn(10), Lsn(end))
     assert may_lack_older_wal(newest, HISTORY, Lsn(20))
     assert choose_older_logs([log], newest, HISTORY, Lsn(20)) == [(log, each) for each in usable]
+    other = replace(log, may_differ=True)
+    assert choose_older_logs([other], newest, HISTORY, Lsn(20)) == [(other, False) for _ in usable]
 
 
 def test_a_log_that_continues_the_standby_needs_no_other() -> None:
