@@ -142,8 +142,8 @@ def hosts() -> Iterator[Hosts]:
     """`ams` is Debian 13 in Tokyo.  `fra` is Debian 12, and has this release and a sudo user."""
     base = image_with_packages(suite=SUITE)
     disks = {
-        "ams": Disk((image_with_packages(suite="trixie"),)),
-        "fra": Disk((release_layer(installation(), base), base)),
+        "ams": Disk((image_with_packages(suite="trixie"),), syncs=False),
+        "fra": Disk((release_layer(installation(), base), base), syncs=False),
     }
     with booted(disks) as made:
         toml = write_toml(made, "root")
