@@ -12,7 +12,7 @@ import typer
 
 from flightmode.cli.exit_status import CommandExit, choose_failure_status
 from flightmode.cli.verbs import LazyVerbGroup
-from flightmode.errors import FlightmodeError, StepFailed, UnexpectedError
+from flightmode.errors import FlightmodeError, HostUnreachable, StepFailed, UnexpectedError
 from flightmode.signals import reset_signals
 from flightmode.version import version_with_commit
 
@@ -26,6 +26,9 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
+
+_RESUMING_VERBS = frozenset(("upgrade", "config", "certs", "passwords", "secrets", "node", "move", "destroy"))
+"""After a lost connection, `provision` would not finish their work."""
 
 
 def _print_version_and_exit(wanted: bool) -> None:
@@ -70,7 +73,9 @@ def exit_with_error(failure: Exception, words: Sequence[str]) -> NoReturn:
         unforeseen = UnexpectedError("".join(traceback.format_exception_only(failure)).strip())
         _print_error(unforeseen, traceback.format_exception(failure), as_json=as_json)
         sys.exit(choose_failure_status(words, unforeseen.exit_status))
-    if isinstance(failure, StepFailed) and failure.hint_text == StepFailed.hint:
+    resumes = not _RESUMING_VERBS.isdisjoint(words[:1])
+    is_interrupted = isinstance(failure, StepFailed) or (isinstance(failure, HostUnreachable) and resumes)
+    if is_interrupted and failure.hint_text == StepFailed.hint:
         # Verbs that run steps resume where they stopped, so the hint is the same command again.
         failure.hint_text = shlex.join(["flightmode", *words])
     failure.hint_text = _add_config_to_hint(failure.hint_text, words)
