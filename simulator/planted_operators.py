@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from simulator.planted import Mutant
+from simulator.planted_start import COMPARES_NOTHING
 
 PEOPLE = (
     Mutant(
@@ -39,6 +40,7 @@ PEOPLE = (
     Mutant(
         "a leader from a backup starts beside a newer one",
         (
+            COMPARES_NOTHING,
             (
                 "decide/detect_restored_etcd.py",
                 "        if seen.member.name == view.me.name or not _is_member_fresh(view, seen):\n",
@@ -59,6 +61,7 @@ PEOPLE = (
     Mutant(
         "a leader from a backup starts before it has heard the others",
         (
+            COMPARES_NOTHING,
             (
                 "decide/detect_restored_etcd.py",
                 "    if store.saw_term_begin or since_s is None or",

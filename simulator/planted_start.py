@@ -12,8 +12,11 @@ _LATE = "a-standby-that-was-ahead-returns-late"
 OVERLOOKS_SKIP = (_ONLY, "_ENDLESS, leader) is not None", "Lsn(0), leader) is not None")
 """A skipped timeline number also keeps the data of a node that was passed over, so those bugs need this too."""
 
+COMPARES_NOTHING = (_START, "if not _must_compare(view):", "if True:")
+"""The comparison also holds back a leader that a restored etcd names, so those bugs need this too."""
+
 _BUGS = (
-    ("a leader trusts its own disk", _SYNC, "S14", (_START, "if not _must_compare(view):", "if True:")),
+    ("a leader trusts its own disk", _SYNC, "S14", COMPARES_NOTHING),
     ("a leader asks only its standby", _SOLO, "S14", (_START, "own, [*heard, *stores])", "own, heard)")),
     (
         "a standby that was ahead is rewound",
