@@ -10,6 +10,8 @@ import pytest
 
 from flightmode.model.etcd_start import EtcdData, EtcdSeat, EtcdStartStep, choose_start_step
 from flightmode.store.etcd_local_member import LocalEtcdMember
+from flightmode.store.etcd_members import EtcdMember
+from flightmode.store.etcd_rejoin import classify_seat
 
 STEPS = {
     # The seat is: unknown, absent, a founder's, announced, invited, taken.
@@ -69,3 +71,9 @@ def test_only_three_recent_starts_on_a_fit_machine_blame_the_data(local: LocalEt
     assert local.judge_data() is EtcdData.WHOLE
     (tmp_path / "starts").write_text(f"{now} {now} {now}")
     assert local.judge_data() is EtcdData.CRASHES
+
+
+@pytest.mark.parametrize(("learner", "unused"), [(False, EtcdSeat.FOUNDER), (True, EtcdSeat.INVITED)])
+def test_a_seat_that_has_served_is_never_free_for_an_empty_disk(learner: bool, unused: EtcdSeat) -> None:
+    assert classify_seat(EtcdMember(7, "a", ("peer",), (), learner), 7) is unused
+    assert classify_seat(EtcdMember(7, "a", ("peer",), ("client",), learner), 7) is EtcdSeat.TAKEN
