@@ -42,7 +42,7 @@ while :; do sleep 0.05; done
 
 def around(unit: str, name: str) -> str:
     """Return the real unit, changed to run the script `name` and to need no firewall or etcd."""
-    unit = re.sub(r"^(ExecStartPre|After|Wants)=.*\n", "", unit, flags=re.MULTILINE)
+    unit = re.sub(r"^(ExecStartPre|After|Wants|NotifyAccess)=.*\n", "", unit, flags=re.MULTILINE)
     program = f"ExecStart=/usr/local/bin/{name}\nNotifyAccess=all"
     return re.sub(r"^ExecStart=.*$", program, unit, flags=re.MULTILINE)
 
