@@ -2,7 +2,7 @@
 
 from flightmode.backup.restorable_periods import list_restorable_copies
 from flightmode.model.backup_archive import ArchiveGap, BackupKind, BaseBackup, LineageBranch
-from flightmode.model.longest_history import Base, Copy, WalRange
+from flightmode.model.longest_history import Base, Copy, WalRange, find_shared_end
 from flightmode.model.lsn import Lsn
 from flightmode.model.restorable_wal import RestorableWal
 from flightmode.store import codec, keys
@@ -49,7 +49,8 @@ class SimStorage:
 
     def _store_wal(self, data: Data) -> None:
         """A backup follows a hole one round later."""
-        end = self.records[-1].end if self.records else BEGIN
+        # What an old primary has stored beyond the fork fills no hole of the new timeline.
+        end = find_shared_end(self.history, data.history, Lsn(self.records[-1].end if self.records else BEGIN))
         self.history, self.records = data.history, data.wal.copy().records
         lost_until, self._lost_until = min(self._lost_until, self.records[-1].end), 0
         if self.backup is None or self.holes or self.backup.wal.records != self.records[: len(self.backup.wal.records)]:

@@ -110,7 +110,10 @@ def _find_restorable_end(view: View) -> Lsn:
     told, data, history = view.store.restorable, view.server.data, view.server.history
     if not (view.policy.backups and told and data and history) or told.system_identifier != data.system_identifier:
         return NOWHERE
-    return max((find_longest_history([each], history).end for each in told.copies), default=NOWHERE)
+    end = max((find_longest_history([each], history).end for each in told.copies), default=NOWHERE)
+    # A storage may have the segment of a fork only from the old primary, with other WAL after the fork.
+    size = view.server.retention.segment_bytes
+    return min([end, *(fork.end for fork in history.ancestors if fork.end // size == (end - 1) // size)])
 
 
 def _list_standby_slots(view: View) -> list[tuple[str, Lsn]]:

@@ -39,12 +39,13 @@ def restoring(*ends_mb: int, history: TimelineHistory = OURS, system: str = view
     [
         (restoring(100), 100),
         (restoring(100, 200), 200),
+        (restoring(52), 48),
         (restoring(100, history=TimelineHistory(1)), 48),
         (restoring(100, system="1"), 0),
         (restoring(), 0),
         (store(), 0),
     ],
-    ids=range(6),
+    ids=range(7),
 )
 @pytest.mark.parametrize("slot", [None, Lsn(5000 * MB)])
 def test_a_lost_or_new_slot_does_not_count_as_stored(told: StoreView, keep_from: int, slot: Lsn | None) -> None:
@@ -117,7 +118,7 @@ def test_the_sender_rests(view: View) -> None:
         (replace(PROVEN, retention=WalRetention((), HERE)), False, False, True),
         (replace(PROVEN, retention=WalRetention()), True, False, True),
     ],
-    ids=range(6),
+    ids=range(7),
 )
 def test_the_wait_is_reported_only_if_it_is_proven_and_the_wal_is_kept(
     server: PostgresView, backups: bool, is_told: bool, is_ordered: bool
