@@ -148,7 +148,8 @@ def cut_node_replace(site: Shop) -> None:
     (lost,) = set(ENTRIES) - {site.me.primary}
     site.me.hosts.replace(lost)
     site.me.hosts.boot(lost)
-    words = ("node", "replace", lost, "--force")
+    site.me.until(lambda status: not all(each["heard"] for each in status["nodes"]), "its silence", RECOVERS_S)
+    words = ("node", "replace", lost)
     cut_during(site, words, is_written("etc/systemd/system/*.wants/flightmode-agent.*"))
     site.me.until(lambda status: status["writes"] is not None, "a primary", RECOVERS_S)
     cut_and_repeat(site, words)
