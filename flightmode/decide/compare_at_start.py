@@ -234,7 +234,10 @@ def _reserve_timeline(view: View, why: str) -> Decision:
 def _complete_claimant(view: View, lacking: tuple[Piece, ...]) -> Decision | None:
     """Try once.  What a node of the sync set lacks was never acknowledged, unless its own disk has lied."""
     state = cluster_state_of(view)
-    if not lacking or FORCED in state.reason or _find_result(view, JobKind.COMPLETE) is not None:
+    # A copy that was silent in a forced failover may answer after the boot.
+    request = request_for_this_node(view, RequestKind.FAILOVER)
+    is_given_up = request is not None and (request.drop_commits or request.without_witness)
+    if not lacking or is_given_up or _find_result(view, JobKind.COMPLETE) is not None:
         return None
     if state.given or state.previous is None or state.previous in state.passed_over:
         return _begin_completion(view, lacking)

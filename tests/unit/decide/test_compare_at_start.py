@@ -85,7 +85,7 @@ def booted(
         (booted(SYNC, fra(), AHEAD), "reserve timeline"),
         (booted(RESERVED, fra(), EQUAL), "reserve timeline"),
         (replace(booted(SOLO, DEAD, AHEAD), server=DETACHED), "pass over"),
-        (replace(booted(replace(SOLO, reason=FORCED), DEAD, AHEAD), server=DETACHED), "LiftFence, Promote"),
+        (replace(booted(replace(SOLO, reason=FORCED), DEAD, AHEAD), server=DETACHED), "pass over"),
     ],
 )
 def test_the_next_step(seen_now: View, step: str) -> None:
