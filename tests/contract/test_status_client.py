@@ -38,7 +38,10 @@ async def status_from(**bodies: object) -> Status | None:
 
 async def believed(**age_s: float | None) -> str | None:
     found = await status_from(
-        **{name: None if age is None else {"node": name, "age_s": age, "findings": []} for name, age in age_s.items()}
+        **{
+            name: None if age is None else {"node": name, "age_s": age, "findings": [], "store_reachable": True}
+            for name, age in age_s.items()
+        }
     )
     return None if found is None else found.node
 

@@ -118,7 +118,7 @@ def test_the_sender_rests(view: View) -> None:
         (replace(PROVEN, retention=WalRetention((), HERE)), False, False, True),
         (replace(PROVEN, retention=WalRetention()), True, False, True),
     ],
-    ids=range(7),
+    ids=range(6),
 )
 def test_the_wait_is_reported_only_if_it_is_proven_and_the_wal_is_kept(
     server: PostgresView, backups: bool, is_told: bool, is_ordered: bool
