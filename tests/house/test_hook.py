@@ -80,6 +80,7 @@ def test_a_commit_with_a_mistake_is_refused(repo: Path, text: str, message: str)
     assert message in refused.stdout
 
 
+@pytest.mark.slow
 def test_the_staged_text_is_checked_and_not_the_working_copy(repo: Path) -> None:
     succeed(repo, "./dev", "hook")
     stage(repo, "sample/low.py", UNUSED_IMPORT)
@@ -91,6 +92,7 @@ def test_the_staged_text_is_checked_and_not_the_working_copy(repo: Path) -> None
     assert "F401" in run(repo, "git", "commit", "--all", "--message", "change").stdout
 
 
+@pytest.mark.slow
 def test_one_installation_serves_every_worktree(repo: Path, tmp_path: Path) -> None:
     other = tmp_path / "worktree"
     succeed(repo, "git", "worktree", "add", str(other))
@@ -120,6 +122,7 @@ def test_the_hook_can_be_installed_twice_and_removed(repo: Path) -> None:
     assert commit(repo).returncode == 0
 
 
+@pytest.mark.slow
 def test_a_hook_of_the_user_is_kept_and_the_printed_line_works_in_it(repo: Path) -> None:
     hook, own = repo / ".git/hooks/pre-commit", "#!/bin/sh\necho mine\n"
     hook.parent.mkdir(exist_ok=True)

@@ -143,6 +143,7 @@ def test_the_environment_does_not_switch_off_assertions(suite: Suite) -> None:
     assert "FAILED: 0 passed, 1 failed" in suite.run(PYTHONOPTIMIZE="1")
 
 
+@pytest.mark.slow
 def test_a_skipped_test_leaves_the_verdict_open_until_it_has_run(suite: Suite) -> None:
     suite.commit(a="pass", b="if is_first: pytest.skip('no etcd')")
     told = suite.run()

@@ -45,7 +45,7 @@ _SIDE_BY_SIDE = (f"--numprocesses={_WORKERS}", "--dist=loadfile", "--no-loadscop
 CORE_PARTS = (
     Part("core", ("-m", "core and not alone", "--ignore=tests/house", *_SIDE_BY_SIDE), is_in_memory=True),
     Part("cluster", ("-m", "core and alone", "tests/integration/test_end_to_end.py")),
-    Part("house", ("-m", "core", "tests/house"), is_filler=True),
+    Part("house", ("-m", "core", "tests/house", "--numprocesses=2", "--dist=loadfile"), is_filler=True),
 )
 _PARALLEL_PART = Part("extended-parallel", ("-m", f"{EXTENDED} and {PARALLEL}", *_SIDE_BY_SIDE))
 _SERIAL_PART = Part("extended", ("-m", f"{EXTENDED} and not {PARALLEL}"))
