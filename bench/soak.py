@@ -3,9 +3,9 @@
     ./dev bench soak [--minutes 120] [--every 2.5] [--customers 8]
 
 It runs on loopback: three nodes, backups, alerts, the proxy, an entry with a Django site, the cache,
-a job and the dashboard.  Deploys, staging copies, drills and the status page don't run.  A failover
-kills only PostgreSQL, so that all other processes live through the whole run.  A primary that crashes
-often restarts in its place, and a switchover then follows.  The first rehearsal needs four minutes.
+a job, staging copies, the dashboard and the status page.  Deploys need hosts, and the drills' guard refuses
+a cluster that fails so often.  A failover kills only PostgreSQL, so that all other processes live through
+the whole run.  A primary that crashes often restarts in its place, and a switchover then follows.
 
 It compares the end with minute 15, or with a third of a shorter run.  It exits with 1 if memory or
 descriptors have grown, an order was lost, or a part did no work.  Most bounds of the files take days
@@ -41,6 +41,7 @@ from web_customers import Customers, Orders, summary
 
 import flightmode
 from flightmode.config.derived_values import api_url
+from flightmode.config.status_page import StatusPage
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.config_files import chown_to_node_user
 from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
@@ -49,6 +50,8 @@ from flightmode.model import jobs
 from flightmode.parts.cache.provision.credentials import cache_secrets, cache_url
 from flightmode.pki import client_context
 from flightmode.pki.private_files import write_private
+from tests.integration.object_storage import ObjectStorage
+from tests.integration.test_status_page import give_key, section_of, stored
 
 _JOBS = """
 [databases.ledger]
@@ -64,6 +67,7 @@ _BACKUPS = {"archive_every_s": 10, "every_hours": 0.1, "full_every_days": 0.01, 
 _REHEARSE_DAYS = 0.002
 _CERTIFICATE_S = 480
 _WARM_MINUTES = 15
+_HEAL_S = 180
 _PAGES = ("/status", "/metrics", "/alerts", "/dashboard/now", "/dashboard/series", "/dashboard/incidents")
 _WORK = ("failovers", "backups", "rehearsals", "certificates", "kept job runs", "heartbeats", "cache writes", "pages")
 
@@ -86,13 +90,15 @@ async def _soak(minutes: float, every: float, count: int) -> list[str]:
     done, cache, samples = Counter[str](), build_cache_table(), list[SoakSample]()
     async with AsyncExitStack() as stack:
         outside = await stack.enter_async_context(RawTestServer(partial(_answer_as_outside, done), host="127.0.0.1"))
-        build = partial(_build_cluster, f"127.0.0.1:{outside.port}")
+        page = section_of(stack.enter_context(ObjectStorage()))
+        build = partial(_build_cluster, f"127.0.0.1:{outside.port}", page)
         web = await stack.enter_async_context(
             web_cluster((*NODES, APP), _JOBS + cache, build=build, certificate_s=_CERTIFICATE_S, through_proxy=True)
         )
         cluster = web.cluster
         pids = {"job runner": await start_job_runner(cluster), **await start_cache(cluster, stack, cache)}
         pids |= _find_daemons(web)
+        stack.callback(_print_tables, samples)
         with Customers(web.door, count, pause_s=0.4) as customers:
             async with asyncio.TaskGroup() as group:
                 loads = [group.create_task(each(cluster, done)) for each in (_fill_cache, _watch_pages)]
@@ -100,18 +106,38 @@ async def _soak(minutes: float, every: float, count: int) -> list[str]:
                 # After two failovers each node has its role again, so the samples can be compared.
                 for number in range(1, 2 * max(2, round(minutes / every / 2)) + 1):
                     await _fail_over(web, done)
+                    if number % 4 == 1:
+                        await _make_staging_copy(web, done)
                     await asyncio.sleep(began_s + number * every * 60 - time.monotonic())
-                    if number % 2 == 0:
+                    if number % 2 == 0 and number * every >= min(_WARM_MINUTES, minutes / 3):
                         pids.setdefault("evictor", max(find_evictor(cluster), key=lambda x: x.memory_info().rss).pid)
                         samples.append(await take_sample(cluster, pids, number * every))
                         own_mb = sum(each.own_mb for each in samples[-1].processes.values())
                         print(f"minute {number * every:g}: {own_mb:.0f} MB, {dict(done)}", flush=True)
                 for each in loads:
                     each.cancel()
-        samples = [each for each in samples if each.minutes >= min(_WARM_MINUTES, minutes / 3)]
-        print(*format_tables([samples[at] for at in sorted({0, len(samples) // 2, len(samples) - 1})]), sep="\n")
+        done["status pages"] = int((await asyncio.to_thread(stored, page)).status == 200)
         wrong = await _check_work(web, customers, done)
     return [*wrong, *list_growth(samples[0], samples[-1])]
+
+
+def _print_tables(samples: list[SoakSample]) -> None:
+    """Print the first, middle and last sample.  A run that fails late still shows them."""
+    if samples:
+        print(*format_tables([samples[at] for at in sorted({0, len(samples) // 2, len(samples) - 1})]), sep="\n")
+
+
+async def _make_staging_copy(web: WebCluster, done: Counter[str]) -> None:
+    """A failure is printed and counted, so that the hours before it are not lost."""
+    leader = (await web.cluster.wait_until(lambda now: now.is_healthy, "a healthy cluster", _HEAL_S)).state.leader
+    (standby,) = set(DATABASES) - {leader}
+    try:
+        for verb in ("up", "down"):
+            await web.types("staging", verb, "--on", standby)
+        done["staging copies"] += 1
+    except RuntimeError as error:
+        print(error, flush=True)
+        done["failed staging copies"] += 1
 
 
 async def _answer_as_outside(done: Counter[str], request: BaseRequest) -> Response:
@@ -120,11 +146,12 @@ async def _answer_as_outside(done: Counter[str], request: BaseRequest) -> Respon
     return Response(text='{"services": []}', content_type="application/json")
 
 
-def _build_cluster(outside: str, lab: LoopbackLab, more: str) -> DemoCluster:
+def _build_cluster(outside: str, page: StatusPage, lab: LoopbackLab, more: str) -> DemoCluster:
     storage = lab.scratch_dir / "repository"
     storage.mkdir(mode=0o700)
     chown_to_node_user(storage)
     backup = {"kind": "directory", "path": str(storage), "rehearse_every_days": _REHEARSE_DAYS, **_BACKUPS}
+    status_page = {"bucket": page.bucket, "endpoint": page.endpoint, "ca_file": str(page.ca_file), "every_s": 60}
     cluster = DemoCluster(
         lab,
         POSTGRES,
@@ -132,8 +159,10 @@ def _build_cluster(outside: str, lab: LoopbackLab, more: str) -> DemoCluster:
         backups=tomlkit.dumps({"backup": backup}),
         people={"owner": f"json://{outside}/alerts"},
         alerts={"repeat_every_s": 30, "heartbeat_every_s": 10, "domain_registries": f"http://{outside}/registries"},
-        more=more,
+        more=more + tomlkit.dumps({"status_page": status_page}),
     )
+    for name in ("", *NODES):
+        give_key(cluster.directory / name / "secrets")
     for name, node in cluster.config.nodes.items():
         write_private(cluster.directory / name / "secrets" / "heartbeat-url", f"http://{outside}/heartbeats\n")
         for path, secret in cache_secrets(cluster.config, cluster.directory, node.kind).items():
@@ -157,14 +186,14 @@ def _find_daemons(web: WebCluster) -> dict[str, int]:
 async def _fail_over(web: WebCluster, done: Counter[str]) -> None:
     """Kill the primary.  If it only restarts in its place, switch over, so that the roles change each time."""
     cluster = web.cluster
-    leader = (await cluster.wait_until(lambda now: now.is_healthy, "a healthy cluster")).state.leader
+    leader = (await cluster.wait_until(lambda now: now.is_healthy, "a healthy cluster", _HEAL_S)).state.leader
     os.kill(cluster.postmaster_pid(leader), signal.SIGKILL)
     await cluster.wait_until(lambda now: not now.is_healthy, "the crash to show")
-    if (await cluster.wait_until(lambda now: now.is_healthy, "the cluster to heal", 180)).state.leader != leader:
+    if (await cluster.wait_until(lambda now: now.is_healthy, "the cluster to heal", _HEAL_S)).state.leader != leader:
         done["failovers"] += 1
         return
     await web.types("switchover", "--yes")
-    await cluster.wait_until(lambda now: now.is_healthy and now.state.leader != leader, "the switchover")
+    await cluster.wait_until(lambda now: now.is_healthy and now.state.leader != leader, "the switchover", _HEAL_S)
     done["switchovers"] += 1
 
 
@@ -175,8 +204,9 @@ async def _fill_cache(cluster: DemoCluster, done: Counter[str]) -> None:
             try:
                 await cache.set(os.urandom(8).hex(), bytes(30_000))
                 done["cache writes"] += 1
-            except redis.RedisError:
-                done["failed cache writes"] += 1
+            except redis.RedisError as error:
+                when = "" if done["cache writes"] else " before the first success"
+                done[f"cache writes with {type(error).__name__}{when}"] += 1
             await asyncio.sleep(0.1)
 
 
@@ -214,7 +244,7 @@ async def _check_work(web: WebCluster, customers: Customers, done: Counter[str])
     orders = Orders.of(customers.requests, (number for (number,) in rows))
     print(f"\n{summary(customers.requests)}\n{orders}\n{dict(done)}, load {os.getloadavg()[1]:.1f}")
     wrong = [str(orders)] if orders.lost or orders.twice or not orders.acknowledged else []
-    return [*wrong, *(f"there were no {what}" for what in _WORK if not done[what])]
+    return [*wrong, *(f"there were no {what}" for what in (*_WORK, "staging copies", "status pages") if not done[what])]
 
 
 if __name__ == "__main__":
