@@ -10,7 +10,14 @@ from typing import Final
 
 import structlog
 
-from flightmode.decide.plan_completion import describe_dropped, describe_unknown, is_silence_new, plan_completion
+from flightmode.decide.plan_completion import (
+    describe_dropped,
+    describe_end,
+    describe_unknown,
+    is_end_new,
+    is_silence_new,
+    plan_completion,
+)
 from flightmode.errors import ArchiveError, NoRoomForCopy, StandbyIncomplete
 from flightmode.errors.base import ErrorCase
 from flightmode.model.action import CompleteStandby
@@ -91,11 +98,12 @@ class CompletionJob:
     def _require_consent(self, plan: LongestHistory, survey: CopySurvey) -> None:
         dropped, unknown = _list_losses(plan, survey), describe_unknown(plan.unknown)
         must_show = self.order.stops_at_any_loss or is_silence_new(plan.unknown, self.order.named_loss)
+        must_show = must_show or (bool(dropped) and is_end_new(plan.end, self.order.named_loss))
         if (dropped and not self.order.drops_commits) or ((dropped or unknown) and must_show):
             lost = [f"{WOULD_LOSE}: {'; '.join(dropped)}"] if dropped else []
             causes = "; ".join(dict.fromkeys(self._causes)) or "no data and unbroken WAL that it can get lead there"
             why = [f"The cause: {causes}"] if plan.left_out else []
-            text = ". ".join([f"this node can get the WAL up to {plan.end}", *lost, *why, *unknown])
+            text = ". ".join([describe_end(plan.end), *lost, *why, *unknown])
             raise StandbyIncomplete(text, case=ErrorCase.LOSES_COMMITS if dropped else ErrorCase.COPY_SILENT)
 
     async def _carry_out(

@@ -19,6 +19,7 @@ from flightmode.model.longest_history import (
     find_shared_end,
     list_dropped,
 )
+from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory
 from flightmode.model.witness_wal import StandbyWal
 
@@ -84,6 +85,16 @@ def describe_unknown(copies: Iterable[SilentCopy]) -> tuple[str, ...]:
 def is_silence_new(copies: Iterable[SilentCopy], named_loss: str | None) -> bool:
     """Whether a person has accepted a loss that does not name one of these copies."""
     return named_loss is not None and any(_name_unknown(each) not in named_loss for each in copies)
+
+
+def describe_end(end: Lsn) -> str:
+    """Say how far a plan leads."""
+    return f"this node can get the WAL up to {end}"
+
+
+def is_end_new(end: Lsn, named_loss: str | None) -> bool:
+    """Whether a person has accepted a loss that does not begin at `end`.  The second fetch may get less."""
+    return named_loss is not None and f"{describe_end(end)}." not in named_loss
 
 
 def _name_unknown(copy: SilentCopy) -> str:

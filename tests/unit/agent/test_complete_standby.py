@@ -140,3 +140,22 @@ async def test_a_copy_that_falls_silent_after_the_preview_stops_the_failover() -
     copies.survey.return_value = CopySurvey((witness, SilentCopy("the storage", "it is down")))
     with pytest.raises(StandbyIncomplete, match="unknown what the storage has"):
         await job.run()
+
+
+async def test_a_loss_that_grows_after_the_preview_stops_the_failover() -> None:
+    stored, copies = Copy("the storage", STANDBY.history, (WalRange(Lsn(0), END),)), AsyncMock()
+    copies.await_replay.return_value = STANDBY
+    copies.survey.return_value = CopySurvey((SilentCopy("the witness", "it is down"), stored))
+    copies.fetch_wal.return_value = copies.find_differing_segment.return_value = None
+    order = CompleteStandby(1, "ams", drops_commits=True)
+
+    async def preview() -> CompletionJob:
+        with pytest.raises(StandbyIncomplete) as shown:
+            await CompletionJob(replace(order, stops_at_any_loss=True), copies, Mock(), Mock()).run()
+        return CompletionJob(replace(order, named_loss=shown.value.message), copies, Mock(), Mock())
+
+    job = await preview()
+    copies.fetch_wal.return_value = Piece(stored.name, Lsn(SIZE), END), "the download broke off"
+    with pytest.raises(StandbyIncomplete, match="would lose commits: the storage"):
+        await job.run()
+    assert (await (await preview()).run()).dropped
