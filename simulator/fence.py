@@ -61,6 +61,8 @@ class FenceProcess:
         self.server = server
         self._dice = dice
         self.hung = False
+        self.missed_calls: list[tuple[float, float]] = []
+        """From when to when an agent may have waited for a look or a lift, whose answer was late or lost."""
         self.ended: Callable[[str, bool], None] = lambda *_: None
         """A permission ended: why, and whether a primary is stopped by it."""
         self.told: Callable[[], None] = lambda: None
@@ -149,6 +151,8 @@ class SimFence:
         await self._gate()
         process, loop = self._process, self._process.host.loop
         fate = process.server.answers.fate(act, _PATIENCE_S)
+        if (process.hung or fate is not None) and act in ("status", "lift"):
+            process.missed_calls.append((loop.time(), loop.time() + _PATIENCE_S))
         if process.hung or (fate is not None and not _in_time(fate)):
             # What its caller has given up a fence does not begin any more.
             await loop.sleep(_PATIENCE_S)

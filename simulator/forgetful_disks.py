@@ -4,9 +4,13 @@ from copy import deepcopy
 from dataclasses import replace
 from random import Random
 
+from flightmode.errors.node_reports import LeaderLacksWal
+from flightmode.model.member import MemberRecord
+from flightmode.store import codec, keys
 from simulator.fault import Fault
 from simulator.fault_plan import Faults
 from simulator.history import Forgot
+from simulator.node import CLUSTER
 from simulator.wal import Data
 from simulator.witness import SimWalSender
 from simulator.world import World
@@ -39,6 +43,14 @@ def is_only_link_to_witness(world: World, away: str) -> bool:
         return False
     behind_hole = {each.row for each in log.records if each.end > log.begin}
     return any(each.node == leader and each.rows & behind_hole for each in world.history.of(Forgot))
+
+
+def is_lack_reported(world: World) -> bool:
+    """Whether the leader's record in etcd calls a person with FM634."""
+    assert world.state is not None
+    key = keys.member(CLUSTER, world.state.leader)
+    entry = world.etcd.keys.snapshot(key).entries.get(key)
+    return entry is not None and (codec.load(MemberRecord, entry.value).problem or "").startswith(LeaderLacksWal.code)
 
 
 class ForgetfulDisks(Faults):

@@ -171,6 +171,7 @@ class PermissionEnded:
     """For how long nothing had failed or returned, and all links and etcd were healthy."""
     hung: bool = False
     """Its postmaster hung, so SIGKILL ended it, when the fence's patience was over."""
+    missed_calls: tuple[tuple[float, float], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

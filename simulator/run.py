@@ -18,13 +18,13 @@ from simulator.checkers import Violation
 from simulator.conditions import Weather
 from simulator.fault import Fault
 from simulator.fault_plan import Faults
-from simulator.forgetful_disks import draw_forgetting, is_only_link_to_witness
+from simulator.forgetful_disks import draw_forgetting, is_lack_reported, is_only_link_to_witness
 from simulator.history import UNTOLD, Calm, Healed, History, Standing, Struck
 from simulator.host import WALL_S
 from simulator.loop import VirtualLoop
 from simulator.lost_answer_faults import unheard
 from simulator.old_data import start_old_data_expiry
-from simulator.single_fault import ELECTION_S, LASTS_S, single
+from simulator.single_fault import ELECTION_S, LASTS_S, has_died_in_renewal, single
 from simulator.world import POLICY, THREE, World
 
 _UP_S = 15.0
@@ -276,9 +276,12 @@ async def _one_fault(world: World, nemesis: Faults, plan: Plan) -> None:
         within_s += plan.policy.start_patience_s
     if world.etcd.leader in {nemesis.who(fault.node) for fault in plan.after}:
         within_s += ELECTION_S
-    within_s += _longer_wait_s(world, plan, nemesis.who("leader"))
-    world.history.add(Struck(now_s, now_s + LASTS_S, what, within_s))
+    leader = nemesis.who("leader")
+    within_s += _longer_wait_s(world, plan, leader)
     await asyncio.sleep(LASTS_S)
+    if has_died_in_renewal(world.history, plan.after, leader):
+        within_s += plan.policy.renew_every_s
+    world.history.add(Struck(now_s, now_s + LASTS_S, what, within_s))
     nemesis.heal()
     if world.pause_until_wall_s() is None:
         await _recover(world)
@@ -309,7 +312,7 @@ async def _recover(world: World, without: str = "") -> bool:
     while loop.time() < from_s + _LIVENESS_S:
         await asyncio.sleep(_LOOK_S)
         look = world.look(without)
-        if without and (_alone_away(world, without) or is_only_link_to_witness(world, without)):
+        if without and _alone_away(world, without):
             world.history.add(Healed(loop.time(), loop.time(), without=UNTOLD))
             return False
         world.history.add(look)
@@ -317,6 +320,8 @@ async def _recover(world: World, without: str = "") -> bool:
         well_since_s = (well_since_s or loop.time()) if well else None
         if well_since_s is not None and loop.time() - well_since_s >= _QUIET_S:
             return True
+    if without and is_only_link_to_witness(world, without) and is_lack_reported(world):
+        world.history.add(Healed(loop.time(), loop.time(), without=UNTOLD))
     return False
 
 

@@ -10,6 +10,7 @@ from random import Random
 
 from flightmode.model.policy import Policy
 from simulator.fault import Fault
+from simulator.history import Extended, History, StateChanged
 from simulator.processes import ANYBODY, NOBODY, NOWHERE
 
 LASTS_S = 25.0
@@ -32,6 +33,17 @@ def single(dice: Random, policy: Policy) -> Single:
     """One of them."""
     faults, within_s = dice.choice((_of_the_primary, _beside_it, _in_a_pause, _with_people))(dice, policy)
     return faults, within_s + _SLACK_S
+
+
+def has_died_in_renewal(history: History, faults: tuple[Fault, ...], leader: str | None) -> bool:
+    """Whether the leader's agent stays dead, and only etcd has got its last renewal.
+
+    The fence then stops the primary one renewal earlier than the standby expects.
+    """
+    if not any((each.kind, each.node, each.lasts_s) == ("kill agent", "leader", LASTS_S) for each in faults):
+        return False
+    steps = [each for each in history.facts if isinstance(each, StateChanged | Extended) and each.node == leader]
+    return [type(each) for each in steps[-2:]] == [Extended, StateChanged]
 
 
 def _lasting(kind: str, node: str = "", other: str = "", amount: float = 0.0) -> Fault:
@@ -58,8 +70,7 @@ def _of_the_primary(dice: Random, policy: Policy) -> Single:
         "starve": policy.ttl_s + 0.5,
         "hang agent": policy.ttl_s + 0.5,
         "hang fence": 0.0,
-        # It may die after etcd has taken a renewal, and before the fence has learned of it.
-        "kill agent": policy.renew_every_s,
+        "kill agent": 0.0,
     }
     kind = dice.choice(sorted(kinds))
     return (_lasting(kind, "leader"),), kinds[kind]

@@ -376,8 +376,7 @@ class World:
     def _became_primary(self, server: SimServer, promoted: bool) -> None:
         assert server.data is not None
         timeline, holds = server.data.wal.timeline, server.data.wal.rows()
-        fact = BecamePrimary(self.loop.time(), server.name, timeline, promoted, holds, self.state)
-        self.history.add(fact)
+        self.history.add(BecamePrimary(self.loop.time(), server.name, timeline, promoted, holds, self.state))
         if self.state is not None and self.state.leader == server.name:
             self.unserved = False
         self.beside.look()
@@ -397,6 +396,7 @@ class World:
             node.host.clock.wall_s(),
             self._calm_s(node.name),
             hung=primary and self.servers[node.name].hung,
+            missed_calls=tuple(node.fence.missed_calls if node.fence else ()),
         )
         self.history.add(fact)
         self.tell(node.name, f"FENCE: permission ended ({why}), primary={primary}")

@@ -17,13 +17,20 @@ def who_is_alone_is_not_fenced(history: History, policy: Policy) -> Iterator[Vio
     for fact in history.facts:
         alone.heard(fact)
         match fact:
-            case PermissionEnded(why="deadline", fence_well=False):
-                continue  # A fence that takes no call keeps its deadline (I8).
             case PermissionEnded(why="deadline" | "void", primary=True, agent_well=True):
                 since_s = alone.since_s(fact.node)
                 leads = fact.state is not None and fact.state.leader == fact.node
-                if leads and since_s is not None and fact.at_s - since_s > _TOLD_S:
+                if leads and since_s is not None and _longest_chance_s(fact, since_s) > _TOLD_S:
                     what = f"{fact.node} was fenced ({fact.why}), alone since {since_s:.1f}"
                     yield Violation(fact.at_s, "I6", what)
             case _:
                 pass
+
+
+def _longest_chance_s(fact: PermissionEnded, since_s: float) -> float:
+    """The longest time in which the agent could tell the fence.  One that takes no call keeps its deadline (I8)."""
+    longest_s = 0.0
+    if fact.why == "deadline" and not fact.fence_well:
+        for begin_s, end_s in fact.missed_calls:
+            longest_s, since_s = max(longest_s, begin_s - since_s), max(since_s, end_s)
+    return max(longest_s, fact.at_s - since_s)
