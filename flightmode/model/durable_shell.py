@@ -4,7 +4,6 @@ Paths are shell words, so the caller quotes them.  Each result is one subshell, 
 in the middle of a bare `a && b`.  `process/durable_write.py` does the same in Python.
 """
 
-from collections.abc import Mapping
 from typing import Final
 
 _INSTALLED: Final = "/etc /opt /usr /usr/local /var/lib"
@@ -13,14 +12,12 @@ _INSTALLED: Final = "/etc /opt /usr /usr/local /var/lib"
 
 def render_durable_move(draft: str, path: str, *, is_tree: bool = False) -> str:
     """Put a file, a link or a whole tree on the disk, and then give it its final name."""
-    return render_durable_moves({draft: path}, is_tree=is_tree)
+    return f'(sync {"-f " if is_tree else ""}{draft} && mv -fT {draft} {path} && sync "$(dirname {path})")'
 
 
-def render_durable_moves(paths: Mapping[str, str], *, is_tree: bool = False) -> str:
-    """Move several drafts with no flush between them, so that a key and its certificate change together."""
-    moves = " && ".join(f"mv -fT {draft} {path}" for draft, path in paths.items())
-    directories = " ".join(f'"$(dirname {path})"' for path in paths.values())
-    return f"(sync {'-f ' if is_tree else ''}{' '.join(paths)} && {moves} && sync {directories})"
+def render_flush_directories(paths: str) -> str:
+    """Put the names in these directories on the disk."""
+    return f"(sync {paths})"
 
 
 def render_durable_write(command: str, path: str, draft: str = "") -> str:

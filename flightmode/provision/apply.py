@@ -1,7 +1,6 @@
 """Inspects all hosts, plans the steps, and runs them on all hosts at once."""
 
 import asyncio
-import shlex
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
@@ -10,7 +9,7 @@ from typing import TypeVar
 
 from flightmode.config import Config
 from flightmode.errors import FlightmodeError, HostRefused, HostUnfit, StepFailed
-from flightmode.model.durable_shell import render_durable_moves, render_flushed
+from flightmode.model.durable_shell import render_flushed
 from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.provision.adopt_obstacles import list_adoption_obstacles
 from flightmode.provision.clock_check import (
@@ -38,6 +37,7 @@ from flightmode.provision.release.compile_on_host import inspect_build_host
 from flightmode.provision.release.install import COMES_WITHIN_S, unpack_command
 from flightmode.provision.release.prepare import prepare_release_wheels
 from flightmode.provision.release.wheels import FlightmodeRelease
+from flightmode.provision.rename_together import locate_draft, render_renames
 from flightmode.provision.restart_commands import NOT_YET
 from flightmode.remote.port import RemoteHost
 
@@ -274,16 +274,12 @@ async def _run_step(
 async def upload_drafts(files: Sequence[DesiredFile], remote: RemoteHost) -> str:
     """Upload all files as drafts before any is replaced. Returns the command that renames them."""
     for each in files:
-        await _upload_file(each, _draft_path(each), remote)
-    return render_durable_moves({shlex.quote(_draft_path(each)): shlex.quote(each.path) for each in files})
+        await _upload_file(each, locate_draft(each.path), remote)
+    return render_renames([each.path for each in files])
 
 
 async def _upload_file(file: DesiredFile, path: str, remote: RemoteHost) -> None:
     await remote.put(path, file.content, mode=file.owned.mode, owner=file.owned.owner)
-
-
-def _draft_path(file: DesiredFile) -> str:
-    return f"{file.path}.flightmode-draft"
 
 
 async def _release_install_payload(plan: HostPlan, remote: RemoteHost, release: FlightmodeRelease) -> tuple[str, bytes]:

@@ -46,6 +46,7 @@ from flightmode.provision.plan import ProvisionStep, plan_host_steps
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
 from flightmode.provision.release import compile_on_host, install
 from flightmode.provision.release.binaries_and_platforms import HostPlatform
+from flightmode.provision.rename_together import render_renames, render_renames_unit
 from flightmode.provision.rollout import reconcile_etcd_members
 from flightmode.provision.supported_distros import SYSTEMS
 from flightmode.provision.uninstall import plan_uninstall
@@ -235,6 +236,7 @@ def _render_file_upload() -> str:
 
 
 def _render_small_commands() -> Iterator[str]:
+    yield from (render(["/etc/one.key", "/etc/one.crt"]) for render in (render_renames, render_renames_unit))
     port = port_probe.ProbedPort(5432)
     yield port_probe.start_watcher_command("probe", 61056, [port])
     yield port_probe.send_probes_command("probe", 61056, 0, [("10.0.0.2", port)])

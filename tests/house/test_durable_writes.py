@@ -73,6 +73,7 @@ EXCEPTIONS = {
         "postgres/system/durable_file_operations.py": 3,
         "postgres/wal/add_to_standby.py": 1,
         "postgres/wal/fetch_from_backup.py": 1,
+        "provision/rename_together.py": 1,
         "provision/witness_wal_units.py": 1,
     },
     "flushes by itself, where our module is not installed": {

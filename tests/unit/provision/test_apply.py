@@ -181,7 +181,7 @@ async def test_files_that_belong_together_are_all_there_before_one_is_replaced()
     (*drafts, placed) = host.ran
     paths = [file.path for file in PAIR]
     assert drafts == [f"{path}.flightmode-draft" for path in paths]
-    assert " && ".join(f"mv -fT {path}.flightmode-draft {path}" for path in paths) + " && sync " in placed
+    assert " && ".join(f"mv -fT {path}.flightmode-draft {path}" for path in paths) + " && (sync " in placed
 
 
 async def test_a_link_that_is_lost_between_them_has_replaced_none() -> None:
