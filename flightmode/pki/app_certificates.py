@@ -92,8 +92,8 @@ def reissue_without_etcd(home: Path, name: str) -> None:
 
 def issue_and_save_certificate(apps: CertificateAuthority, cluster: CertificateAuthority, name: str, tls: Path) -> None:
     """Issue and save a client certificate from `apps`, with the cluster's CA to verify servers."""
-    replace(apps.issue_client(name), authority=cluster.trusted_ca_pem).save(tls, _STEM)
-    write_public(tls / APPS, apps.trusted_ca_pem)
+    leaf = apps.issue_client(name)
+    replace(leaf, authority=cluster.trusted_ca_pem, apps_authority=apps.trusted_ca_pem).save(tls, _STEM)
 
 
 def has_etcd_access(home: Path, name: str) -> bool:

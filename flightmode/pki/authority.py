@@ -17,11 +17,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from flightmode.errors import CertificateInvalid
+from flightmode.pki.key_pair_files import write_key_pair
 from flightmode.pki.private_files import (
+    APPS,
     check_private,
     check_readable,
     make_private_directory,
-    write_private,
     write_public,
 )
 from flightmode.pki.renewal_hint import RENEWAL
@@ -45,13 +46,16 @@ class LeafCertificate:
     certificate: bytes
     key: bytes
     authority: bytes
+    apps_authority: bytes = b""
+    """The applications' CA, if that has signed it."""
 
     def save(self, directory: Path, stem: str) -> None:
-        """Write `ca.crt`, `<stem>.crt` and `<stem>.key` (0600); make the directory if need be."""
+        """Write the CAs, and then `<stem>.crt` and `<stem>.key` (0600); make the directory if need be."""
         make_private_directory(directory)
         write_public(directory / "ca.crt", self.authority)
-        write_private(directory / f"{stem}.key", self.key)
-        write_public(directory / f"{stem}.crt", self.certificate)
+        if self.apps_authority:
+            write_public(directory / APPS, self.apps_authority)
+        write_key_pair(directory, stem, self.key, self.certificate)
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,8 +105,7 @@ class CertificateAuthority:
         # A first CA counts once it has its key, and a later one once its certificate has changed.
         if not (directory / "ca.key").exists():
             write_public(directory / "ca.crt", self.pem)
-        write_private(directory / "ca.key", _key_pem(self.key))
-        write_public(directory / "ca.crt", self.pem)
+        write_key_pair(directory, "ca", _key_pem(self.key), self.pem)
 
     @property
     def common_name(self) -> str:

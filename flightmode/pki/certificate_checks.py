@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.x509.oid import NameOID
 
-from flightmode.errors import CertificateInvalid
+from flightmode.errors import CertificateInvalid, FlightmodeError
 from flightmode.pki.private_files import APPS, check_private, check_readable
 from flightmode.pki.renewal_hint import RENEWAL
 
@@ -56,6 +56,14 @@ def check_certificate(directory: Path, stem: str, *, wall_s: float | None = None
     return CertificateValidity(
         _common_name(certificate), _alt_name_hosts(certificate), expires_s, left_days, authority_s
     )
+
+
+def is_key_pair(key: Path, certificate: Path) -> bool:
+    """Whether both files can be used, and the certificate is for that key."""
+    try:
+        return read_certificate(certificate).public_key() == _load_private_key(key).public_key()
+    except FlightmodeError:
+        return False
 
 
 def _find_issuer(certificate: x509.Certificate, path: Path, directory: Path) -> x509.Certificate:

@@ -9,11 +9,9 @@ from pathlib import Path
 from flightmode.model.entry import entry_common_name
 from flightmode.model.entry_controller_settings import PEER_NAME
 from flightmode.pki.authority import CertificateAuthority
-from flightmode.pki.private_files import APPS, write_public
 
 
 def issue_entry_certificate(apps: CertificateAuthority, cluster: CertificateAuthority, machine: str, tls: Path) -> None:
     """Write `client.crt`, `client.key`, `apps.crt` and the cluster's `ca.crt` into `tls`."""
     leaf = apps.issue_peer(entry_common_name(machine), (PEER_NAME,))
-    replace(leaf, authority=cluster.trusted_ca_pem).save(tls, "client")
-    write_public(tls / APPS, apps.trusted_ca_pem)
+    replace(leaf, authority=cluster.trusted_ca_pem, apps_authority=apps.trusted_ca_pem).save(tls, "client")

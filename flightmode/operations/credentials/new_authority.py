@@ -4,10 +4,10 @@ import time
 from pathlib import Path
 from typing import Final
 
-from flightmode.operations.credentials.renew_certificates import issue_certificates
+from flightmode.operations.credentials.renew_certificates import issue_machine_certificates
 from flightmode.operations.credentials.renewal_record import RenewalRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.pki import BEFORE, CertificateAuthority, write_private, write_public
+from flightmode.pki import BEFORE, CertificateAuthority, LeafCertificate, write_public
 from flightmode.pki.app_certificates import load_or_create_apps_ca
 from flightmode.pki.private_files import APPS
 from flightmode.process import durable_write
@@ -28,11 +28,11 @@ def create_authorities(cluster_dir: ClusterDir, record: RenewalRecord) -> None:
             write_public(home / folder / BEFORE, old)
             name = f"{cluster_dir.config.cluster.name[:_NAME_LETTERS]} {stamp} {folder}"
             CertificateAuthority.create(name).save(home / folder)
-    issue_certificates(cluster_dir)
-    # No machine trusts the new CA yet.
+    issue_machine_certificates(cluster_dir)
+    # No machine trusts the new CA yet, and a repeated command must reach them.
     certificate, key = record.operator
-    write_private(home / "operator" / "client.key", key)
-    write_public(home / "operator" / "client.crt", certificate)
+    trusted = CertificateAuthority.load(home / "ca").trusted_ca_pem
+    LeafCertificate(certificate.encode(), key.encode(), trusted).save(home / "operator", "client")
 
 
 def forget_old_authorities(home: Path) -> None:

@@ -27,6 +27,7 @@ from flightmode.pki import (
     write_private,
 )
 from flightmode.pki.certificate_checks import subtract_certificates
+from flightmode.pki.key_pair_files import write_key_pair
 from flightmode.pki.private_files import APPS, CLIENTS, make_private_directory, write_public
 from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
 from flightmode.provision.read_config_referenced_files import read_named_files
@@ -145,5 +146,4 @@ def _read_proxy_secret(source: Path, etc: Path) -> bytes | None:
 
 def _borrow_node_certificate(tls_dir: Path, operator: Path) -> None:
     """Give the operator the node's certificate, because none from the new CA is trusted yet."""
-    write_private(operator / "client.key", (tls_dir / "node.key").read_bytes())
-    write_public(operator / "client.crt", (tls_dir / "node.crt").read_bytes())
+    write_key_pair(operator, "client", (tls_dir / "node.key").read_bytes(), (tls_dir / "node.crt").read_bytes())

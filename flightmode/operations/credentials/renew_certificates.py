@@ -148,6 +148,13 @@ async def _renew_at_once(cluster_dir: ClusterDir, access: ClusterAccess, *, wait
 
 def issue_certificates(cluster_dir: ClusterDir) -> None:
     """Issue new keys and certificates in the operator's directory.  Raises BundleMissing."""
+    issue_machine_certificates(cluster_dir)
+    authority = CertificateAuthority.load(cluster_dir.home / "ca")
+    authority.issue_client(OPERATOR).save(cluster_dir.home / "operator", "client")
+
+
+def issue_machine_certificates(cluster_dir: ClusterDir) -> None:
+    """Like `issue_certificates`, but the operator keeps the present one."""
     home = cluster_dir.home
     if not (home / "ca" / "ca.key").exists():
         raise BundleMissing(f"{home}/ca/ca.key is missing: certificates can't be issued without it")
@@ -160,4 +167,3 @@ def issue_certificates(cluster_dir: ClusterDir) -> None:
         app_certificates.renew_app_certificate(home, name)
     for part in load_hooks(CredentialHooks, cluster_dir.config):
         part.issue_certificates(cluster_dir.config, home)
-    authority.issue_client(OPERATOR).save(home / "operator", "client")

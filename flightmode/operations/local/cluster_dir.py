@@ -12,6 +12,7 @@ from flightmode.errors import NodeUnnamed, RequestWrong
 from flightmode.model.api_and_ssh_address import NodeContact, canonical_host
 from flightmode.model.host_process_releases import CURRENT
 from flightmode.operations.local.config_file import DEFAULT_CONFIG, locate_operator_cert, read_config_text, require_node
+from flightmode.pki.key_pair_files import finish_key_pairs
 
 __all__ = ["DEFAULT_CONFIG", "ClusterDir", "is_installed", "load_cluster_dir", "read_config_text"]
 
@@ -131,6 +132,10 @@ def is_installed(path: Path) -> bool:
 
 
 def load_cluster_dir(path: Path) -> ClusterDir:
-    """Read flightmode.toml.  Raises ConfigMissing, ConfigInvalid."""
+    """Read flightmode.toml, and finish an interrupted change of keys.
+
+    Raises ConfigMissing, ConfigInvalid, DirectoryUnwritable.
+    """
     base = Path(os.path.abspath(path)).parent
+    finish_key_pairs(base)
     return ClusterDir(parse_config(read_config_text(path), base=base, name=str(path)), path)

@@ -11,7 +11,7 @@ from flightmode.config.derived_values import cache_of
 from flightmode.errors import BundleMissing
 from flightmode.model.cache import APP, NODE, PEER_NAME, QUEUE, QUEUE_DATABASE, SECRET, STEERER, WATCHER, WATCHER_SECRET
 from flightmode.model.member import NodeKind
-from flightmode.pki import CertificateAuthority, app_certificates, create_missing_secrets, read_secret, write_public
+from flightmode.pki import CertificateAuthority, app_certificates, create_missing_secrets, read_secret
 from flightmode.pki.passwords import BOTH
 from flightmode.pki.private_files import APPS, read_private_text
 from flightmode.provision.desired_state import HostBundle
@@ -73,8 +73,8 @@ def _issue_certificate(home: Path, machine: str) -> None:
     """The applications' CA signs it, so that it gives no access to etcd."""
     apps, cluster = (app_certificates.load_or_create_apps_ca(home), CertificateAuthority.load(home / "ca"))
     leaf = apps.issue_peer(COMMON_NAME, (PEER_NAME,))
-    replace(leaf, authority=cluster.trusted_ca_pem).save(cache_tls_dir(home, machine), "client")
-    write_public(cache_tls_dir(home, machine) / APPS, apps.trusted_ca_pem)
+    tls = cache_tls_dir(home, machine)
+    replace(leaf, authority=cluster.trusted_ca_pem, apps_authority=apps.trusted_ca_pem).save(tls, "client")
 
 
 def add_cache_credentials(config: Config, home: Path, machine: str, bundle: HostBundle) -> HostBundle:
