@@ -8,6 +8,7 @@ import structlog
 
 from flightmode.decide.older_witness_logs import list_log_tails
 from flightmode.errors import FlightmodeError
+from flightmode.model.cluster_state import LeaderChange
 from flightmode.model.lsn import Lsn
 from flightmode.model.view import View
 from flightmode.model.witness_wal import ListedLog, LogTail
@@ -23,10 +24,11 @@ _MOST_LOGS: Final = 8
 
 @dataclass(slots=True)
 class WitnessTailReader:
-    """Reads the logs that go on after a fork.  The two functions are those of `witness_wal/fetch.py`."""
+    """Reads the logs that go on after a fork.  The first two functions are those of `witness_wal/fetch.py`."""
 
     list_logs: Callable[[], Awaitable[Sequence[ListedLog]]]
     check_tail: Callable[[ListedLog, Lsn], Awaitable[bool]]
+    read_changes: Callable[[], Awaitable[Sequence[LeaderChange]]]
     _with_record: list[LogTail] = field(default_factory=list)
 
     async def find_logs_ahead(self, view: View) -> list[ListedLog]:
@@ -39,7 +41,7 @@ class WitnessTailReader:
         return self._list_found()
 
     def _list_found(self) -> list[ListedLog]:
-        return [*{x.log.number: x.log for x in self._with_record if x.is_of_start}.values()][:_MOST_LOGS]
+        return [*{x.log.number: x.log for x in self._with_record if x.may_be_lost}.values()][:_MOST_LOGS]
 
     async def _read_tails(self, view: View) -> None:
         state, history = view.store.state, view.server.history
@@ -49,7 +51,7 @@ class WitnessTailReader:
             logs = await self.list_logs()
         self._with_record = [each for each in self._with_record if each.log in logs]
         async with limit_time(_READ_S):
-            for tail in list_log_tails(logs, state, history):
+            for tail in list_log_tails(logs, state, history, await self.read_changes()):
                 if tail not in self._with_record and await self._may_have_record(tail):
                     self._with_record.append(tail)
 

@@ -15,26 +15,31 @@ def list_losses(state: ClusterState, members: Iterable[MemberRecord], history: T
     """Return the starts in `history` whose lost WAL a node reports."""
     losses = []
     for member in members:
-        for left, place in _list_copies_ahead(member):
-            skip = state.find_skip(history, left)
-            if skip is not None and skip.is_start:
+        for left, copy_id, place in _list_copies_ahead(member):
+            if state.is_tail_given_up(history, left):
+                continue
+            following = history.find_skip_after(left)
+            if (skip := state.find_skip(following)) is not None:
                 losses.append(LostCommits(skip.timeline, skip.wall_s, place))
+            elif following is not None and member.wall_s is not None:
+                losses.append(LostCommits(following, member.wall_s, place, is_dated=False))
             elif left == history.timeline >= state.timeline and member.wall_s is not None:
-                losses.append(LostCommits(left, member.wall_s, place, has_fork=False))
+                losses.append(LostCommits(left, member.wall_s, place, has_fork=False, copy_id=copy_id))
     return losses
 
 
-def _list_copies_ahead(member: MemberRecord) -> Iterator[tuple[int, str]]:
-    """Yield the timeline and the place of each."""
+def _list_copies_ahead(member: MemberRecord) -> Iterator[tuple[int, str, str]]:
+    """Yield the timeline, the ID and the place of each."""
     for name in member.kept_ahead:
         if (timeline := parse_ahead_timeline(name)) is not None:
-            yield timeline, f"{name} on {member.name}"
+            yield timeline, f"{member.name}:{name}", f"{name} on {member.name}"
     if member.history is not None and (member.problem or "").startswith(StandbyWasAhead.code):
         # Such a node stands still, so its position tells this loss from a later one.
-        yield member.history.timeline, f"the data directory of {member.name}, at {member.position}"
+        place = f"the data directory of {member.name}, at {member.position}"
+        yield member.history.timeline, f"{member.name}:{member.position}", place
     if (ready := member.readiness) is not None:
         for timeline, log in zip(ready.witness_timelines_ahead, ready.witness_logs_ahead, strict=False):
-            yield timeline, f"log {log} of the witness"
+            yield timeline, str(log), f"log {log} of the witness"
 
 
 def find_missed_loss(recovery: RestorePlan, replay: RecoveryOutcome) -> LostCommits | None:

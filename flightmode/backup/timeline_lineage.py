@@ -83,8 +83,11 @@ def newest_lineage(known: Iterable[Lineage | None]) -> Lineage | None:
 
 def add_losses(lineage: Lineage, losses: Iterable[LostCommits]) -> Lineage:
     """Return the lineage with these too.  The first record of each start stays."""
-    known = {(x.timeline, "" if x.has_fork else x.found_in): x for x in (*losses, *lineage.losses)}
-    return replace(lineage, losses=tuple(known[each] for each in sorted(known)))
+    found = (*losses, *lineage.losses)
+    # An older version's record has only its sentence.
+    ids = {x.found_in: x.copy_id for x in found if x.copy_id}
+    known = {(x.timeline, "" if x.has_fork else x.copy_id or ids.get(x.found_in, x.found_in)): x for x in found}
+    return replace(lineage, losses=tuple(sorted(known.values(), key=lambda x: (x.timeline, x.until_wall_s, x.copy_id))))
 
 
 def drop_future_times(lineage: Lineage | None, wall_s: float) -> Lineage | None:

@@ -61,7 +61,12 @@ def list_skips_for(view: View, timeline: int, *, is_start: bool) -> tuple[Timeli
     state = cluster_state_of(view)
     if timeline == state.timeline or not timelines_to_skip(view, timeline):
         return state.skips
-    return (*state.skips, TimelineSkip(timeline, view.wall_s, is_start))[-_MOST_SKIPS:]
+    return append_skip(state.skips, TimelineSkip(timeline, view.wall_s, is_start))
+
+
+def append_skip(skips: tuple[TimelineSkip, ...], skip: TimelineSkip) -> tuple[TimelineSkip, ...]:
+    """Keep only the last few, because each renewal writes them."""
+    return (*skips, skip)[-_MOST_SKIPS:]
 
 
 def _local_timeline(view: View) -> int:

@@ -2,8 +2,9 @@
 
 from collections.abc import Sequence
 
-from flightmode.model.cluster_state import ClusterState
+from flightmode.model.cluster_state import ClusterState, LeaderChange
 from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.term_cause import TermKind
 from flightmode.model.timeline import TimelineHistory
 from flightmode.model.witness_wal import FetchedWal, ListedLog, LogTail
 
@@ -50,13 +51,35 @@ def list_logs_with_more(
     return found
 
 
-def list_log_tails(logs: Sequence[ListedLog], state: ClusterState, history: TimelineHistory) -> list[LogTail]:
+def list_log_tails(
+    logs: Sequence[ListedLog], state: ClusterState, history: TimelineHistory, changes: Sequence[LeaderChange]
+) -> list[LogTail]:
     """Return the logs that go on after a fork which has skipped a number."""
     tails = []
-    for log in (each for each in logs if each.system_identifier == state.system_identifier):
-        fork, skip = history.timeline_end_lsn(log.timeline), state.find_skip(history, log.timeline)
-        if fork is not None and max(fork, log.begin) < log.end and history.timeline > log.timeline:
+    ours = [each for each in logs if each.system_identifier == state.system_identifier]
+    for log in ours:
+        fork = history.timeline_end_lsn(log.timeline)
+        if fork is not None and max(fork, log.begin) < log.end and history.find_skip_after(log.timeline):
             is_same_wal = log.timeline in history.timelines and not log.may_differ
-            if log.timeline + 1 not in history.timelines:
-                tails.append(LogTail(log, fork if is_same_wal else None, skip is not None and skip.is_start))
+            # Only a start changes the timeline within a term.
+            ends_term = not any(each.term == log.term and each.timeline > log.timeline for each in ours)
+            is_ordered = ends_term and _is_skip_ordered(log, state, history, changes)
+            is_given_up = is_ordered or state.is_tail_given_up(history, log.timeline)
+            tails.append(LogTail(log, fork if is_same_wal else None, not is_given_up))
     return tails
+
+
+def _is_skip_ordered(
+    log: ListedLog, state: ClusterState, history: TimelineHistory, changes: Sequence[LeaderChange]
+) -> bool:
+    """Whether the changes of leader show that a person has ordered the unrecorded skip after this log.
+
+    Older releases record no skips.  A change names no timeline, so each unrecorded skip since the log needs its own.
+    """
+    skipped = (history.find_skip_after(each) for each in {log.timeline, *history.timelines} if each >= log.timeline)
+    unrecorded = {each for each in skipped if each is not None and state.find_skip(each) is None}
+    unused = {each.term - 1 for each in changes if each.term_cause.kind == TermKind.RETURNED}
+    later = (each for each in changes if each.term > log.term and each.term not in unused)
+    orders = {each.wall_s for each in later if each.term_cause.kind in (TermKind.FORCED, TermKind.RESTORED)}
+    orders -= {each.wall_s for each in state.skips}
+    return history.find_skip_after(log.timeline) in unrecorded and len(unrecorded) <= len(orders)

@@ -49,8 +49,7 @@ def judge_old_data(
         is_ancestor = is_older and find_shared_end(own.history, leader.history, own.end) == own.end
         return OldDataFate.OUTDATED if is_ancestor else OldDataFate.KEPT
     only_here = find_only_on(own, [build_node_copy(leader.name, leader.history, leader_end)])
-    skip = state.find_skip(leader.history, own.history.timeline)
-    if only_here is not None and skip is not None and not skip.is_start:
+    if only_here is not None and state.is_tail_given_up(leader.history, own.history.timeline):
         return OldDataFate.KEPT
     return OldDataFate.OUTDATED if only_here is None else OldDataFate.AHEAD
 

@@ -204,6 +204,10 @@ class LostCommits:
     found_in: str
     has_fork: bool = True
     """False: nothing marks that start, so `until_wall_s` is the time of the alarm."""
+    is_dated: bool = True
+    """False: etcd has lost its record of the fork, so `until_wall_s` is the time of the alarm too."""
+    copy_id: str = ""
+    """Tells apart the losses without a fork.  Empty: it has a fork, or an older version wrote this."""
 
 
 @frozen

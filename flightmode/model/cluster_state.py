@@ -59,7 +59,7 @@ class TimelineSkip:
     timeline: int
     wall_s: float
     is_start: bool
-    """A leader has begun it after a boot, and meant to keep every commit (S15).  False: a failover has."""
+    """A leader has begun it after a boot, and meant to keep every commit (S15).  False: a failover or a restore has."""
 
 
 @frozen
@@ -115,10 +115,14 @@ class ClusterState:
         """Return the history's entry for this term."""
         return LeaderChange(self.term, self.leader, self.previous, self.reason, self.since_wall_s, lsn, self.cause)
 
-    def find_skip(self, history: TimelineHistory, left: int) -> TimelineSkip | None:
-        """Return the skip with which `history` has left a timeline behind, if one is recorded."""
-        following = next((each for each in history.timelines if each > left), None)
-        return next((each for each in self.skips if each.timeline == following != left + 1), None)
+    def find_skip(self, timeline: int | None) -> TimelineSkip | None:
+        """Return the last record of that number: a restore that failed has left it unused."""
+        return next((each for each in reversed(self.skips) if each.timeline == timeline), None)
+
+    def is_tail_given_up(self, history: TimelineHistory, left: int) -> bool:
+        """Whether a failover or a restore has left the rest of that timeline behind.  A lost record proves nothing."""
+        skip = self.find_skip(history.find_skip_after(left))
+        return skip is not None and not skip.is_start
 
     def postgres_major(self, configured: int) -> int:
         """Return the cluster's PostgreSQL major. After an upgrade, `configured` may be outdated."""

@@ -38,6 +38,11 @@ class TimelineHistory:
                 return min(each.end for each in self.ancestors[at:])
         return NOWHERE
 
+    def find_skip_after(self, left: int) -> int | None:
+        """Return the first timeline after `left`, if it has skipped a number."""
+        following = next((each for each in self.timelines if each > left), None)
+        return None if following == left + 1 else following
+
     def truncate_at(self, timeline: int) -> "TimelineHistory":
         """Return the history of one of `timelines`."""
         return TimelineHistory(timeline, self.ancestors[: self.timelines.index(timeline)])

@@ -86,6 +86,7 @@ class ListedLog:
     end: Lsn
     may_differ: bool = False
     """A later primary had other WAL at the same positions, or the witness does not say."""
+    term: int = 0
 
 
 @frozen
@@ -95,8 +96,8 @@ class LogTail:
     log: ListedLog
     fork: Lsn | None
     """Where its first record begins.  None: that is unknown, so it counts as having a whole one."""
-    is_of_start: bool
-    """A leader's start has left it behind.  The witness only gets flushed WAL, so a disk has lost each whole record."""
+    may_be_lost: bool
+    """Nobody is known to have given it up.  The witness only gets flushed WAL, so a disk has lost each whole record."""
 
 
 @frozen

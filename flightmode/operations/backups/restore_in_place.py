@@ -19,6 +19,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
+from flightmode.decide.next_timeline import append_skip
 from flightmode.errors import (
     ArchiveError,
     FlightmodeError,
@@ -28,7 +29,7 @@ from flightmode.errors import (
     RequestWrong,
     StoreUnknown,
 )
-from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster_state import ClusterState, CommitMode, TimelineSkip
 from flightmode.model.term_cause import TermCause, TermKind
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Report
@@ -84,7 +85,7 @@ class RestoreTerms:
             raise RequestRefused(text, hint="flightmode status")
         return state, revision
 
-    async def begin_restored_term(self, after: int, wall_s: float) -> int:
+    async def begin_restored_term(self, after: int, wall_s: float, timeline: int) -> int:
         """Begin the term after `after` for the data restored to `wall_s`, and return its number.
 
         The leader keeps renewing, so a swap may lose, and is then retried.  Raises
@@ -98,7 +99,7 @@ class RestoreTerms:
                 if anew is not None and (state.term, state.reason) == (anew.term, anew.reason):
                     return state.term
                 state, revision = await self.check_leading_and_paused(after)
-                anew = build_restored_state(state, self.databases, wall_s, time.time())
+                anew = build_restored_state(state, self.databases, wall_s, time.time(), timeline)
                 puts = (Put(keys.state(self.cluster), codec.dump(anew)), self._history_put(anew))
                 compare = Compare(keys.state(self.cluster), revision)
                 if (await self.store.commit((compare,), puts)).succeeded:
@@ -141,16 +142,16 @@ class InPlaceRestore:
         scratch = self.restoring.scratch
         try:
             restored = await self.restoring.start_scratch_server(wall_s)
-            await self._check_timeline()
+            timeline = await self._check_timeline()
             await scratch.stop_and_prepare_data()
-            kept, term = await run_uninterrupted(self._swap_data_dir(began.term, wall_s), self.report)
+            kept, term = await run_uninterrupted(self._swap_data_dir(began.term, wall_s, timeline), self.report)
         finally:
             await scratch.remove()
         await self.asks.wait_until_writable(term)
         return restored, kept
 
-    async def _check_timeline(self) -> None:
-        """Raise MomentUnreachable unless the restored timeline is the newest, and skips a number.
+    async def _check_timeline(self) -> int:
+        """Return the restored timeline.  Raises MomentUnreachable unless it is the newest, and skips a number.
 
         Two histories with one timeline ID could not be told apart.  The skipped number shows that
         commits were dropped (B3).
@@ -160,8 +161,9 @@ class InPlaceRestore:
         if ours is None or restored.history.timeline <= ours.history.timeline + 1:
             text = "another node has been the leader in the meantime: nothing was changed, try again"
             raise MomentUnreachable(text, hint="flightmode status")
+        return restored.history.timeline
 
-    async def _swap_data_dir(self, before: int, wall_s: float) -> tuple[Path, int]:
+    async def _swap_data_dir(self, before: int, wall_s: float, timeline: int) -> tuple[Path, int]:
         """Exchange the data during a pause in term `before`.
 
         Return the old data's path and the new term.
@@ -173,7 +175,7 @@ class InPlaceRestore:
                 await self._archive_latest_wal()
                 await self.terms.check_leading_and_paused(before)
                 await self.stop(before)
-                term = await self.terms.begin_restored_term(before, wall_s)
+                term = await self.terms.begin_restored_term(before, wall_s, timeline)
                 kept = await asyncio.to_thread(replace_database)
         finally:
             try:
@@ -213,7 +215,9 @@ def validate_in_place_options(wall_s: float | None, tables: Sequence[str] | None
     return wall_s
 
 
-def build_restored_state(state: ClusterState, databases: tuple[str, ...], wall_s: float, now_s: float) -> ClusterState:
+def build_restored_state(
+    state: ClusterState, databases: tuple[str, ...], wall_s: float, now_s: float, timeline: int
+) -> ClusterState:
     """Build the next term: the same leader, alone, with all other nodes passed over."""
     at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(wall_s))
     others = {*state.passed_over, *state.sync, *databases} - {state.leader}
@@ -230,6 +234,7 @@ def build_restored_state(state: ClusterState, databases: tuple[str, ...], wall_s
         handover=None,
         given=False,
         passed_over=tuple(sorted(others)),
+        skips=append_skip(state.skips, TimelineSkip(timeline, now_s, is_start=False)),
     )
 
 

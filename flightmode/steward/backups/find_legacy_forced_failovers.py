@@ -5,9 +5,8 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from flightmode.errors import StoreError
-from flightmode.model.cluster_state import LeaderChange
 from flightmode.model.term_cause import TermKind
-from flightmode.store import codec, keys
+from flightmode.store.leader_changes import read_leader_changes
 from flightmode.store.port import Store
 
 _log = structlog.get_logger("steward.archive")
@@ -18,12 +17,11 @@ ReadForced = Callable[[], Awaitable[tuple[float, ...] | None]]
 async def read_forced_failovers(store: Store, cluster: str) -> tuple[float, ...] | None:
     """Return their times, or None if etcd is silent: WAL must be stored all the same."""
     try:
-        taken = await store.read(keys.history_prefix(cluster))
+        changes = await read_leader_changes(store, cluster)
     except StoreError as silence:
         _log.warning("earlier forced failovers are unknown", why=silence.message)
         return None
-    entries = (codec.load_from_snapshot(LeaderChange, taken, key) for key in taken.entries)
-    return tuple(each.wall_s for each in entries if each and each.term_cause.kind == TermKind.FORCED)
+    return tuple(each.wall_s for each in changes if each.term_cause.kind == TermKind.FORCED)
 
 
 async def read_no_forced() -> tuple[float, ...]:

@@ -133,7 +133,7 @@ class Recoverer:
             return
         times = (done.replay.last_commit_wall_s or done.backup.began_wall_s, ceil(loss.until_wall_s))
         last, start = (datetime.fromtimestamp(each, UTC).isoformat(" ") for each in times)
-        lack = "lack the" if loss.has_fork else "may lack"
+        lack = "lack the" if loss.has_fork and loss.is_dated else "may lack"
         text = (
             f"the backups {lack} commits after {last} and before {start}, because the primary's disk has lost them. "
             f"They were found in {loss.found_in}"

@@ -16,6 +16,7 @@ from flightmode.model.failover_readiness_results import NodeReadiness
 from flightmode.model.lsn import Lsn
 from flightmode.model.old_data import build_ahead_suffix
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.operations.backups.restore_in_place import build_restored_state
 from flightmode.repository import timeline_lineage_file
 from flightmode.steward.backups.restore_and_replay import Recoverer
 from tests.unit.decide import views as v
@@ -82,3 +83,36 @@ def test_each_loss_without_a_fork_is_recorded_once() -> None:
         member = replace(ahead, position=Lsn(end * SIZE), wall_s=wall_s)
         lineage = add_losses(lineage, list_losses(v.SOLO, [member], HISTORY))
     assert [each.until_wall_s for each in lineage.losses] == [30.0, 90.0]
+
+
+KEEPER = replace(v.member(v.FRA, v.STANDBY), replaced=(f"data.old-1{build_ahead_suffix(1)}",), wall_s=35.0)
+
+
+@pytest.mark.parametrize("wall_s", [15.0, 25.0, 32.0, 36.0, None])
+async def test_a_start_that_etcd_has_forgotten_lasts_until_its_alarm(tmp_path: Path, wall_s: float | None) -> None:
+    storage = Storage({name_of(1): [10.0], name_of(2, 3): [20.0, 40.0]}, branches=(LineageBranch(HISTORY),))
+    catalog = storage.catalog()
+    lineage = add_losses(catalog.lineage, list_losses(v.SOLO, [KEEPER], HISTORY))
+    with pytest.raises(RequestRefused, match=r"may lack.*00:00:35") if wall_s in (25, 32) else nullcontext():
+        recoverer = Recoverer(storage.archive, Server(tmp_path), print, accepts_lost_commits=False)
+        await recoverer.recover(plan_restore(replace(catalog, lineage=lineage), wall_s))
+
+
+def test_a_recorded_start_keeps_its_time_when_etcd_forgets_it() -> None:
+    lineage = Lineage((LineageBranch(HISTORY),), 3, (LOSS,))
+    assert add_losses(lineage, list_losses(v.SOLO, [KEEPER], HISTORY)) == lineage
+
+
+def test_no_failover_and_no_restore_is_a_loss() -> None:
+    forced = replace(v.SOLO, skips=(TimelineSkip(3, 30.0, is_start=False),))
+    restored = build_restored_state(v.SOLO, (), 10.0, 30.0, 3)
+    for state, timeline in ((v.SOLO, 2), (forced, 3), (restored, 3)):
+        assert list_losses(state, [KEEPER], replace(HISTORY, timeline=timeline)) == []
+    unused = replace(restored, skips=(*restored.skips, TimelineSkip(3, 31.0, is_start=True)))
+    assert [each.until_wall_s for each in list_losses(unused, [KEEPER], HISTORY)] == [31.0]
+
+
+def test_other_words_make_no_other_loss_and_an_older_record_stays() -> None:
+    (loss,) = list_losses(v.SOLO, [replace(KEEPER, replaced=(), history=HISTORY, problem="FM633")], HISTORY)
+    for first in (replace(loss, found_in="other words"), LostCommits(3, 30.0, loss.found_in, has_fork=False)):
+        assert add_losses(Lineage((), 3, (first,)), [loss]).losses == (first,)

@@ -26,7 +26,7 @@ from tests.unit.decide.views import (
 )
 
 PAUSED = replace(SYNC, pause=ClusterPause(WALL_S + 60, "ada"))
-ANEW = build_restored_state(PAUSED, ("ams", "fra"), WALL_S - 3600, WALL_S)
+ANEW = build_restored_state(PAUSED, ("ams", "fra"), WALL_S - 3600, WALL_S, 5)
 SERVES = replace(ANEW, pause=None)
 EARLIER = TimelineHistory(4, (*ON_3.ancestors, TimelineSwitch(3, Lsn(0x4800000))))
 """The restored history, which forks from the old one at the restore's target."""

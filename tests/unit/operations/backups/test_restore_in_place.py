@@ -60,7 +60,7 @@ async def cluster_in(state: ClusterState) -> MemoryCluster:
 async def test_an_unknown_outcome_begins_one_term_and_not_two(carried_out: bool) -> None:
     store = Doubtful(await cluster_in(PAUSED), carries_out=carried_out)
     terms = RestoreTerms("ams", "main", ("ams", "fra"), store)
-    assert await terms.begin_restored_term(7, 0.0) == 8
+    assert await terms.begin_restored_term(7, 0.0, 5) == 8
     state, _ = await terms.read_cluster_state()
     assert (state.term, state.mode, state.passed_over) == (8, CommitMode.SOLO, ("fra",))
 
@@ -71,7 +71,7 @@ async def test_nothing_is_changed_once_somebody_else_leads_or_the_pause_is_over(
 ) -> None:
     terms = RestoreTerms("ams", "main", ("ams", "fra"), MemoryStore(await cluster_in(found)))
     with pytest.raises(RequestRefused, match="nothing was changed"):
-        await terms.begin_restored_term(7, 0.0)
+        await terms.begin_restored_term(7, 0.0, 5)
     assert (await terms.read_cluster_state())[0] == found
 
 
