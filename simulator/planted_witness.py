@@ -168,7 +168,7 @@ _BY_PLAN = (
             (
                 (
                     "decide/complete_standby.py",
-                    'return _handle_failure(view, request, result.error or "", result.error_case)',
+                    "return _handle_failure(view, request, result)",
                     "return None",
                 ),
             ),

@@ -319,7 +319,15 @@ class ActionExecutor:
         request, cluster = action.request, self._hands.cluster
         wall_s = self._hands.clock.wall_s()
         outcome = RequestOutcome(
-            request.id, request.kind, request.node, action.ok, action.why, wall_s, action.completion, action.case
+            request.id,
+            request.kind,
+            request.node,
+            action.ok,
+            action.why,
+            wall_s,
+            action.completion,
+            action.case,
+            action.preview,
         )
         key = keys.request(cluster, request.kind, request.node)
         event = keys.request_outcome(cluster, request.kind, request.node)

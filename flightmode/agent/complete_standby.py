@@ -12,20 +12,19 @@ import structlog
 
 from flightmode.decide.plan_completion import (
     describe_dropped,
-    describe_end,
     describe_unknown,
     is_end_new,
     is_silence_new,
     plan_completion,
 )
 from flightmode.errors import ArchiveError, NoRoomForCopy, StandbyIncomplete
-from flightmode.errors.base import ErrorCase
+from flightmode.errors.base import ErrorCase, LossPreview
 from flightmode.model.action import CompleteStandby
 from flightmode.model.cluster_state import StandbyCompletion
 from flightmode.model.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
 from flightmode.model.longest_history import Base, LongestHistory, Piece
 from flightmode.model.lsn import Lsn
-from flightmode.model.old_sentences import WOULD_LOSE
+from flightmode.model.old_sentences import WOULD_LOSE, describe_end
 from flightmode.model.witness_wal import StandbyWal
 from flightmode.postgres.port import OtherCopies
 
@@ -97,14 +96,17 @@ class CompletionJob:
 
     def _require_consent(self, plan: LongestHistory, survey: CopySurvey) -> None:
         dropped, unknown = _list_losses(plan, survey), describe_unknown(plan.unknown)
-        must_show = self.order.stops_at_any_loss or is_silence_new(plan.unknown, self.order.named_loss)
-        must_show = must_show or (bool(dropped) and is_end_new(plan.end, self.order.named_loss))
+        must_show = self.order.stops_at_any_loss or is_silence_new(plan.unknown, self.order)
+        must_show = must_show or (bool(dropped) and is_end_new(plan.end, self.order))
         if (dropped and not self.order.drops_commits) or ((dropped or unknown) and must_show):
             lost = [f"{WOULD_LOSE}: {'; '.join(dropped)}"] if dropped else []
             causes = "; ".join(dict.fromkeys(self._causes)) or "no data and unbroken WAL that it can get lead there"
             why = [f"The cause: {causes}"] if plan.left_out else []
             text = ". ".join([describe_end(plan.end), *lost, *why, *unknown])
-            raise StandbyIncomplete(text, case=ErrorCase.LOSES_COMMITS if dropped else ErrorCase.COPY_SILENT)
+            case = ErrorCase.LOSES_COMMITS if dropped else ErrorCase.COPY_SILENT
+            raise StandbyIncomplete(
+                text, case=case, preview=LossPreview(int(plan.end), tuple(x.name for x in plan.unknown))
+            )
 
     async def _carry_out(
         self, standby: StandbyWal, survey: CopySurvey, plan: LongestHistory, goal: Lsn

@@ -57,14 +57,14 @@ class JobRunner:
     async def _run(self, job: RunningAgentJob, work: Coroutine[Any, Any, object]) -> None:
         error: str | None = None
         value: object = None
-        case = ""
+        case, preview = "", None
         try:
             value = await work
         except asyncio.CancelledError:
             error = self._given_up or "FM620: the job was cancelled"
             _log.info("job cancelled", job=job.kind, term=job.term, why=error)
         except FlightmodeError as failure:
-            error, case = str(failure), failure.case
+            error, case, preview = str(failure), failure.case, failure.preview
             _log.error("job failed", job=job.kind, term=job.term, error=error)
         except Exception as failure:
             error = f"FM699: {type(failure).__name__}: {failure}"
@@ -73,7 +73,7 @@ class JobRunner:
             completion = value if isinstance(value, StandbyCompletion) else None
             copies = value.copies if isinstance(value, CopySurvey) else ()
             self._results[job.kind] = JobResult(
-                job.kind, job.term, self._clock.now_s(), error, completion, copies, case
+                job.kind, job.term, self._clock.now_s(), error, completion, copies, case, preview
             )
             self.running = None
             self._bell.ring()

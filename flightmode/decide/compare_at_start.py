@@ -5,11 +5,13 @@ A disk may have forgotten flushed WAL, or may have been reset to a snapshot.  On
     a standby has more                 it gets the lead
     the witness or a storage has more  this node starts as a standby, adds that WAL, and is promoted
     a copy is silent                   this node begins a new timeline, so that a longer copy shows when it returns
+    only a storage knows a timeline    a person says whether this cluster wrote it
 """
 
 from dataclasses import replace
 from typing import Final
 
+from flightmode.decide.ask_about_storages import ask_about_storages
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.next_timeline import list_skips_for, timeline_for_claim, timelines_to_skip
@@ -26,6 +28,7 @@ from flightmode.model.longest_history import (
     SilentCopy,
     build_node_copy,
     find_longest_history,
+    find_newest_history,
     find_shared_end,
     list_dropped,
 )
@@ -54,11 +57,12 @@ def hold_for_longest_history(view: View) -> Decision | None:
     if listed is None or view.memory.comparing_since_s is None:
         return _ask_copies(view)
     own = _build_own_copy(view, listed.copies)
-    strange = _list_strange_storages(view)
-    copies = (SilentCopy(x.name, "it follows another history") if x in strange else x for x in listed.copies)
-    # The WAL before a foreign fork is ours.
-    shared = (build_node_copy(x.name, own.history, find_shared_end(x.history, own.history, x.end)) for x in strange)
-    listed = replace(listed, copies=(*copies, *(each for each in shared if each.end > own.end)))
+    if doubted := _list_doubted_storages(view):
+        if (asking := ask_about_storages(view, own, doubted)) is not None:
+            return asking
+        if view.memory.new_timeline is None:
+            return _reserve_timeline(view, f"{doubted[0].name} has timeline {doubted[0].history.timeline}")
+    listed = replace(listed, copies=_remove_foreign_wal(view, own, listed.copies))
     stores = [each for each in listed.copies if isinstance(each, Copy) and each.name != own.name]
     nodes = _list_other_nodes(view)
     if not _may_have_served(view, own, [*stores, *_build_node_copies(nodes)]):
@@ -145,13 +149,39 @@ def _list_seen_copies(view: View) -> tuple[Copy, ...]:
     return () if listed is None else tuple(each for each in listed.copies if isinstance(each, Copy))
 
 
-def _list_strange_storages(view: View) -> list[Copy]:
-    """Expect the reserved timelines, and one that continues this node's WAL: a snapshot may have reset etcd too."""
+def _list_begun_timelines(view: View) -> set[int]:
+    """Return the reserved numbers that a primary may have used.  None ran in a term that this agent saw begin."""
+    reserved, skipped = {view.memory.reserved_before}, {each.timeline for each in cluster_state_of(view).skips}
+    return skipped - reserved if view.store.saw_term_begin else skipped | reserved
+
+
+def _list_strange_storages(view: View, *, trusts_later: bool) -> list[Copy]:
+    """With `trusts_later`, a timeline that continues this node's WAL counts as reserved."""
     seen = _list_seen_copies(view)
     own = _build_own_copy(view, seen)
-    later = (x.history.timeline for x in seen if find_shared_end(x.history, own.history, own.end) == own.end)
-    expected = {view.memory.reserved_before, *(each.timeline for each in cluster_state_of(view).skips), *later}
+    later = {x.history.timeline for x in seen if find_shared_end(x.history, own.history, own.end) == own.end}
+    expected = _list_begun_timelines(view).union(later if trusts_later else ())
     return list_strange_storages(seen, [own, *_build_node_copies(_list_other_nodes(view))], expected)
+
+
+def _list_doubted_storages(view: View) -> list[Copy]:
+    """A clone has written to these, or a snapshot has reset etcd too.  Both leave the same records."""
+    foreign = _list_strange_storages(view, trusts_later=True)
+    return [each for each in _list_strange_storages(view, trusts_later=False) if each not in foreign]
+
+
+def _list_rejected_storages(view: View) -> list[Copy]:
+    answer = view.memory.storage_answer
+    return [] if answer is not None and answer.trust_backups else _list_doubted_storages(view)
+
+
+def _remove_foreign_wal(view: View, own: Copy, listed: tuple[Copy | SilentCopy, ...]) -> tuple[Copy | SilentCopy, ...]:
+    """The WAL before a foreign fork is ours, unless a person has rejected that storage."""
+    strange = _list_strange_storages(view, trusts_later=True)
+    foreign = [*strange, *_list_rejected_storages(view)]
+    copies = (SilentCopy(x.name, "it follows another history") if x in foreign else x for x in listed)
+    shared = (build_node_copy(x.name, own.history, find_shared_end(x.history, own.history, x.end)) for x in strange)
+    return (*copies, *(each for each in shared if each.end > own.end))
 
 
 def _is_comparable(view: View, listed: JobResult, standby: str) -> bool:
@@ -307,10 +337,22 @@ def _begin_completion(view: View, lacking: tuple[Piece, ...]) -> Decision:
     consent = _find_consent(view)
     asks_witness = consent is None or not consent.without_witness
     order = CompleteStandby(term, view.me.name, asks_witness=asks_witness, drops_commits=_is_loss_accepted(view))
-    if _list_strange_storages(view):
-        order = replace(order, history=view.server.history, reserved_timeline=view.memory.reserved_before)
-    step = Detach(term) if is_attached else order
+    step = Detach(term) if is_attached else _limit_to_known_history(view, order)
     return make_decision(view, "leading: complete", f"{_describe_lack(lacking)}: adding it", step, wake_s=SOON_S)
+
+
+def _limit_to_known_history(view: View, order: CompleteStandby) -> CompleteStandby:
+    """The job asks the storages again.  One that was silent until then may show a clone's timeline."""
+    seen = _list_seen_copies(view)
+    own = _build_own_copy(view, seen)
+    ours = (each for each in _remove_foreign_wal(view, own, seen) if isinstance(each, Copy))
+    reserved = view.memory.reserved_before
+    return replace(
+        order,
+        history=find_newest_history([own, *ours]),
+        reserved_timeline=reserved if reserved in _list_begun_timelines(view) else 0,
+        rejected=tuple(each.name for each in _list_rejected_storages(view)),
+    )
 
 
 def _describe_lack(lacking: tuple[Piece, ...]) -> str:

@@ -19,7 +19,7 @@ from flightmode.model.decision import Decision
 from flightmode.model.longest_history import Copy, SilentCopy, build_node_copy
 from flightmode.model.member import NodeKind
 from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, View
+from flightmode.model.view import JobKind, JobResult, View
 
 _REQUEST_LASTS_S: Final = 120.0
 _EXTEND_EVERY_S: Final = 20.0
@@ -53,9 +53,9 @@ def decide_completion(view: View, request: ClusterRequest) -> Decision | None:
     if result is None or view.memory.completing != _name_attempt(view, request) or result.error_code == _CANCELLED:
         return _begin_completion(view, request)
     if result.completion is None:
-        return _handle_failure(view, request, result.error or "", result.error_case)
+        return _handle_failure(view, request, result)
     if result.completion.dropped and view.server.outgrown:
-        return _handle_failure(view, request, "")
+        return _handle_failure(view, request, result)
     if view.server.replayed >= result.completion.position:
         return None
     if view.looked_s <= result.ended_s:
@@ -85,6 +85,7 @@ def _begin_completion(view: View, request: ClusterRequest) -> Decision:
         stops_at_any_loss=request.stop_at_any_loss,
         reserved_timeline=state.timeline,
         named_loss=request.named_loss,
+        preview=request.preview,
     )
     return make_decision(view, "following: complete", why, complete, memory=memory, wake_s=SOON_S)
 
@@ -112,18 +113,18 @@ def _list_other_nodes(view: View) -> list[Copy | SilentCopy]:
     return found
 
 
-def _handle_failure(view: View, request: ClusterRequest, error: str, case: str = "") -> Decision:
+def _handle_failure(view: View, request: ClusterRequest, result: JobResult) -> Decision:
     if view.server.outgrown:
         why = "the WAL needs higher settings than this standby has: restarting PostgreSQL"
         memory = replace(view.memory, completing=None)
         return make_decision(view, "following: outgrown", why, build_planned_stop(view), memory=memory, wake_s=SOON_S)
-    me = view.me.name
-    why = f"{me} was not promoted. {error}"
+    me, case = view.me.name, result.error_case
+    why = f"{me} was not promoted. {result.error}"
     if not request.stop_at_any_loss:
         why += ". Remove the cause and repeat the command"
     if not (request.stop_at_any_loss or request.drop_commits or case == ErrorCase.COPY_SILENT):
         why += f". To give those commits up, type `flightmode failover --to {me} --accept-data-loss --drop-commits`"
-    refuse = FinishRequest(request, False, why, case=case)
+    refuse = FinishRequest(request, False, why, case=case, preview=result.error_preview)
     return make_decision(view, "following: incomplete", why, refuse, wake_s=SOON_S)
 
 

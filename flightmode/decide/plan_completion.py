@@ -20,6 +20,7 @@ from flightmode.model.longest_history import (
     list_dropped,
 )
 from flightmode.model.lsn import Lsn
+from flightmode.model.old_sentences import describe_end, name_silent_copy
 from flightmode.model.timeline import TimelineHistory
 from flightmode.model.witness_wal import StandbyWal
 
@@ -32,6 +33,7 @@ def plan_completion(
     Another database node gives no WAL, so it only counts for `left_out`.
     """
     own = build_node_copy(THIS_NODE, standby.history, standby.end)
+    survey = replace(survey, copies=tuple(each for each in survey.copies if each.name not in order.rejected))
     others = (*survey.copies, *order.nodes, *order.silent_nodes)
     seen = [each for each in others if isinstance(each, Copy)]
     led = [] if order.history is None else [Copy(order.leader, order.history)]
@@ -79,23 +81,18 @@ def describe_dropped(pieces: Iterable[Piece]) -> tuple[str, ...]:
 
 def describe_unknown(copies: Iterable[SilentCopy]) -> tuple[str, ...]:
     """Name each copy that did not answer."""
-    return tuple(f"{_name_unknown(each)}: {' '.join(each.why.split()).rstrip('.')}" for each in copies)
+    return tuple(f"{name_silent_copy(each.name)}: {' '.join(each.why.split()).rstrip('.')}" for each in copies)
 
 
-def is_silence_new(copies: Iterable[SilentCopy], named_loss: str | None) -> bool:
+def is_silence_new(copies: Iterable[SilentCopy], order: CompleteStandby) -> bool:
     """Whether a person has accepted a loss that does not name one of these copies."""
-    return named_loss is not None and any(_name_unknown(each) not in named_loss for each in copies)
+    if order.preview is not None:
+        return any(each.name not in order.preview.silent for each in copies)
+    return order.named_loss is not None and any(name_silent_copy(each.name) not in order.named_loss for each in copies)
 
 
-def describe_end(end: Lsn) -> str:
-    """Say how far a plan leads."""
-    return f"this node can get the WAL up to {end}"
-
-
-def is_end_new(end: Lsn, named_loss: str | None) -> bool:
+def is_end_new(end: Lsn, order: CompleteStandby) -> bool:
     """Whether a person has accepted a loss that does not begin at `end`.  The second fetch may get less."""
-    return named_loss is not None and f"{describe_end(end)}." not in named_loss
-
-
-def _name_unknown(copy: SilentCopy) -> str:
-    return f"It is unknown what {copy.name} has"
+    if order.preview is not None:
+        return end != order.preview.end
+    return order.named_loss is not None and f"{describe_end(end)}." not in order.named_loss

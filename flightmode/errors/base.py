@@ -1,6 +1,7 @@
 """The base class of all errors."""
 
 import shlex
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import ClassVar
 
@@ -22,6 +23,15 @@ class ErrorCase(StrEnum):
     RESTORE = "restore"
 
 
+@dataclass(frozen=True, slots=True)
+class LossPreview:
+    """What the refusal of a forced failover has shown to a person."""
+
+    end: int
+    """The WAL position that the node can reach."""
+    silent: tuple[str, ...]
+
+
 class FlightmodeError(Exception):
     """Base of all errors that Flightmode raises on purpose."""
 
@@ -30,10 +40,13 @@ class FlightmodeError(Exception):
     retry: ClassVar[bool] = False
     hint: ClassVar[str] = "flightmode logs"
 
-    def __init__(self, message: str, *, hint: str | None = None, case: str = "") -> None:
+    def __init__(
+        self, message: str, *, hint: str | None = None, case: str = "", preview: LossPreview | None = None
+    ) -> None:
         super().__init__(message)
         self.message = message
         self.case = case
+        self.preview = preview
         self.hint_text = self.hint if hint is None else hint
 
     def __str__(self) -> str:

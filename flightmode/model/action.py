@@ -7,6 +7,7 @@ and AFTER mark an order that callers have to keep. A "job" runs in the backgroun
 
 from typing import Literal
 
+from flightmode.errors.base import LossPreview
 from flightmode.model.cluster_state import ClusterRequest, ClusterState, LeaderChange, StandbyCompletion
 from flightmode.model.frozen import frozen
 from flightmode.model.longest_history import Copy, SilentCopy
@@ -70,6 +71,7 @@ class FinishRequest:
     completion: StandbyCompletion | None = None
     case: str = ""
     """The `ErrorCase` of a failure."""
+    preview: LossPreview | None = None
 
 
 @frozen
@@ -288,7 +290,7 @@ class CompleteStandby:
     term: int
     leader: str
     history: TimelineHistory | None = None
-    """The last that the lost `leader` has published."""
+    """The last that the lost `leader` has published, or the newest that a booted one knows as its own."""
     nodes: tuple[Copy, ...] = ()
     """The other database nodes that answer."""
     silent_nodes: tuple[SilentCopy, ...] = ()
@@ -300,6 +302,9 @@ class CompleteStandby:
     reserved_timeline: int = 0
     """The `leader` may have begun it without publishing it."""
     named_loss: str | None = None
+    preview: LossPreview | None = None
+    rejected: tuple[str, ...] = ()
+    """The storages whose WAL a person has called a clone's."""
 
 
 @frozen

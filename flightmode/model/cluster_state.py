@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from enum import StrEnum
 from typing import Any, Final
 
+from flightmode.errors.base import LossPreview
 from flightmode.model.frozen import frozen
 from flightmode.model.lsn import Lsn
 from flightmode.model.major_upgrade import MajorUpgradeRecord
@@ -199,7 +200,11 @@ class ClusterRequest:
     stop_at_any_loss: bool = False
     """For a forced failover: fail if a copy is silent or would lose commits, so that a person sees that first."""
     named_loss: str | None = None
-    """The text of that failure.  A standby fails again if a copy is silent that it does not name."""
+    """The text of that failure.  It counts only without `preview`, which an older version lacks."""
+    preview: LossPreview | None = None
+    """What that failure has shown.  A standby fails again if it finds another loss."""
+    trust_backups: bool = False
+    """For a leader that asks (FM634): this cluster wrote the timeline that only the storages know."""
 
 
 @frozen
@@ -239,3 +244,4 @@ class RequestOutcome:
     completion: StandbyCompletion | None = None
     case: str | None = None
     """The `ErrorCase` of a failure, or empty.  None: an older version wrote this."""
+    preview: LossPreview | None = None

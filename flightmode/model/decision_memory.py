@@ -1,5 +1,6 @@
 """What a node remembers between decisions: one frozen value, passed in and out."""
 
+from flightmode.model.cluster_state import ClusterRequest
 from flightmode.model.frozen import frozen
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.member import MemberRecord
@@ -155,6 +156,8 @@ class DecisionMemory:
     """The number that it has reserved, because a copy was silent or had more."""
     was_promotable: tuple[str, ...] = ()
     """The sync set until then."""
+    storage_answer: ClusterRequest | None = None
+    """What a person has said about a timeline that only the storages know."""
     starved_at: Lsn | None = None
     """Where this standby's replay has last found no more WAL."""
     unmatched: UnmatchedWal | None = None

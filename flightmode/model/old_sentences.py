@@ -7,6 +7,7 @@ when it rewrites a record.  So the sentences must keep these words while such a 
 import re
 from typing import Final
 
+from flightmode.model.lsn import Lsn
 from flightmode.model.term_cause import TermCause, TermKind
 
 FORCED: Final = " accepted a loss of data"
@@ -61,6 +62,16 @@ def parse_service_level(customers: str) -> str:
 def says_commits_would_be_lost(refusal: str) -> bool:
     """Whether a forced failover was refused because a reachable copy has more."""
     return WOULD_LOSE in refusal
+
+
+def describe_end(end: Lsn) -> str:
+    """Say how far the plan of a forced failover leads."""
+    return f"this node can get the WAL up to {end}"
+
+
+def name_silent_copy(name: str) -> str:
+    """Return the words with which the refusal of a forced failover names a silent copy."""
+    return f"It is unknown what {name} has"
 
 
 def parse_failed_action(did: tuple[str, ...]) -> str:

@@ -1,5 +1,6 @@
 """Everything that a decision may depend on, frozen at one moment."""
 
+from flightmode.errors.base import LossPreview
 from flightmode.model.cluster_state import ClusterRequest, ClusterState, StandbyCompletion
 from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.etcd_space import NOT_MEASURED, EtcdSpace
@@ -115,6 +116,7 @@ class JobResult:
     copies: tuple[Copy | SilentCopy, ...] = ()
     """What a job of the kind COPIES has found."""
     error_case: str = ""
+    error_preview: LossPreview | None = None
 
     @property
     def error_code(self) -> str | None:

@@ -52,12 +52,14 @@ def choose_best_candidate(status: Status) -> str:
     return max(nodes, key=holds).name
 
 
-def describe_waiting_leader(status: Status, *, drop_commits: bool) -> str:
-    """Describe what a failover to the leader gives up.  Raises RequestWrong unless it lacks WAL, and may drop it."""
+def describe_waiting_leader(status: Status, *, drop_commits: bool, trust_backups: bool) -> str:
+    """Describe what a failover to the leader does.  Raises RequestWrong unless it lacks WAL, and gets an answer."""
     leader = next(each for each in status.nodes if each.name == require_term(status).leader)
     if not (leader.problem or "").startswith(LeaderLacksWal.code):
         raise RequestWrong(f"{leader.name} is already the leader", hint="flightmode status")
     waits = f"{leader.name} is already the leader, and waits for commits that it can't get. {leader.problem}"
+    if trust_backups:
+        return f"{leader.problem}. With --trust-backups, the commits in the backups become part of your database."
     if not drop_commits:
         raise RequestWrong(f"{waits}. To give those commits up, add --drop-commits", hint=LeaderLacksWal.hint)
     return f"{waits}. With --drop-commits, those commits are lost."

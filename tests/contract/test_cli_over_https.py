@@ -24,6 +24,7 @@ from flightmode.api.state.agent_state_interface import DecisionSummary, summariz
 from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.config import parse_config
 from flightmode.config.reference_docs import render_sample_config
+from flightmode.errors.base import LossPreview
 from flightmode.model.cluster_state import (
     ClusterPause,
     ClusterRequest,
@@ -61,6 +62,7 @@ class Nodes:
         self.memory = MemoryCluster()
         self.faces = {name: Face(view(name)) for name in NODES}
         self.answers: dict[RequestKind, tuple[bool, str]] = {}
+        self.preview: LossPreview | None = None
         self.asked: list[ClusterRequest] = []
         self._sockets = {name: bind("127.0.0.1", 0) for name in NODES}
         self._write_files()
@@ -134,7 +136,7 @@ class Nodes:
         ok, why = self.answers[request.kind]
         if ok and request.kind in (RequestKind.SWITCHOVER, RequestKind.FAILOVER):
             self.let_lead(request.node or "fra")
-        outcome = RequestOutcome(request.id, request.kind, request.node, ok, why, WALL_S)
+        outcome = RequestOutcome(request.id, request.kind, request.node, ok, why, WALL_S, preview=self.preview)
         event = keys.request_outcome("main", request.kind, request.node)
         await own.commit((), (Delete(key), Put(event, codec.dump(outcome))))
 

@@ -6,7 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from flightmode.errors.base import LossPreview
 from flightmode.model.cluster_state import RequestKind
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.operations.failover import choose_best_candidate
 from tests.contract.test_cli_over_https import ALONE, Nodes, Shell, nodes, shell
 from tests.unit.statuses import status_of
@@ -125,13 +127,36 @@ def test_a_person_sees_a_loss_before_the_node_may_go_on(
 def test_a_script_sees_a_silent_copy_before_the_node_may_go_on(shell: Shell, nodes: Nodes) -> None:
     gone(nodes)
     nodes.answers[RequestKind.FAILOVER] = (False, "fra was not promoted. FM617: It is unknown what the witness has")
+    nodes.preview = LossPreview(8, ("the witness",))
     words = " ".join(shell("failover", "--accept-data-loss", "--yes").err.split())
     assert [each.stop_at_any_loss for each in nodes.asked] == [True, False]
     assert "unknown what the witness has. Going on" in words
     assert "It is unknown what the witness has" in str(nodes.asked[1].named_loss)
+    assert nodes.asked[1].preview == nodes.preview
 
 
 def test_a_leader_that_reports_no_lack_gets_no_consent_to_drop_commits(shell: Shell, nodes: Nodes) -> None:
     gone(nodes)
     ran = shell("failover", *ARGS, "--yes", "--to", "ams", "--drop-commits", "--wait", "0")
     assert (ran.status, nodes.asked) == (64, [])
+
+
+@pytest.mark.parametrize(
+    ("words", "asked"),
+    [
+        ("ams --trust-backups", [(True, False)]),
+        ("ams --drop-commits", [(False, True)]),
+        ("ams --trust-backups --drop-commits", []),
+        ("fra --trust-backups", []),
+    ],
+)
+def test_a_waiting_leader_gets_one_answer(shell: Shell, nodes: Nodes, words: str, asked: list[object]) -> None:
+    stopped = PostgresRunState.STOPPED
+    about = store(seen(member("ams", run=stopped, problem="FM634: whose?")), seen(member("fra", streaming=False)))
+    nodes.see(members=about.members)
+    nodes.faces["ams"].view = view("ams", store=about, server=replace(view("ams").server, run=stopped))
+    nodes.faces["fra"].view = view("fra", store=about, server=replace(view("fra").server, receiver=None))
+    nodes.answers[RequestKind.FAILOVER] = (False, "it has arrived")
+    ran = shell("failover", *ARGS, "--yes", "--to", *words.split())
+    assert [(each.trust_backups, each.drop_commits) for each in nodes.asked] == asked, ran.error
+    assert (ran.status == 64) == (not asked)

@@ -70,6 +70,13 @@ class Switchover(StrictBody):
     )
 
 
+class ShownLoss(StrictBody):
+    """What a forced failover would lose."""
+
+    end: int = Field(ge=0, lt=1 << 63, description="The WAL position that the node can reach, in bytes.")
+    silent: list[str] = Field(description="The copies that do not answer.")
+
+
 class Failover(StrictBody):
     """Promote a node even if it may lack acknowledged commits."""
 
@@ -79,6 +86,8 @@ class Failover(StrictBody):
     drop_commits: bool = Field(False, description="Go on although a reachable copy has commits that can't be added.")
     stop_at_any_loss: bool = Field(False, description="Fail with the reason if a copy is silent or would lose commits.")
     named_loss: str | None = Field(None, description="That reason. A standby fails if a further copy is silent.")
+    preview: ShownLoss | None = Field(None, description="That failure's `preview`. It overrides `named_loss`.")
+    trust_backups: bool = Field(False, description="Let a waiting leader add a timeline that only the backups know.")
 
 
 class Pause(StrictBody):
@@ -128,6 +137,7 @@ class OutcomeAnswer(ApiAnswer):
     why: str | None
     wall_s: float | None
     case: str | None = Field(description="`loses-commits`: a forced failover needs `drop_commits`. null: unknown.")
+    preview: ShownLoss | None = Field(None, description="Only after a forced failover that stopped at a loss.")
     completion: CompletionAnswer | None = Field(None, description="Only after a forced failover.")
 
 
@@ -191,6 +201,7 @@ def build_outcome_body(standing: RequestProgress) -> OutcomeAnswer:
         why=None if outcome is None else outcome.why,
         wall_s=None if outcome is None else outcome.wall_s,
         case=None if outcome is None else outcome.case,
+        preview=ShownLoss(end=x.end, silent=list(x.silent)) if outcome and (x := outcome.preview) else None,
         completion=None if outcome is None else _build_completion_body(outcome.completion),
     )
 

@@ -19,6 +19,7 @@ from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.decide.client_routing import compute_route
 from flightmode.decide.only_copy import describe_only_copy
 from flightmode.errors import NotAllowed, RequestRefused, RequestWrong
+from flightmode.errors.base import LossPreview
 from flightmode.errors.node_reports import StandbyWasAhead
 from flightmode.health.finding_codes import ServerLibraryMissing
 from flightmode.health.server_library_checks import explain_switchover_refusal
@@ -97,8 +98,11 @@ class ClusterRequestRoutes:
             text = "a failover may lose acknowledged commits: set accept_data_loss to continue"
             raise RequestWrong(text, hint="flightmode switchover")
         view = require_view(self.agent)
-        # A leader that lacks WAL waits for this consent (FM634).
-        if body.to == (view.store.state.leader if view.store.state else None) and not body.drop_commits:
+        is_leader = body.to == (view.store.state.leader if view.store.state else None)
+        if body.trust_backups and (body.drop_commits or not is_leader):
+            raise RequestWrong("trust_backups is only for the leader, and excludes drop_commits")
+        # A leader that lacks WAL waits for one of these (FM634).
+        if is_leader and not (body.drop_commits or body.trust_backups):
             raise RequestWrong(f"{body.to} is already the leader")
         return await self._submit_request(
             RequestKind.FAILOVER,
@@ -108,6 +112,8 @@ class ClusterRequestRoutes:
             drop_commits=body.drop_commits,
             stop_at_any_loss=body.stop_at_any_loss,
             named_loss=body.named_loss,
+            preview=None if body.preview is None else LossPreview(body.preview.end, tuple(body.preview.silent)),
+            trust_backups=body.trust_backups,
         )
 
     async def pause(self, request: Request) -> Response:
@@ -162,6 +168,8 @@ class ClusterRequestRoutes:
         drop_commits: bool = False,
         stop_at_any_loss: bool = False,
         named_loss: str | None = None,
+        preview: LossPreview | None = None,
+        trust_backups: bool = False,
         log: AuditLog | None = None,
     ) -> Response:
         """Record a request.  With `log`, it is only accepted together with its entry there."""
@@ -180,6 +188,8 @@ class ClusterRequestRoutes:
             drop_commits=drop_commits,
             stop_at_any_loss=stop_at_any_loss,
             named_loss=named_loss,
+            preview=preview,
+            trust_backups=trust_backups,
         )
         audit_entry = audit_log.build_audit_entry(asked, wall_s)
         if log is None:

@@ -1,7 +1,7 @@
 """`flightmode failover`: promote a node by hand when an automatic failover would be unsafe."""
 
 import asyncio
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Annotated
 
 import typer
@@ -28,24 +28,24 @@ from flightmode.operations.failover import (
 )
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
-_CAREFUL, _NAMED = "stop_at_any_loss", "named_loss"
+_CAREFUL, _NAMED, _PREVIEW = "stop_at_any_loss", "named_loss", "preview"
 """An older release refuses such a key by name, and is then asked without it."""
 _WAIT_S = 120.0
 _WAIT_HELP = "Seconds to wait for the result; 0: don't wait. Default: 120, and longer while the node adds WAL."
 _DROP_HELP = "Go on although a reachable copy has commits that the node can't get. They are lost."
+_TRUST_HELP = "Let a leader that asks (FM634) add a timeline that only the backups know."
+_TO_HELP = "The node to promote. Default: the node with the most data."
+_WITHOUT_HELP = "Don't add the witness's WAL. Commits that only it has are lost."
 
 
 def failover(
     accept_data_loss: Annotated[
         bool, typer.Option("--accept-data-loss", help="Confirm that acknowledged commits may be lost.")
     ] = False,
-    to: Annotated[
-        str | None, typer.Option("--to", help="The node to promote. Default: the node with the most data.")
-    ] = None,
-    without_witness: Annotated[
-        bool, typer.Option("--without-witness", help="Don't add the witness's WAL. Commits that only it has are lost.")
-    ] = False,
+    to: Annotated[str | None, typer.Option("--to", help=_TO_HELP)] = None,
+    without_witness: Annotated[bool, typer.Option("--without-witness", help=_WITHOUT_HELP)] = False,
     drop_commits: Annotated[bool, typer.Option("--drop-commits", help=_DROP_HELP)] = False,
+    trust_backups: Annotated[bool, typer.Option("--trust-backups", help=_TRUST_HELP)] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for the cluster's name.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
@@ -77,12 +77,13 @@ def failover(
             refuse_if_leader_alive(status)
             target = wished or choose_best_candidate(status)
             policy, is_leader = policy_of(cluster_dir.config), target == require_term(status).leader
-            _print_loss(status, target, policy, without_witness=without_witness, drop_commits=drop_commits)
+            options = {"without_witness": without_witness, "drop_commits": drop_commits, "trust_backups": trust_backups}
+            _print_loss(status, target, policy, **options)
             if not yes:
                 confirm_cluster_name(cluster_dir.config.cluster.name)
             # The target then signs the order itself, so no difference of keys can stop it.
             cluster.prefer_node(target)
-            options = {"accept_data_loss": True, "without_witness": without_witness, "drop_commits": drop_commits}
+            options["accept_data_loss"] = True
             # An older release refuses a key that it does not know.
             body: dict[str, object] = {"to": target, **{key: True for key, is_set in options.items() if is_set}}
             wait_s = _WAIT_S if wait is None else wait
@@ -95,9 +96,15 @@ def failover(
     asyncio.run(go())
 
 
-def _print_loss(status: Status, target: str, policy: Policy, *, without_witness: bool, drop_commits: bool) -> None:
+def _print_loss(
+    status: Status, target: str, policy: Policy, *, without_witness: bool, drop_commits: bool, trust_backups: bool
+) -> None:
+    if trust_backups and (drop_commits or target != require_term(status).leader):
+        raise RequestWrong(
+            "--trust-backups needs --to with the leader, and no --drop-commits", hint=LeaderLacksWal.hint
+        )
     if target == require_term(status).leader:
-        err.print(describe_waiting_leader(status, drop_commits=drop_commits), markup=False)
+        err.print(describe_waiting_leader(status, drop_commits=drop_commits, trust_backups=trust_backups), markup=False)
     else:
         loss = describe_data_loss(status, target, policy, without_witness=without_witness)
         err.print(build_candidates_table(status, target, loss))
@@ -117,21 +124,25 @@ async def _submit_failover(
     except FlightmodeError as refusal:
         if StandbyIncomplete.code in refusal.message or LeaderLacksWal.code in refusal.message:
             _confirm_loss(refusal, name, may_drop="drop_commits" in request.body)
-            return await _submit_named_loss(cluster, request, refusal.message, json=json)
+            named: dict[str, object] = {_NAMED: refusal.message}
+            if refusal.preview is not None:
+                named[_PREVIEW] = asdict(refusal.preview)
+            return await _submit_named_loss(cluster, request, named, json=json)
         if _CAREFUL not in refusal.message:
             raise
     return await submit_and_print(cluster, request, json=json)
 
 
 async def _submit_named_loss(
-    cluster: ClusterClient, request: OperatorRequest, loss: str, *, json: bool
+    cluster: ClusterClient, request: OperatorRequest, named: dict[str, object], *, json: bool
 ) -> dict[str, object]:
     try:
-        return await submit_and_print(cluster, replace(request, body={**request.body, _NAMED: loss}), json=json)
+        return await submit_and_print(cluster, replace(request, body={**request.body, **named}), json=json)
     except FlightmodeError as refusal:
-        if _NAMED not in refusal.message:
+        known = {key: value for key, value in named.items() if key not in refusal.message}
+        if known == named or StandbyIncomplete.code in refusal.message:
             raise
-    return await submit_and_print(cluster, request, json=json)
+    return await _submit_named_loss(cluster, request, known, json=json)
 
 
 def _confirm_loss(refusal: FlightmodeError, name: str | None, *, may_drop: bool) -> None:

@@ -17,7 +17,7 @@ from flightmode.errors import (
     RequestUnfinished,
     RequestUnknown,
 )
-from flightmode.errors.base import ErrorCase
+from flightmode.errors.base import ErrorCase, LossPreview
 from flightmode.model.old_sentences import says_commits_would_be_lost
 from flightmode.model.status import Status
 from flightmode.operations.clients.api import ClusterClient, fetch_freshest_status
@@ -92,7 +92,10 @@ async def submit_and_wait(
         why, case = str(outcome["why"]), outcome.get("case")
         if case is None:
             case = ErrorCase.LOSES_COMMITS if says_commits_would_be_lost(why) else ""
-        raise RequestRefused(why, case=case)
+        shown = outcome.get("preview")
+        raise RequestRefused(
+            why, case=case, preview=LossPreview(shown["end"], tuple(shown["silent"])) if shown else None
+        )
     if request.then is not None:
         await _wait_until_visible(cluster, request, until_s, followed)
     return outcome

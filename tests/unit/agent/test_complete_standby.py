@@ -128,12 +128,14 @@ async def test_a_silent_copy_hides_no_damage_from_a_person_who_drops_commits() -
     assert no.value.case == ErrorCase.LOSES_COMMITS
 
 
-async def test_a_copy_that_falls_silent_after_the_preview_stops_the_failover() -> None:
+@pytest.mark.parametrize("is_older", [False, True])
+async def test_a_copy_that_falls_silent_after_the_preview_stops_the_failover(is_older: bool) -> None:
     witness, copies = SilentCopy("the witness", "it is down"), AsyncMock()
     copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey((witness,))
     with pytest.raises(StandbyIncomplete) as preview:
         await CompletionJob(CompleteStandby(1, "ams", stops_at_any_loss=True), copies, Mock(), Mock()).run()
-    job = CompletionJob(CompleteStandby(1, "ams", named_loss=preview.value.message), copies, Mock(), Mock())
+    text, shown = (preview.value.message, None) if is_older else ("other words", preview.value.preview)
+    job = CompletionJob(CompleteStandby(1, "ams", named_loss=text, preview=shown), copies, Mock(), Mock())
     copies.survey.return_value = CopySurvey((SilentCopy(witness.name, "it is still down"),))
     assert len((await job.run()).unknown) == 1
     assert ((await job.run()).silent, preview.value.case) == ((witness.name,), ErrorCase.COPY_SILENT)
@@ -142,7 +144,8 @@ async def test_a_copy_that_falls_silent_after_the_preview_stops_the_failover() -
         await job.run()
 
 
-async def test_a_loss_that_grows_after_the_preview_stops_the_failover() -> None:
+@pytest.mark.parametrize("is_older", [False, True])
+async def test_a_loss_that_grows_after_the_preview_stops_the_failover(is_older: bool) -> None:
     stored, copies = Copy("the storage", STANDBY.history, (WalRange(Lsn(0), END),)), AsyncMock()
     copies.await_replay.return_value = STANDBY
     copies.survey.return_value = CopySurvey((SilentCopy("the witness", "it is down"), stored))
@@ -152,7 +155,8 @@ async def test_a_loss_that_grows_after_the_preview_stops_the_failover() -> None:
     async def preview() -> CompletionJob:
         with pytest.raises(StandbyIncomplete) as shown:
             await CompletionJob(replace(order, stops_at_any_loss=True), copies, Mock(), Mock()).run()
-        return CompletionJob(replace(order, named_loss=shown.value.message), copies, Mock(), Mock())
+        text, fields = (shown.value.message, None) if is_older else ("other words", shown.value.preview)
+        return CompletionJob(replace(order, named_loss=text, preview=fields), copies, Mock(), Mock())
 
     job = await preview()
     copies.fetch_wal.return_value = Piece(stored.name, Lsn(SIZE), END), "the download broke off"

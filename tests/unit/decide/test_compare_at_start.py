@@ -2,22 +2,25 @@
 
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from flightmode.agent.list_copies import list_copies
 from flightmode.decide import decide
+from flightmode.decide.plan_completion import plan_completion
 from flightmode.model.action import CompleteStandby, FinishRequest, ListCopies, Promote, StartPostgres, SwapState
 from flightmode.model.cluster_state import ClusterState, CommitMode, RequestKind, StandbyCompletion, TimelineSkip
 from flightmode.model.copy_survey import CopySurvey
-from flightmode.model.longest_history import Copy, SilentCopy, build_node_copy
+from flightmode.model.longest_history import Copy, LongestHistory, SilentCopy, WalRange, build_node_copy
 from flightmode.model.lsn import Lsn
 from flightmode.model.member import ObservedMember
 from flightmode.model.old_sentences import FORCED, LONGEST
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.view import JobKind, JobResult, View
+from flightmode.model.witness_wal import StandbyWal
 from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.store import codec
 from tests.unit.decide.views import (
@@ -173,14 +176,16 @@ def test_the_alarm_lasts_from_one_try_to_the_next() -> None:
 
 
 def test_a_forced_claimant_gives_up_only_what_the_person_has_named() -> None:
-    assert CompleteStandby(3, "ams", asks_witness=False) in decide(forced_and_booted(without_witness=True)).actions
-    assert CompleteStandby(3, "ams", drops_commits=True) in decide(forced_and_booted(drop_commits=True)).actions
+    assert (
+        CompleteStandby(3, "ams", ON_3, asks_witness=False) in decide(forced_and_booted(without_witness=True)).actions
+    )
+    assert CompleteStandby(3, "ams", ON_3, drops_commits=True) in decide(forced_and_booted(drop_commits=True)).actions
     assert "Promote" in verbs(decide(forced_and_booted(UNHEARD, drop_commits=True)))
 
 
 def test_a_leader_shows_the_loss_to_a_person_who_asks_for_that() -> None:
     careful = {"drop_commits": True, "stop_at_any_loss": True}
-    assert CompleteStandby(3, "ams") in decide(forced_and_booted(**careful)).actions
+    assert CompleteStandby(3, "ams", ON_3) in decide(forced_and_booted(**careful)).actions
     (finish,) = (x for x in decide(forced_and_booted(UNHEARD, **careful)).actions if isinstance(x, FinishRequest))
     assert (finish.ok, "the witness is silent" in finish.why) == (False, True)
 
@@ -202,9 +207,8 @@ def stored_on_5(fork: int, *, is_guessed: bool) -> Copy:
         (HERE - 8, 3, False, False),
         (HERE - 8, 5, False, True),
         (HERE, 3, True, False),
-        (HERE, 3, False, True),
         (HERE, 5, False, True),
-        (MORE, 3, False, True),
+        (MORE, 5, False, True),
         (MORE, 3, True, True),
     ],
 )
@@ -255,3 +259,77 @@ async def test_a_hidden_tablespace_leaves_the_new_timeline_to_a_promotion(tmp_pa
     assert not await begin_timeline(Mock(data_dir=tmp_path), (4,))
     actions = decide(replace(booted(RESERVED, DEAD, EQUAL, new_timeline=5), server=DETACHED)).actions
     assert [each.skipped for each in actions if isinstance(each, Promote)] == [(4,)]
+
+
+@pytest.mark.parametrize("fork", [HERE, MORE])
+@pytest.mark.parametrize("server", [replace(CRASHED, history=ON_3), STOPPED, DETACHED])
+def test_a_timeline_that_only_the_storage_knows_waits_for_a_person(fork: int, server: Any) -> None:
+    waits = decide(replace(booted(SOLO, DEAD, stored_on_5(fork, is_guessed=False), 999), server=server))
+    assert (verbs(waits), str(waits.problem)[:5]) == ([], "FM634")
+    assert all(each in str(waits.problem) for each in ("--to ams", "--trust-backups", "--drop-commits"))
+
+
+def test_the_number_of_a_new_claim_does_not_vouch_for_a_stored_timeline() -> None:
+    state = replace(SOLO, timeline=5, skips=(TimelineSkip(5, 0, is_start=True),))
+    before = replace(booted(state, DEAD, stored_on_5(HERE, is_guessed=False), 999, reserved_before=5), server=DETACHED)
+    assert decide(before).problem is None
+    assert "--trust-backups" in str(decide(replace(before, store=replace(before.store, saw_term_begin=True))).problem)
+
+
+def with_copy(before: View, copy: Copy) -> View:
+    return replace(before, results=(replace(before.results[0], copies=(*before.results[0].copies, copy)),))
+
+
+def test_nobody_is_asked_about_a_timeline_that_a_machine_knows() -> None:
+    stored = stored_on_5(HERE, is_guessed=False)
+    knows = seen(replace(DEAD.member, history=stored.history), ago_s=99)
+    witnessed = with_copy(booted(SYNC, DEAD, stored, 61), replace(stored, name="the witness"))
+    for before in (booted(SYNC, knows, stored, 61), witnessed):
+        assert verbs(decide(before)) == ["reserve timeline"]
+
+
+def answered(before: View, **options: bool) -> View:
+    """The view after the request has ended, and a timeline was reserved."""
+    asked = replace(before, store=replace(before.store, requests=(request(RequestKind.FAILOVER, "ams", **options),)))
+    done = decide(asked)
+    for each in (done, decide(replace(asked, memory=done.memory))):
+        assert [x.ok for x in each.actions if isinstance(x, FinishRequest)] == [True]
+    reserve = decide(replace(before, memory=done.memory))
+    swap = reserve.actions[0]
+    assert isinstance(swap, SwapState)
+    return replace(before, store=replace(before.store, state=swap.state), memory=reserve.memory)
+
+
+def plan_of(before: View, *copies: Copy) -> LongestHistory:
+    (order,) = (x for x in decide(replace(before, server=DETACHED)).actions if isinstance(x, CompleteStandby))
+    assert not order.drops_commits
+    survey = CopySurvey(tuple(Copy(x.name, x.history, (WalRange(Lsn(0), x.end),)) for x in copies))
+    return plan_completion(order, StandbyWal("1", ON_3, HERE, ON_3), survey)
+
+
+@pytest.mark.parametrize("fork", [HERE, MORE + 4])
+def test_the_leader_goes_on_after_either_answer(fork: int) -> None:
+    before = booted(SYNC, fra(), stored := stored_on_5(fork, is_guessed=False))
+    trusted = answered(before, trust_backups=True, stop_at_any_loss=True)
+    plan = plan_of(trusted, stored)
+    assert (plan.history, plan.end, plan.left_out) == (stored.history, stored.end, ())
+    complete = replace(DETACHED, history=stored.history, replayed=stored.end)
+    assert Promote(3, (6,)) in decide(replace(trusted, server=complete)).actions
+    rejected = answered(before, drop_commits=True)
+    assert StartPostgres(PostgresRole.PRIMARY, 3, None, None, (4, 5, 6)) in decide(rejected).actions
+    plan = plan_of(with_copy(rejected, AHEAD), AHEAD, stored)
+    assert (plan.history, plan.end, plan.left_out) == (ON_3, MORE, ())
+
+
+@pytest.mark.parametrize("options", [{}, {"drop_commits": True, "stop_at_any_loss": True}])
+def test_a_request_without_an_answer_gets_the_question(options: dict[str, bool]) -> None:
+    before = booted(SYNC, fra(), stored_on_5(HERE, is_guessed=False))
+    asked = replace(before.store, requests=(request(RequestKind.FAILOVER, "ams", **options),))
+    refusal = decide(replace(before, store=asked))
+    assert [(x.ok, "FM634" in x.why) for x in refusal.actions if isinstance(x, FinishRequest)] == [(False, True)]
+    assert verbs(decide(replace(before, memory=refusal.memory))) == []
+
+
+def test_a_storage_that_answers_only_the_job_adds_no_unknown_timeline() -> None:
+    plan = plan_of(booted(RESERVED, fra(), AHEAD, new_timeline=5), AHEAD, stored_on_5(MORE, is_guessed=False))
+    assert (plan.history, plan.end, len(plan.left_out)) == (ON_3, MORE, 1)

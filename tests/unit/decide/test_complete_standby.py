@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.decide.election import is_completion_unwanted
-from flightmode.errors.base import ErrorCase
+from flightmode.errors.base import ErrorCase, LossPreview
 from flightmode.model.action import CompleteStandby, ExtendRequest, FinishRequest
 from flightmode.model.cluster_state import ClusterPause, RequestKind, StandbyCompletion
 from flightmode.model.lsn import Lsn
@@ -63,6 +63,8 @@ def test_commits_that_could_not_be_added_are_given_up_only_by_a_person() -> None
     assert "--drop-commits" in finish.why
     losing = replace(failed.results[0], error_case=ErrorCase.LOSES_COMMITS)
     assert outcome_of(replace(failed, results=(losing,))).case == ErrorCase.LOSES_COMMITS
+    shown = LossPreview(8, ("wit",))
+    assert outcome_of(replace(failed, results=(replace(losing, error_preview=shown),))).preview == shown
     for case, is_advised in ((ErrorCase.LOSES_COMMITS, True), (ErrorCase.COPY_SILENT, False)):
         previewed = replace(LATE, requests=(replace(FORCED, named_loss="the witness is silent"),))
         refusal = outcome_of(replace(failed, store=previewed, results=(replace(losing, error_case=case),)))

@@ -1,0 +1,36 @@
+"""Asks a person whether this cluster wrote a timeline that only the storages know (S15)."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from flightmode.decide.builders import SOON_S, make_decision
+from flightmode.decide.operator_requests import request_for_this_node
+from flightmode.model.action import FinishRequest
+from flightmode.model.cluster_state import RequestKind
+from flightmode.model.decision import Decision
+from flightmode.model.longest_history import Copy
+from flightmode.model.view import View
+
+
+def ask_about_storages(view: View, own: Copy, doubted: Sequence[Copy]) -> Decision | None:
+    """Return the next step until the memory has the answer.  None: it has.
+
+    The request ends at once.  So it can't expire during a long replay, or give up the commits of another copy.
+    """
+    request, answer = request_for_this_node(view, RequestKind.FAILOVER), view.memory.storage_answer
+    if answer is not None and (request is None or request.id != answer.id):
+        return None
+    if request is not None and (request.trust_backups or (request.drop_commits and not request.stop_at_any_loss)):
+        names = " and ".join(each.name for each in doubted)
+        why = f"{own.name} {'adds' if request.trust_backups else 'goes on without'} the WAL of {names}"
+        finish, memory = FinishRequest(request, True, why), replace(view.memory, storage_answer=request)
+        return make_decision(view, "leading: answered", why, finish, memory=memory, wake_s=SOON_S)
+    held = " and ".join(f"{x.name} has WAL up to {x.end} on timeline {x.history.timeline}" for x in doubted)
+    why = f"the WAL of {own.name} ends at {own.end}, but {held}, which no machine of this cluster knows"
+    problem = (
+        f"FM634: {why}. If the machines were reset to a snapshot, add it with `flightmode failover --to {own.name} "
+        "--accept-data-loss --trust-backups`. If a clone of the cluster wrote it, turn the clone off, and type "
+        "--drop-commits in place of --trust-backups"
+    )
+    refuse = () if request is None else (FinishRequest(request, False, f"{own.name} was not promoted. {problem}"),)
+    return make_decision(view, "leading: unknown timeline", why, *refuse, problem=problem)
