@@ -23,7 +23,7 @@ def list_losses(state: ClusterState, members: Iterable[MemberRecord], history: T
                 losses.append(LostCommits(skip.timeline, skip.wall_s, place))
             elif following is not None and member.wall_s is not None:
                 losses.append(LostCommits(following, member.wall_s, place, is_dated=False))
-            elif left == history.timeline >= state.timeline and member.wall_s is not None:
+            elif (left < history.timeline or left == history.timeline >= state.timeline) and member.wall_s is not None:
                 losses.append(LostCommits(left, member.wall_s, place, has_fork=False, copy_id=copy_id))
     return losses
 
@@ -43,11 +43,12 @@ def _list_copies_ahead(member: MemberRecord) -> Iterator[tuple[int, str, str]]:
 
 
 def find_missed_loss(recovery: RestorePlan, replay: RecoveryOutcome) -> LostCommits | None:
-    """Return a loss whose timeline the recovery has reached, on its way to a moment before that start."""
+    """Return the last loss whose timeline the recovery has reached, on its way to a moment before that start."""
     wall_s, history = recovery.target.wall_s, recovery.branch.history
     if wall_s is None or replay.reached is None or not is_after(wall_s, replay.last_commit_wall_s or 0.0):
         return None
     passed = {history.timelines[0]} | {
         new for new, old in zip(history.timelines[1:], history.ancestors, strict=True) if old.end <= replay.reached
     }
-    return next((each for each in recovery.losses if each.timeline in passed and wall_s < each.until_wall_s), None)
+    missed = (each for each in recovery.losses if each.timeline in passed and wall_s < each.until_wall_s)
+    return max(missed, key=lambda each: each.until_wall_s, default=None)

@@ -103,11 +103,10 @@ def test_a_recorded_start_keeps_its_time_when_etcd_forgets_it() -> None:
     assert add_losses(lineage, list_losses(v.SOLO, [KEEPER], HISTORY)) == lineage
 
 
-def test_no_failover_and_no_restore_is_a_loss() -> None:
+def test_no_forced_failover_and_no_restore_is_a_loss() -> None:
     forced = replace(v.SOLO, skips=(TimelineSkip(3, 30.0, is_start=False),))
     restored = build_restored_state(v.SOLO, (), 10.0, 30.0, 3)
-    for state, timeline in ((v.SOLO, 2), (forced, 3), (restored, 3)):
-        assert list_losses(state, [KEEPER], replace(HISTORY, timeline=timeline)) == []
+    assert list_losses(forced, [KEEPER], HISTORY) == list_losses(restored, [KEEPER], HISTORY) == []
     unused = replace(restored, skips=(*restored.skips, TimelineSkip(3, 31.0, is_start=True)))
     assert [each.until_wall_s for each in list_losses(unused, [KEEPER], HISTORY)] == [31.0]
 
@@ -116,3 +115,18 @@ def test_other_words_make_no_other_loss_and_an_older_record_stays() -> None:
     (loss,) = list_losses(v.SOLO, [replace(KEEPER, replaced=(), history=HISTORY, problem="FM633")], HISTORY)
     for first in (replace(loss, found_in="other words"), LostCommits(3, 30.0, loss.found_in, has_fork=False)):
         assert add_losses(Lineage((), 3, (first,)), [loss]).losses == (first,)
+
+
+def test_an_ordinary_failover_makes_no_loss_and_hides_none() -> None:
+    later = replace(HISTORY, timeline=2)
+    assert list_losses(v.SOLO, [replace(KEEPER, replaced=("data.old-1",), history=TimelineHistory(1))], later) == []
+    assert list_losses(v.SOLO, [KEEPER], later) == list_losses(v.SOLO, [KEEPER], TimelineHistory(1)) != []
+
+
+async def test_a_refusal_advises_the_time_after_all_losses(tmp_path: Path) -> None:
+    storage = Storage({name_of(1): [10.0], name_of(2, 3): [20.0, 40.0]}, branches=(LineageBranch(HISTORY),))
+    catalog = storage.catalog()
+    lineage = add_losses(catalog.lineage, [LOSS, replace(LOSS, until_wall_s=35.0, has_fork=False)])
+    recoverer = Recoverer(storage.archive, Server(tmp_path), print, accepts_lost_commits=False)
+    with pytest.raises(RequestRefused, match="00:00:35"):
+        await recoverer.recover(plan_restore(replace(catalog, lineage=lineage), 25.0))
