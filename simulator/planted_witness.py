@@ -168,8 +168,8 @@ _BY_PLAN = (
             (
                 (
                     "decide/complete_standby.py",
-                    "return _handle_failure(view, request, result)",
-                    "return None",
+                    "is None:\n        return _handle_failure(view, request, result)",
+                    "is None:\n        return None",
                 ),
             ),
             breaks=("S14",),
