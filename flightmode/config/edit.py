@@ -64,6 +64,15 @@ def set_person_table(text: str, key: str, person: Person) -> str:
     return tomlkit.dumps(document)
 
 
+def set_alert_time_zone(text: str, zone: str) -> str:
+    """Return the text with this `alerts.time_zone`."""
+    document = tomlkit.parse(text)
+    if "alerts" not in document:
+        document["alerts"] = tomlkit.table()
+    cast(Table, document["alerts"])["time_zone"] = zone
+    return tomlkit.dumps(document)
+
+
 def remove_person_table(text: str, key: str) -> str:
     """Return the text with that person removed."""
     document = tomlkit.parse(text)

@@ -52,14 +52,14 @@ def _check_schedule(path: str, schedule: str, time_zone: str) -> Iterator[Config
     if wrong := cron_schedule_problem(schedule):
         like = '"MINUTE HOUR DAY MONTH WEEKDAY", like "30 4 * * *" for every day at 04:30'
         yield ConfigProblem(f"{path}.schedule", f'found "{schedule}", but {wrong}. Type {like}')
-    if time_zone != "UTC" and time_zone not in _time_zone_names():
-        like = next(iter(get_close_matches(time_zone.title(), _time_zone_names(), 1)), "Europe/Berlin")
+    if time_zone != "UTC" and time_zone not in list_time_zones():
+        like = next(iter(get_close_matches(time_zone.title(), list_time_zones(), 1)), "Europe/Berlin")
         text = f'found "{time_zone}", must be a time zone like "{like}"'
         yield ConfigProblem(f"{path}.time_zone", text)
 
 
 @cache
-def _time_zone_names() -> frozenset[str]:
+def list_time_zones() -> frozenset[str]:
     """Return the zones' exact names.  `localtime` would mean another zone on each machine."""
     return frozenset(available_timezones() - {"localtime"})
 

@@ -54,7 +54,8 @@ class Alerts(Section):
     time_zone: str = Field(
         default="UTC",
         pattern=ZONE,
-        description="Your time zone, like Europe/Berlin. Slow alarms ring only from 09:00 to 21:00 there.",
+        description="Your time zone, like Europe/Berlin. Slow alarms ring only from 09:00 to 21:00 there. "
+        "If it is unset, `flightmode people add` writes the zone of your machine.",
     )
     heartbeat_every_s: float = seconds_field(
         60.0,

@@ -11,13 +11,15 @@ from typing import Any, Final
 from flightmode.config import parse_config
 from flightmode.config.cli_options import section_from_cli_options
 from flightmode.config.derived_values import api_url
-from flightmode.config.edit import remove_person_table, set_person_table
+from flightmode.config.edit import remove_person_table, set_alert_time_zone, set_person_table
+from flightmode.config.job_and_drill_rules import list_time_zones
 from flightmode.config.people import Person
 from flightmode.config.string_patterns import NAME
 from flightmode.errors import AddressWrong, ButtonBroken, FlightmodeError, NodeUnreachable, NotDelivered, RequestWrong
 from flightmode.notify.build_channels import addresses_secret_name, build_channel, build_target_channels
 from flightmode.notify.port import Notification
 from flightmode.notify.telegram import Telegram
+from flightmode.operations.backups.parse_time import local_zone_name
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.choose_best_status import fetch_alerts
 from flightmode.operations.local.cluster_dir import ClusterDir, read_config_text
@@ -60,6 +62,7 @@ def build_person(name: str, *, deputy: bool) -> Person:
 def add_person(cluster_dir: ClusterDir, key: str, person: Person, addresses: Sequence[str]) -> None:
     """Add a person, or change how they are reached.  `flightmode provision` brings it to the nodes.
 
+    A file without `alerts.time_zone` gets this machine's zone.
     Nothing is written unless all of it is right.  Raises AddressWrong, RequestWrong, ConfigInvalid.
     """
     if re.fullmatch(NAME, key) is None:
@@ -74,6 +77,8 @@ def add_person(cluster_dir: ClusterDir, key: str, person: Person, addresses: Seq
             raise AddressWrong(f"{text}: give each address with its own --address")
         build_channel(address)
     changed = set_person_table(read_config_text(cluster_dir.path), key, person)
+    if "time_zone" not in cluster_dir.config.alerts.model_fields_set and (zone := _guess_owner_zone()):
+        changed = set_alert_time_zone(changed, zone)
     parse_config(changed, base=cluster_dir.home, name=str(cluster_dir.path))
     secrets, before = _secrets_dir(cluster_dir), cluster_dir.config.people.get(key, Person())
     if person.deputy and not before.deputy:
@@ -84,6 +89,12 @@ def add_person(cluster_dir: ClusterDir, key: str, person: Person, addresses: Seq
     make_private_directory(secrets)
     write_private(secrets / addresses_secret_name(key), "".join(f"{each.strip()}\n" for each in addresses))
     replace_file_text(cluster_dir.path, changed)
+
+
+def _guess_owner_zone() -> str | None:
+    """Return this machine's time zone.  Servers and containers have UTC, which says nothing of their owner."""
+    zone = local_zone_name() or "UTC"
+    return zone if not zone.endswith("UTC") and zone in list_time_zones() else None
 
 
 def hand_over_to_deputy(cluster_dir: ClusterDir, key: str) -> tuple[Path, str]:

@@ -84,8 +84,8 @@ def add(
     if given is not None and was_deputy:
         out.print(f"The earlier files of {who} still work. If one is lost, first type:")
         out.print(f"  flightmode people remove {who}")
-    alerts = cluster_dir.config.alerts
-    out.print(f"Slow alarms ring from 09:00 to 21:00 in the time zone {alerts.time_zone}.")
+    alerts = load_cluster_dir(config).config.alerts
+    out.print(f"Slow alarms ring from 09:00 to 21:00 in the time zone {alerts.time_zone} (alerts.time_zone).")
     if "time_zone" not in alerts.model_fields_set:
         out.print('Set alerts.time_zone in flightmode.toml to yours, like "Europe/Berlin".')
     out.print(f"now apply it to the nodes: flightmode provision --config {cluster_dir.path}")

@@ -58,7 +58,8 @@ def format_utc(wall_s: float) -> str:
 def local_zone_name() -> str | None:
     """Return the name of the operator's time zone, for another machine.  None if it has none."""
     named = os.environ.get("TZ", "").removeprefix(":")
-    return named or os.path.realpath("/etc/localtime").partition("/zoneinfo/")[2] or None
+    # macOS may call the directory zoneinfo.default.
+    return named or os.path.realpath("/etc/localtime").partition("/zoneinfo")[2].partition("/")[2] or None
 
 
 def local_zone() -> tzinfo:
