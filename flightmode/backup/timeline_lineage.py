@@ -7,11 +7,12 @@ skips at least one number (B3).  So a history itself shows where a new branch be
 from bisect import insort
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Final
 
 from flightmode.model.backup_archive import (
     ArchiveGap,
+    BaseBackup,
     Lineage,
     LineageBranch,
     LostCommits,
@@ -254,6 +255,17 @@ def branch_at_time(lineage: Lineage, wall_s: float | None) -> LineageBranch:
     """
     began = (each for each in reversed(lineage.branches) if each.began_wall_s <= (wall_s or 0.0))
     return lineage.live_branch if wall_s is None else next(began, lineage.branches[0])
+
+
+def omit_expired_branches(lineage: Lineage, backups: Iterable[BaseBackup]) -> Lineage:
+    """Return the lineage for a report in etcd, without the branches that ended before the oldest backup.
+
+    Each branch repeats the whole history, and etcd keeps hundreds of revisions of the report.
+    The repository's record keeps every branch, and `newest_lineage` puts them back.
+    """
+    oldest_s = min((each.began_wall_s for each in backups), default=0.0)
+    ended = takewhile(lambda following: following.began_wall_s < oldest_s - SKEW_S, lineage.branches[1:])
+    return replace(lineage, branches=lineage.branches[len(list(ended)) :])
 
 
 def lineage_fingerprint(lineage: Lineage | None) -> object:

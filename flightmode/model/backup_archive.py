@@ -260,8 +260,8 @@ class WalReport:
     wish: str | None = None
     """The id of the last `EndMarkerRequest` whose commit is stored."""
     lineage: Lineage | None = None
-    """Which history was live when.  `until` and `gaps` repeat the live branch's values.  An older
-    release writes no lineage."""
+    """Which history was live when, since the oldest backup.  `until` and `gaps` repeat the live
+    branch's values.  An older release writes no lineage."""
     place: str | None = None
     """Names the storage that this report is about."""
     emptied_wall_s: float | None = None

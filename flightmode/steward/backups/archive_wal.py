@@ -23,7 +23,7 @@ from flightmode.backup.restorable_periods import (
     newest_restorable_time,
     restorable_spans,
 )
-from flightmode.backup.timeline_lineage import SKEW_S, add_losses
+from flightmode.backup.timeline_lineage import SKEW_S, add_losses, omit_expired_branches
 from flightmode.errors import ArchiveError, ProgramMissing
 from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
@@ -334,6 +334,7 @@ class WalArchiveDuty:
         assert catalog is not None
         live = catalog.lineage.live_branch
         offered = restorable_spans(catalog.contents.usable_backups, (live,))
+        lineage = omit_expired_branches(catalog.lineage, catalog.contents.complete)
         return replace(
             known,
             until=live.until,
@@ -341,6 +342,6 @@ class WalArchiveDuty:
             # No backup can close a gap that lies ahead.
             gaps=tuple(each for each in live.gaps if each.end <= live.until),
             sought=self._uploader.sought[:_SOUGHT],
-            lineage=None if self._uploader.is_provisional else catalog.lineage,
+            lineage=None if self._uploader.is_provisional else lineage,
             place=self._place,
         )
