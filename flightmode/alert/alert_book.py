@@ -14,6 +14,7 @@ from flightmode.alert.escalation import (
     EscalationCause,
     has_deadline_jumped,
     is_ack_over,
+    is_on_course,
     is_same_decay,
     is_warning_overdue,
 )
@@ -368,7 +369,12 @@ def _refresh_open_alert(alert: Alert, signal: AlertSignal, wall_s: float) -> Ale
         # An alarm stays one until it is over, so that the people who were called hear of its end.
         signal = replace(signal, level=AlertLevel.ALARM)
     alert = replace(alert, signal=signal, seen_wall_s=wall_s)
-    return _call_again(alert, EscalationCause.WORSE) if is_worse else alert
+    if not is_worse:
+        return alert
+    told_s = alert.escalation.hurts_at_wall_s if alert.escalation and alert.is_overdue else before.hurts_at_wall_s
+    if signal.alarm_after_s or not is_on_course(signal, told_s, wall_s, has_rung=alert.is_overdue):
+        return _call_again(alert, EscalationCause.WORSE)
+    return alert if alert.is_overdue else _call_again(alert, EscalationCause.OVERDUE)
 
 
 def _escalate_by_time(alert: Alert) -> Alert:

@@ -62,6 +62,18 @@ def has_deadline_jumped(signal: AlertSignal, last: Escalation, wall_s: float) ->
     return told_s is None or told_s - hurts_s > DAY_S
 
 
+def is_on_course(signal: AlertSignal, told_wall_s: float | None, wall_s: float, *, has_rung: bool) -> bool:
+    """Whether a problem only nears the deadline that people know.  Then no threshold on its way makes it urgent.
+
+    It leaves that course when less than half of the expected time is left.  One that has not rung
+    by its last week has come suddenly.
+    """
+    hurts_s = signal.hurts_at_wall_s
+    if hurts_s is None or told_wall_s is None:
+        return False
+    return hurts_s - wall_s > max(told_wall_s - hurts_s, 0.0 if has_rung else _WEEK_S)
+
+
 def is_warning_overdue(signal: AlertSignal, raised_wall_s: float, wall_s: float, *, is_acknowledged: bool) -> bool:
     """Whether a warning must become an alarm.  An acknowledgement puts off no deadline."""
     if signal.chosen:

@@ -8,6 +8,7 @@ from flightmode.config.backup_places import name_storage
 from flightmode.daemon.factories import archive_config, postgres_config, second_archive_config
 from flightmode.errors import ConfigError
 from flightmode.model.backup_archive import REHEARSAL_DUTY, RehearsalRequest
+from flightmode.model.old_data import REHEARSAL_LEAST_FREE
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import ArchiveConfig
@@ -25,7 +26,9 @@ if TYPE_CHECKING:
 def build_rehearsal_duty(config: "Config", node: str, store: Store) -> Duty:
     """Build it.  Raises like `archive_config`."""
     room, every_s = locations_of(config, node).restored_dir, config.backup.rehearse_every_days * 86400
-    scratch = ScratchServer(postgres_config(config, node), room.with_name(f"{room.name}.rehearsal"))
+    scratch = ScratchServer(
+        postgres_config(config, node), room.with_name(f"{room.name}.rehearsal"), REHEARSAL_LEAST_FREE
+    )
 
     def build_one(storage: ArchiveConfig) -> RehearsalDuty:
         archive = PgBackRest(storage)

@@ -111,7 +111,7 @@ class StewardSilent(AlertOnly):
 
 
 class DiskFillsSoon(AlertOnly):
-    """At the current rate, a disk will be full within a week, or before you land."""
+    """At the current rate, a disk will be nearly full within a week, or full before you land."""
 
     code = "FM973"
     hint = "flightmode explain disk-filling-up"

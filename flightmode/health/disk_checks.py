@@ -8,10 +8,10 @@ from typing import Final
 from flightmode.errors import DiskFillsSoon, NoRoomForCopy, StewardSilent
 from flightmode.errors.notify import RestoreRoomEnds
 from flightmode.health.finding import Finding, Level, confirm, wait_for, warn
-from flightmode.health.machine_load_history import TREND_HOURS
+from flightmode.health.machine_load_history import TREND_HOURS, MachineReadings
 from flightmode.health.reported_facts import REPORTED_S, ReportedFacts
 from flightmode.model.format_duration import humanize_duration
-from flightmode.model.old_data import RESTORE_LEAST_FREE, restore_room_bytes
+from flightmode.model.old_data import DISK_ALARM_FREE, REHEARSAL_LEAST_FREE, restore_room_bytes
 from flightmode.model.status import Status
 from flightmode.model.time_units import DAY_S, HOUR_S
 
@@ -21,6 +21,8 @@ _STARTS_S: Final = 120.0
 """On a machine that returns, the agent reports before the steward."""
 _GROWTH: Final = 0.1
 """A restore must still fit when the data has grown by this fraction."""
+_SPARED: Final = REHEARSAL_LEAST_FREE / 0.95
+"""The same as a fraction of `disk_size`, which lacks the twentieth that ext4 reserves."""
 
 
 def check_disk_trends(facts: ReportedFacts) -> Iterator[Finding]:
@@ -34,9 +36,9 @@ def check_disk_trends(facts: ReportedFacts) -> Iterator[Finding]:
             yield warn(StewardSilent, text, node=name, since_wall_s=since_s, after_s=_STARTS_S)
         elif readings is not None and (full_s := readings.disk_full_wall_s()) is not None:
             text = f"the disk of {name} will be full in {humanize_duration(full_s - facts.wall_s)} at this rate"
-            if full_s < max(facts.needed_wall_s, facts.wall_s + _FULL_NOTICE_S):
-                lasts = full_s >= facts.needed_wall_s
-                yield warn(DiskFillsSoon, text, node=name, hurts_at_wall_s=full_s, can_wait=lasts, after_s=HOUR_S)
+            hurts_s, lasts = _forecast_disk_deadline(readings, full_s), full_s >= facts.needed_wall_s
+            if hurts_s < facts.wall_s + _FULL_NOTICE_S or not lasts:
+                yield warn(DiskFillsSoon, text, node=name, hurts_at_wall_s=hurts_s, can_wait=lasts, after_s=HOUR_S)
             elif name in facts.databases:
                 yield confirm(text)
         elif name not in facts.databases:
@@ -52,8 +54,20 @@ def check_disk_trends(facts: ReportedFacts) -> Iterator[Finding]:
             yield wait_for(text, hour_s + readings.hours_until_trend * HOUR_S + REPORTED_S)
 
 
+def _forecast_disk_deadline(readings: MachineReadings, full_s: float) -> float:
+    """Return when the disk gets so full that it wakes people, so that they are called by day before.
+
+    It counts from the day's emptiest hour, which has no rehearsal's copy.  Past that mark, it returns `full_s`.
+    """
+    size, free = readings.disk_size, readings.disk_size - readings.disk_used
+    if free <= DISK_ALARM_FREE * size:
+        return full_s
+    left = (1 - DISK_ALARM_FREE) * size - min(each.disk_used for each in readings.hours[-24:])
+    return readings.wall_s + (full_s - readings.wall_s) * min(left / free, 1.0)
+
+
 def check_restore_room(facts: ReportedFacts) -> Iterator[Finding]:
-    """Warn while a rehearsal or a restore still fits beside the data.  All nodes share one alert."""
+    """Warn while a rehearsal still fits beside the data.  A restore needs no more.  All nodes share one alert."""
     sizes = [(each["ended_wall_s"], each["database_bytes"]) for each in (facts.backups or {}).get("backups", ())]
     for name, readings in facts.fresh_readings.items():
         if not (sizes and readings.hours and facts.pace and name in facts.databases):
@@ -66,17 +80,17 @@ def check_restore_room(facts: ReportedFacts) -> Iterator[Finding]:
         unseen = min(rate * (lows[-1][0] - sizes[-1][0]), used - sizes[-1][1])
         data = max(sizes[-1][1] + int(max(unseen, 0)), 1)
         free = readings.disk_size - used
-        needed = max(restore_room_bytes(data), data + RESTORE_LEAST_FREE * readings.disk_size)
+        needed = restore_room_bytes(data, _SPARED * readings.disk_size)
         # New data takes its own room, and that of its copy.
-        may_grow = (free - needed) / (1 + restore_room_bytes(data) / data)
+        may_grow = (free - needed) / 2
         ends_s = facts.wall_s - DAY_S + may_grow / rate if rate > 0 else facts.wall_s if may_grow < 0 else None
         lasts = ends_s is None or ends_s > facts.needed_wall_s
         if lasts and may_grow > _GROWTH * data and (ends_s is None or ends_s > facts.wall_s + _ROOM_NOTICE_S):
             continue
         # The file system keeps up to a tenth for itself.
-        rent_gb = 10 * ceil(1.1 * (used + data + restore_room_bytes(2 * data)) / 1e10)
+        rent_gb = 10 * ceil(1.1 * (used + 3 * data) / (1 - _SPARED) / 1e10)
         text = (
-            f"{name} {'has' if may_grow < 0 else 'will soon have'} no room for a rehearsal or a restore: one needs "
+            f"{name} {'has' if may_grow < 0 else 'will soon have'} no room to rehearse a restore: that needs "
             f"{needed / 1e9:.1f} GB, and {free / 1e9:.1f} GB are free. A disk of "
             f"{rent_gb} GB lasts until the data has doubled"
         )

@@ -11,10 +11,10 @@ from flightmode.health.finding import Finding, Level
 from flightmode.health.secret_checks import is_renewing_secrets
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.member import NO_FENCE, MemberRecord, NodeKind
+from flightmode.model.old_data import DISK_ALARM_FREE
 from flightmode.model.postgres_state import PostgresRunState
 
 SCARCE = 0.2
-_NEARLY_FULL = 0.1
 _CLOCK_S = 5.0
 
 
@@ -99,7 +99,7 @@ def check_disk_space(facts: HealthFacts) -> Iterator[Finding]:
         free = own if node.kind is NodeKind.WITNESS else min(own, member.disk_free)
         if free >= SCARCE:
             continue
-        kind = lacks.DiskFills if free >= _NEARLY_FULL else lacks.DiskNearlyFull
+        kind = lacks.DiskFills if free >= DISK_ALARM_FREE else lacks.DiskNearlyFull
         text = f"only {free:.0%} of the disk of {member.name} is free"
         if names := ", ".join(each for each in member.replaced if each not in member.kept_ahead):
             text += f"; old data that a new copy replaced is kept in {names}: remove it if you"

@@ -14,11 +14,18 @@ AHEAD_SUFFIX: Final = "-ahead"
 _SPARE: Final = 0.05
 RESTORE_LEAST_FREE: Final = 0.03
 """A restore leaves this fraction of the disk free.  Below 0.02, a primary hands over (`disk_floor`)."""
+DISK_ALARM_FREE: Final = 0.1
+"""Less free space than this fraction wakes people."""
+REHEARSAL_LEAST_FREE: Final = DISK_ALARM_FREE + 0.02
+"""A rehearsal runs at any hour, so its copy must not cause that alarm."""
 
 
-def restore_room_bytes(data_bytes: int) -> int:
-    """Return the free space without which no restore or rehearsal begins.  It includes the WAL."""
-    return int(data_bytes * 1.2)
+def restore_room_bytes(data_bytes: int, spared_bytes: float) -> int:
+    """Return the free space without which no restore or rehearsal begins.
+
+    Beside the copy, it has room for the WAL, and at least `spared_bytes`.
+    """
+    return int(max(data_bytes * 1.2, data_bytes + spared_bytes))
 
 
 def has_room_for_copy(data_bytes: int, free_bytes: int, disk_bytes: int) -> bool:

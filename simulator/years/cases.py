@@ -13,6 +13,10 @@ CASES: Final = {
     "domain": YearsPlan(days=45, decays=(Decay(3, Harm.DOMAIN_LAPSES, 40),), zone="Asia/Kolkata"),
     "growing-data": YearsPlan(days=45, decays=(Decay(3, Harm.DATA_GROWS, 100),)),
     "growing-files": YearsPlan(days=45, decays=(Decay(3, Harm.FILES_GROW, 50),)),
+    "tight-rehearsal": YearsPlan(
+        days=25, decays=(Decay(3, Harm.FILES_GROW, 25),), backup=(("rehearse_every_days", 1),), work_hours=3
+    ),
+    "password": YearsPlan(days=13, decays=(Decay(3, Harm.PASSWORD_LAPSES, 9),)),
     "rare-backups": YearsPlan(
         days=40, decays=(Decay(25, Harm.DATA_GROWS, 30),), habit=Habit.ACKNOWLEDGES, backup=(("every_hours", 72),)
     ),

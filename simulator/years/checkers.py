@@ -13,7 +13,7 @@ _NOTICE_S: Final = 3 * DAY_S
 _NIGHT_S: Final = 0.75 * DAY_S
 """An outage counts as foreseeable if its alarm also had the time to wait for a morning."""
 _LONGEST_SILENCE_S: Final = 8 * DAY_S
-_AWAKE_HOURS: Final = range(8, 22)
+_AWAKE_HOURS: Final = range(9, 21)
 
 
 def find_violations(history: YearsHistory) -> list[str]:
@@ -54,10 +54,14 @@ def _check_healthy_times(history: YearsHistory) -> Iterator[str]:
 
 
 def _check_nights(history: YearsHistory) -> Iterator[str]:
-    """Nothing rings at night, until customers are about to be hurt."""
-    for each in history.messages:
+    """Nothing rings at night, until customers are about to be hurt.  Even then, a day's alarm has come first."""
+    rang_s = dict[Need, float]()
+    for each in (each for each in history.messages if each.rings):
         hour = datetime.fromtimestamp(each.wall_s, ZoneInfo(history.plan.zone)).hour
-        if each.rings and hour not in _AWAKE_HOURS and not each.is_nearly_gone:
+        was_told = any(each.wall_s - rang_s.get(need, 0.0) <= _LONGEST_SILENCE_S for need in each.needs)
+        if hour in _AWAKE_HOURS:
+            rang_s |= dict.fromkeys(each.needs, each.wall_s)
+        elif not (each.is_nearly_gone and was_told):
             yield f"{each.needs[0]}: rang at {hour} o'clock on {format_day(each.wall_s)}, {each.text}"
 
 
@@ -75,11 +79,12 @@ def _check_own_things(history: YearsHistory) -> Iterator[str]:
     """In a cluster's first five years, nothing of Flightmode's own ends, stays stuck or piles up."""
     for each in history.outages:
         age_days = history.plan.age_days + (each.began_s - BEGIN_S) / DAY_S
-        is_own = age_days <= 1826 if each.need is Need.CERTIFICATES else each.caused_s is None
         # Work that was just repaired may be a few hours too late.
-        if is_own and each.ended_s - each.began_s >= DAY_S:
+        is_unexplained = each.caused_s is None and each.ended_s - each.needed_s >= DAY_S
+        if age_days <= 1826 if each.need is Need.CERTIFICATES else is_unexplained:
             yield f"{each.need}: gone on {format_day(each.began_s)}, although nothing else was wrong"
-    if not history.outages:
-        for look in history.boardings:
-            if look.is_healthy and look.wall_s - look.oldest_backup_s > 60 * DAY_S:
-                yield f"old backups: that of {format_day(look.oldest_backup_s)} is kept on {format_day(look.wall_s)}"
+    for look in (each for each in history.boardings if each.is_healthy):
+        since_s = look.wall_s - 60 * DAY_S
+        had_outage = any(x.began_s <= look.wall_s and since_s <= x.ended_s for x in history.outages)
+        if look.oldest_backup_s < since_s and not had_outage:
+            yield f"old backups: that of {format_day(look.oldest_backup_s)} is kept on {format_day(look.wall_s)}"

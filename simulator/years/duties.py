@@ -66,7 +66,7 @@ class YearsDuties:
     def _find_end(self, work: _LongWork, runs_s: float) -> str | None:
         """Return why it has failed, "" if it has succeeded, or None while it runs."""
         world = self._world
-        if work.need is Need.PROOF and world.spare_bytes < 0:
+        if work.need is Need.PROOF and not self._rules.has_room_to_rehearse():
             return "there is no room"
         if runs_s >= DAY_S + self._takes_s:
             world.note_failure(work.need)

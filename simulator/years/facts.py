@@ -16,6 +16,8 @@ class NeedOutage:
     """Since when it could be foreseen."""
     caused_s: float | None
     """Since when it has needed a person.  None: nothing outside Flightmode was wrong."""
+    needed_s: float
+    """When it last needed a person before it began, or 0."""
     ended_s: float = math.inf
 
 

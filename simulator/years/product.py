@@ -33,7 +33,7 @@ from flightmode.model import resource_limits as limits
 from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
-from flightmode.model.old_data import has_room_for_copy
+from flightmode.model.old_data import REHEARSAL_LEAST_FREE, has_room_for_copy, restore_room_bytes
 from flightmode.model.policy import Policy
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.status import Status, StatusNode
@@ -134,6 +134,10 @@ class ShippedReports:
         return (
             self._rehearsals.is_repeat_due(self._world.wall_s, self._tried) if self._tried else bool(self._kept.backups)
         )
+
+    def has_room_to_rehearse(self) -> bool:
+        world = self._world
+        return restore_room_bytes(int(world.data.now), REHEARSAL_LEAST_FREE * world.disk_bytes) <= world.free_bytes
 
     def end_rehearsal(self, began_s: float, problem: str | None) -> None:
         last = self._kept.backups[-1]

@@ -76,7 +76,8 @@ class _YearsRun:
             self._needed_s |= dict.fromkeys(caused_s, wall_s)
         for need, ends_s in world.ends_s.items():
             if ends_s <= wall_s and need not in self._open:
-                self._open[need] = NeedOutage(need, ends_s, world.known_s.get(need, math.inf), self._caused_s.get(need))
+                known_s, needed_s = world.known_s.get(need, math.inf), self._needed_s.get(need, 0.0)
+                self._open[need] = NeedOutage(need, ends_s, known_s, self._caused_s.get(need), needed_s)
                 self.history.outages.append(self._open[need])
                 self._repairs_s.setdefault(need, wall_s + _UNNOTICED_S.get(need, DAY_S))
             elif ends_s > wall_s and need in self._open:

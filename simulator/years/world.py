@@ -10,6 +10,7 @@ from simulator.years.plan import BEGIN_S, DAY_S, HOUR_S, Decay, Harm, Need, Year
 _YEAR_S: Final = 365 * DAY_S
 _LAPSES: Final = {Harm.DOMAIN_LAPSES: Need.DOMAIN, Harm.TOKEN_LAPSES: Need.TOKEN, Harm.PASSWORD_LAPSES: Need.PASSWORD}
 _RENEWED_BEFORE_S: Final = 20 * DAY_S
+_NIGHT_AND_REPAIR_S: Final = 14 * HOUR_S
 _TREND_S: Final = 4 * DAY_S
 """After this time, steady growth can be told from an import."""
 _CAUSES: Final = {
@@ -72,7 +73,7 @@ class YearsWorld:
                 self.ends_s[need] += _YEAR_S
         rate = self.data.rate + self.files.rate
         self.ends_s[Need.DISK] = self.wall_s + self.free_bytes / rate
-        self.ends_s[Need.ROOM] = self.wall_s + self.spare_bytes / (rate + 1.2 * self.data.rate)
+        self.ends_s[Need.ROOM] = self.wall_s + self.spare_bytes / (rate + self.data.rate)
         self.ends_s[Need.KEYS] = self.wall_s + (self.most_keys - self.keys.now) / self.keys.rate
 
     @property
@@ -81,8 +82,8 @@ class YearsWorld:
 
     @property
     def spare_bytes(self) -> float:
-        """What is free beside a restore, as the manual states its needs."""
-        return self.free_bytes - max(1.2 * self.data.now, self.data.now + 0.03 * self.disk_bytes)
+        """What is free beside a rehearsal, as the manual states its needs."""
+        return self.free_bytes - self.data.now - 0.12 * self.disk_bytes
 
     def suffers(self, harm: Harm) -> bool:
         return harm in self.harms or self.wall_s < self._bad_until_s.get(harm, 0.0)
@@ -97,14 +98,12 @@ class YearsWorld:
         return not self.harms.isdisjoint(_CAUSES[need]) or (need is Need.PROOF and self.spare_bytes < 0)
 
     def is_nearly_gone(self, need: Need) -> bool:
-        """Whether the next day, or one burst of work, would take the rest of something that customers need."""
+        """Whether customers may lose it before a morning's repair.  One burst can fill a disk's last tenth."""
         if need in (Need.ROOM, Need.WAL, Need.BACKUP, Need.PROOF):
             return False
-        if need is Need.DISK and self.free_bytes - self.copy_bytes < 0.11 * self.disk_bytes:
+        if need is Need.DISK and self.free_bytes - self.passing_bytes < 0.1 * self.disk_bytes:
             return True
-        return (need is Need.KEYS and self.keys.now > 0.98 * self.most_keys) or self.ends_s[
-            need
-        ] - self.wall_s < 1.5 * DAY_S
+        return self.ends_s[need] - self.wall_s <= _NIGHT_AND_REPAIR_S
 
     def note_success(self, need: Need, lasts_s: float) -> None:
         self.ends_s[need] = self.wall_s + lasts_s

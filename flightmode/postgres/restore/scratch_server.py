@@ -121,7 +121,8 @@ class ScratchServer:
 
     def check_free_space(self, needed: int) -> None:
         """Raise NoRoomForCopy if a database of that size and its WAL don't fit on the disk."""
-        free, needed = shutil.disk_usage(self.room.parent).free, restore_room_bytes(needed)
+        disk = shutil.disk_usage(self.room.parent)
+        free, needed = disk.free, restore_room_bytes(needed, disk.total * self._least_free)
         if needed > free:
             text = f"a restore needs {needed / 1e9:.1f} GB, but {free / 1e9:.1f} GB are free"
             raise NoRoomForCopy(f"{text} at {self.room.parent}")

@@ -283,3 +283,18 @@ def test_a_slow_alarm_tries_the_only_address_although_it_has_failed() -> None:
 
 def test_a_forecast_that_swings_by_hours_wakes_nobody() -> None:
     assert Phones(4).watch(ending(42), until=26).watch(ending(30), until=30).loud == [10, 14, 18]
+
+
+@pytest.mark.parametrize("answers", [False, True])
+@pytest.mark.parametrize("ends", [74, 3 * WEEK + 2])
+def test_a_threshold_on_the_way_to_a_known_deadline_wakes_nobody_before_it(ends: int, answers: bool) -> None:
+    got = Phones(answers=answers).watch(ending(ends), until=50)
+    got.watch(replace(ending(ends), level=AlertLevel.ALARM), until=ends + 1)
+    assert 57 in got.loud
+    assert [each for each in got.loud if not 9 <= each % 24 < 21] == [ends]
+
+
+@pytest.mark.parametrize(("since", "told", "ends"), [(12, 70, 55), (12, 9 * WEEK, 2 * WEEK), (49, 74, 74)])
+def test_a_threshold_that_is_passed_suddenly_rings_at_night(since: int, told: int, ends: int) -> None:
+    got = Phones(since, answers=True).watch(ending(told), until=50)
+    assert 50 in got.watch(replace(ending(ends), level=AlertLevel.ALARM), until=51).loud

@@ -42,6 +42,7 @@ def test_a_steward_that_is_silent_beside_an_agent_that_speaks_is_told() -> None:
 
 def test_a_disk_has_to_last_a_week_and_during_a_flight_longer() -> None:
     assert codes(filling(6 * DAY_S)) == [DiskFillsSoon.code]
+    assert codes(filling(7.2 * DAY_S)) == [DiskFillsSoon.code], "its last tenth would wake people in this week"
     assert codes(filling(8 * DAY_S)) == []
     assert codes(filling(8 * DAY_S), until_s=NOW + 7 * DAY_S) == [DiskFillsSoon.code]
 

@@ -11,10 +11,11 @@ from flightmode.alert.ack_and_flight_records import FLIGHT, OwnerFlight
 from flightmode.config import parse_config
 from flightmode.config.derive_entry_site import CA_SECRET
 from flightmode.config.plain_objects import to_plain_config
-from flightmode.daemon import alert_duties, database_duties
+from flightmode.daemon import alert_duties, database_duties, rehearsal_duty
 from flightmode.daemon.api import expected_reporters
 from flightmode.daemon.service_proof_duty import list_required_services
 from flightmode.daemon.steward import build_duties
+from flightmode.errors import NoRoomForCopy
 from flightmode.notify.build_channels import HEARTBEAT_SECRET
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki import CertificateAuthority, write_private
@@ -171,3 +172,16 @@ def test_a_second_storage_gets_its_duties_and_a_missing_key_does_not_stop_the_fi
     for name in ("backup-second-key-id", "backup-second-key"):
         write_private(tmp_path / "secrets" / name, "sesame\n")
     assert duties("ams", tmp_path, more=more).keys() >= wanted
+
+
+def test_a_rehearsal_refuses_a_copy_that_would_raise_the_disks_alarm(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rehearsal_duty, "RehearsalDuty", made := Mock())
+    monkeypatch.setattr(rehearsal_duty, "archive_config", Mock())
+    monkeypatch.setattr("shutil.disk_usage", lambda _: Mock(free=300, total=1000))
+    rehearsal_duty.build_rehearsal_duty(parse_config(TOML + PLACES, base=tmp_path), "fra", MemoryStore(MemoryCluster()))
+    scratch = made.call_args.args[1]
+    scratch.check_free_space(170)
+    with pytest.raises(NoRoomForCopy):
+        scratch.check_free_space(200)

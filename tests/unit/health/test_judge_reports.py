@@ -38,6 +38,7 @@ from flightmode.health.reported_facts import (
 )
 from flightmode.model.backup_archive import BackupKind, BackupReport, BaseBackup, RehearsalReport, WalReport
 from flightmode.model.lsn import Lsn
+from flightmode.model.old_data import REHEARSAL_LEAST_FREE
 from flightmode.model.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport, files_report_name
 from flightmode.model.second_storage import SecondStorageReport
 from flightmode.model.status import Status
@@ -269,25 +270,25 @@ def test_the_date_of_an_agents_finding_reaches_its_alert() -> None:
     assert (signal.key, signal.hurts_at_wall_s) == ("FM666 ams", NOW + DAY_S)
 
 
-@pytest.mark.parametrize(("data_gb", "warns"), [(40, False), (42, True), (45, True), (46, True)])
-async def test_the_room_is_a_warning_before_a_restore_refuses(
+@pytest.mark.parametrize(("data_gb", "warns"), [(39, False), (40, True), (43, True), (45, True)])
+async def test_the_room_is_a_warning_before_a_rehearsal_refuses(
     data_gb: int, warns: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("shutil.disk_usage", lambda _: Mock(free=(100 - data_gb) * GB))
+    monkeypatch.setattr("shutil.disk_usage", lambda _: Mock(free=(100 - data_gb) * GB, total=105 * GB))
     try:
-        ScratchServer.check_free_space(Mock(room=Path("room")), data_gb * GB)
+        ScratchServer.check_free_space(Mock(room=Path("room"), _least_free=REHEARSAL_LEAST_FREE), data_gb * GB)
         fits = True
     except NoRoomForCopy:
         fits = False
     found = await judge(Cluster(data_gb=data_gb))
-    assert (found.concerns == {"FM992"}, found.is_go, fits) == (warns, fits, data_gb < 46)
+    assert (found.concerns == {"FM992"}, found.is_go, fits) == (warns, fits, data_gb < 44)
 
 
 async def test_growing_data_gets_a_date_and_the_size_to_rent() -> None:
     cluster = Cluster(data_gb=35, daily_gb=0.5)
     (signal,) = (await judge(cluster)).signals
-    assert signal.hurts_at_wall_s == pytest.approx(NOW + 20.5 * DAY_S, abs=DAY_S)
-    assert "170 GB" in signal.cause
+    assert signal.hurts_at_wall_s == pytest.approx(NOW + 17 * DAY_S, abs=DAY_S)
+    assert "180 GB" in signal.cause
     assert [(await judge(cluster, days)).is_go for days in (10, 20)] == [True, False]
 
 
