@@ -14,7 +14,6 @@ Each side runs its own copy of this file, because the names in demo/ change.  So
 import asyncio
 import compileall
 import json
-import os
 import shutil
 import subprocess
 import sys
@@ -29,15 +28,14 @@ from typing import Annotated
 import clean_exit
 import psutil
 import typer
+from other_checkout import ROOT, require_code_of, run_child
 from rich.console import Console
 from rich.table import Table
 
-import flightmode
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import DATABASES, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 
-ROOT = Path(__file__).resolve().parent.parent
 FOLDERS = ("flightmode", "bench")
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
 GOALS = {"agent": "1.5 %, 60 MB", "steward": "60 MB"}
@@ -69,8 +67,8 @@ def main(
     if against is not None:
         old, new = _in_turns(against, rounds, [f"--minutes={minutes}", f"--settle={settle}"])
         raise typer.Exit(0 if _compare(against, old, new) else 1)
-    if one_side is not None and not Path(flightmode.__file__).is_relative_to(one_side):
-        raise SystemExit(f"this would measure {flightmode.__file__}, and not {one_side}")
+    if one_side is not None:
+        require_code_of(one_side)
     run = asyncio.run(_measure(minutes * 60, settle))
     if one_side is not None:
         rows = [(*key, *astuple(spent)) for key, spent in run.items()]
@@ -118,16 +116,7 @@ def _copy_both(commit: str, old: Path, new: Path) -> None:
 
 
 def _run_of(side: Path, options: list[str]) -> Run:
-    argv = [sys.executable, str(side / "bench/idle.py"), *options, f"--one-side={side}"]
-    env = {**os.environ, "PYTHONPATH": str(side)}
-    # In a session of its own, it gets only one signal, and has time to take its cluster down.
-    child = subprocess.Popen(argv, cwd=side, env=env, start_new_session=True)
-    try:
-        if child.wait():
-            raise SystemExit(f"the {side.name} code could not be measured")
-    finally:
-        child.terminate()
-        child.wait()
+    run_child(side, [sys.executable, str(side / "bench/idle.py"), *options, f"--one-side={side}"])
     rows = json.loads((side / "run.json").read_text())
     return {(role, what): Spent(*figures) for role, what, *figures in rows}
 

@@ -13,9 +13,7 @@ shows each median with the lowest and the highest figure.
 import asyncio
 import json
 import os
-import subprocess
 import sys
-import tempfile
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Mapping
@@ -26,7 +24,8 @@ from typing import Annotated
 
 import clean_exit
 import typer
-from idle import POSTGRES, ROOT, find_processes, read_spent
+from idle import POSTGRES, find_processes, read_spent
+from other_checkout import ROOT, Figures, measure_checkout, write_figures
 
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.config_files import chown_to_node_user
@@ -47,8 +46,6 @@ table bridge traffic {
   }
 }
 """
-
-Figures = dict[str, float]
 
 
 class MeteredLab(NamespaceLab):
@@ -85,7 +82,7 @@ def main(
     if (reason := NamespaceLab.unavailable_reason()) is not None:
         raise SystemExit(reason)
     if into is not None:
-        into.write_text(json.dumps(asyncio.run(_measure(seconds))))
+        write_figures(into, asyncio.run(_measure(seconds)))
     elif against is None:
         _print_table({ROOT: [asyncio.run(_measure(seconds))]})
     else:
@@ -94,24 +91,9 @@ def main(
             for at in range(rounds):
                 for side in reversed(runs) if at % 2 else runs:
                     print(f"round {at + 1} of {rounds}: {side}, load {os.getloadavg()[0]:.1f}", file=sys.stderr)
-                    runs[side].append(_measure_checkout(side, seconds))
+                    runs[side].append(measure_checkout(side, __file__, f"--seconds={seconds}"))
         finally:
             _print_table({side: some for side, some in runs.items() if some})
-
-
-def _measure_checkout(side: Path, seconds: float) -> Figures:
-    with tempfile.NamedTemporaryFile() as file:
-        argv = [f"{side}/.venv/bin/python", str(Path(__file__).resolve()), f"--seconds={seconds}", "--into", file.name]
-        env = {**os.environ, "PYTHONPATH": str(side), "PATH": f"{side}/.venv/bin:{os.environ['PATH']}"}
-        # In a session of its own, it gets only one signal, and has time to take its cluster down.
-        child = subprocess.Popen(argv, cwd=side, env=env, start_new_session=True)
-        try:
-            if child.wait():
-                raise SystemExit(f"{side} could not be measured")
-        finally:
-            child.terminate()
-            child.wait()
-        return Figures(json.load(file))
 
 
 def _print_table(runs: Mapping[Path, list[Figures]]) -> None:

@@ -1,17 +1,23 @@
 """Counts the requests of the stewards' regular work at a real S3, and multiplies them by the default schedule.
 
-    ./dev bench storage_requests
+    ./dev bench storage_requests [--against CHECKOUT]
 
 The storage keeps the WAL of 28 days, which is the most with the default settings.  Base backups, their
 expiry and rehearsals come on top.
+
+`--against` names another checkout with its own .venv.  Its calls are multiplied by this tree's schedule.
 """
 
 import asyncio
 import math
 from collections.abc import Mapping
 from dataclasses import replace
+from pathlib import Path
+from typing import Annotated
 
 import clean_exit
+import typer
+from other_checkout import ROOT, measure_checkout, write_figures
 
 from flightmode.backup.timeline_lineage import FIRST
 from flightmode.backup.wal_gaps import segments_to_verify_on_day
@@ -30,21 +36,33 @@ DAY_S, KEPT_DAYS, DATABASE_NODES, IN_A_FOLDER = 86400, 28, 2, 1024
 SEGMENTS_A_DAY = {"idle": 24, "one write a minute": 1440, "the same, with archive_every_s = 300": 288}
 
 
-def main() -> None:
+def main(
+    against: Annotated[Path | None, typer.Option(help="A checkout to compare with.", exists=True)] = None,
+    into: Annotated[Path | None, typer.Option(hidden=True)] = None,
+) -> None:
     """The bucket's requests a day."""
+    if against is not None:
+        _print_table(against, measure_checkout(against.resolve(), __file__))
     try:
         with ObjectStorage() as storage:
             costs = asyncio.run(_count_requests(storage))
     finally:
         forget_what_was_made()
-    print("requests of one call:", costs)
+    if into is None:
+        _print_table(ROOT, costs)
+    else:
+        write_figures(into, costs)
+
+
+def _print_table(side: Path, costs: Mapping[str, float]) -> None:
+    print(f"{side}, requests of one call:", costs)
     days = [_multiply_by_schedule(costs, each) for each in SEGMENTS_A_DAY.values()]
     print("| requests a day |", " | ".join(SEGMENTS_A_DAY), "|\n|---|" + "---:|" * len(days))
     for what in days[0]:
         print(f"| {what} |", " | ".join(f"{each[what]:,.0f}" for each in days), "|")
 
 
-def _multiply_by_schedule(costs: Mapping[str, int], segments: int) -> dict[str, float]:
+def _multiply_by_schedule(costs: Mapping[str, float], segments: int) -> dict[str, float]:
     kept = range(segments * KEPT_DAYS)
     more_folders = math.ceil(len(kept) / IN_A_FOLDER) - 1
     proofs = DAY_S / EVERY_S * costs["stanzas"] + DAY_S / THOROUGH_S * (costs["index"] + costs["test file"])
@@ -78,8 +96,8 @@ async def _count_requests(storage: ObjectStorage) -> dict[str, int]:
         await relay.counts("one folder", archive.list_segments())
         direct, folder = replace(archive.config, place=storage.section()), "0000000100000001"
         below = f"archive/main/{await archive.find_current_wal_folder()}/{folder}"
-        for number in range(IN_A_FOLDER):
-            await upload(direct, f"{below}/{folder}{number:08X}-{'0' * 40}.zst", b"", 60)
+        names = (f"{below}/{folder}{number:08X}-{'0' * 40}.zst" for number in range(IN_A_FOLDER))
+        await asyncio.gather(*(upload(direct, name, b"", 300) for name in names))
         await relay.counts("two folders", archive.list_segments())
     return relay.most
 
