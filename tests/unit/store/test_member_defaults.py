@@ -1,4 +1,4 @@
-"""A member's record leaves its defaults out, so all releases must agree on them."""
+"""`dump_without_defaults` leaves the defaults out of a member's record, so all releases must agree on them."""
 
 from collections.abc import Iterator
 from dataclasses import MISSING, fields, is_dataclass
@@ -7,27 +7,48 @@ from typing import Any, get_args, get_type_hints
 from flightmode.model.member import MemberRecord
 
 AGREED = {
-    "''": "fold_case libc newer_extensions outdated_indexes sorted_otherwise",
-    "()": "accepted_logins ancestors clients missing_libraries replaced round_trips settings warnings "
-    "witness_logs_ahead witness_timelines_ahead",
-    "0": "connections connections_max fence_term older_logs",
-    "1.0": "room",
-    "False": "accepts_unsigned has_replayed_all is_renewing knows_witness_wal parting takes_up",
-    "Lsn(0/0)": "oldest_wal",
-    "None": "altered begin certificate_ends_wall_s error has_room_for_copy has_server_library problem readiness "
-    "refused_login secrets suspects upgrade waited_because wall_s why_one_disk witness_lacks_since_wall_s"
-    " witness_wal writes_fail",
+    "MemberRecord": {
+        "()": "accepted_logins replaced round_trips warnings",
+        "0": "fence_term",
+        "False": "has_replayed_all knows_witness_wal parting takes_up",
+        "Lsn(0/0)": "oldest_wal",
+        "None": "certificate_ends_wall_s readiness refused_login secrets suspects upgrade waited_because wall_s "
+        "witness_lacks_since_wall_s witness_wal writes_fail",
+    },
+    "NodeReadiness": {
+        "''": "fold_case libc newer_extensions outdated_indexes sorted_otherwise",
+        "()": "clients missing_libraries old_data settings witness_logs_ahead witness_timelines_ahead",
+        "0": "connections connections_max",
+        "1.0": "room",
+        "None": "altered has_room_for_copy has_server_library",
+    },
+    "ReplacedDir": {"None": "expires_wall_s size_bytes"},
+    "SecretsProgress": {"False": "accepts_unsigned is_renewing"},
+    "TimelineHistory": {"()": "ancestors"},
+    "UpgradeReport": {"None": "error"},
+    "WalSendReport": {"0": "older_logs", "None": "begin problem"},
+    "WitnessWalProgress": {"None": "why_one_disk"},
 }
-"""The fields that have each default.  Add a new field here, and never move one."""
+"""The fields that have each default.  Add only a new field here, and never move one.
+
+A released field without a default must not get one: an older node could not read a record that lacks it.
+"""
 
 
-def list_defaults(kind: Any) -> Iterator[tuple[str, str]]:
-    if is_dataclass(kind):
-        yield from ((repr(each.default), each.name) for each in fields(kind) if each.default is not MISSING)
+def list_defaults(kind: Any) -> Iterator[tuple[str, str, str]]:
+    for each in fields(kind) if is_dataclass(kind) else ():
+        default = each.default if each.default_factory is MISSING else each.default_factory()
+        if default is not MISSING:
+            yield kind.__name__, each.name, repr(default)
     for inner in get_type_hints(kind).values() if is_dataclass(kind) else get_args(kind):
         yield from list_defaults(inner)
 
 
 def test_no_default_of_a_members_record_changes() -> None:
-    agreed = {(default, name) for default, names in AGREED.items() for name in names.split()}
-    assert agreed <= set(list_defaults(MemberRecord))
+    agreed = {
+        (kind, name, default)
+        for kind, defaults in AGREED.items()
+        for default, names in defaults.items()
+        for name in names.split()
+    }
+    assert set(list_defaults(MemberRecord)) == agreed
