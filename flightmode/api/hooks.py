@@ -16,9 +16,11 @@ from flightmode.api.routes.optional_status_models import StatusSections
 from flightmode.api.state.agent_state_interface import AgentStateReader, DecisionSummary
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.health.finding import Finding
 from flightmode.health.reported_facts import BackupPace
 from flightmode.model.view import View
 from flightmode.postgres.settings import PostgresConfig
+from flightmode.store.stored_reports import ReportReader
 
 if TYPE_CHECKING:
     from flightmode.config import Config
@@ -43,6 +45,8 @@ class ApiPart:
     """Returns its section of /status."""
     collect_metrics: Callable[[CustomerEvidence], Iterable[Metric]] = lambda _: ()
     """Returns its metrics.  Anybody may read them."""
+    read_findings: Callable[[ReportReader], Awaitable[Iterable[Finding]]] | None = None
+    """Returns what it adds to `flightmode status`, for the metrics."""
     require_idle: Callable[[], Awaitable[None]] = _allow
     """Raises RequestOpen while the part does something during which no major upgrade may begin."""
 
@@ -56,6 +60,7 @@ class ApiContext:
         self.first_aid = FirstAidRoutes(agent, alert_sources)
         self.parts: list[ApiPart] = []
         self.pace: BackupPace | None = None
+        self.calls_people = False
 
     def build_status(self, view: View) -> ClusterStatus:
         """Return the answer of /status, with the parts' sections."""

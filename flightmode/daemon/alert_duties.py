@@ -98,9 +98,9 @@ def build_alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty,
             Duty(hourly_preflight_checks.NAME, DutyPlacement.ANYWHERE, hourly_preflight_checks.EVERY_S, judge)
         )
     duties += _build_monitor_duties(config, client, clock.now_s)
-    if config.people or config.entry.domains or config.backup.key_ends or config.backup.second:
-        cache, sites = DomainExpiryCache(config.alerts.domain_registries), [x.url for x in config.websites.values()]
-        duties.append(build_dates_duty(tokens, config.entry.domains, cache, sites))
+    # It also runs without any date, so that its report forgets the settings that were removed.
+    cache, sites = DomainExpiryCache(config.alerts.domain_registries), [x.url for x in config.websites.values()]
+    duties.append(build_dates_duty(tokens, config.entry.domains, cache, sites))
     if ping_url is not None:
         speaker, every_s = one if config.people else None, config.alerts.heartbeat_every_s
         sources = [source for each in parts for source in each.build_alert_sources(config, None)]

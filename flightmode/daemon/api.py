@@ -111,7 +111,7 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         expected = expected_reporters(config, provisioned_wall_s())
         inbox = ReportInbox(mirror.now_s, expected)
         api = ApiContext(mirror, AlertSources(store, name, steward_files), inbox)
-        api.pace = read_expectations(config, has_heartbeat=False).pace
+        api.pace, api.calls_people = read_expectations(config, has_heartbeat=False).pace, bool(config.people)
         peers, to_peers = (
             [api_url(config, each) for each in config.nodes if each != node],
             fast_client_context(places.tls_dir),

@@ -4,13 +4,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from flightmode.errors import FlightmodeError, ServiceSilent
+from flightmode.errors import FlightmodeError, ServiceSilent, StewardSilent
 from flightmode.errors.notify import SiteExpires, TokenExpires
-from flightmode.health.finding import Finding, Level, confirm, doubt, warn
+from flightmode.health.finding import Finding, Level, confirm, doubt, wait_for, warn
 from flightmode.health.finding_codes import CertificateEnds
 from flightmode.health.reported_facts import DependencyState, ReportedFacts
 from flightmode.model.format_duration import humanize_duration
-from flightmode.model.time_units import DAY_S
+from flightmode.model.time_units import DAY_S, HOUR_S
 
 _NOTICE_S: Final = 30 * DAY_S
 _DOMAIN_NOTICE_S: Final = 45 * DAY_S
@@ -48,14 +48,25 @@ def check_tokens(facts: ReportedFacts) -> Iterator[Finding]:
             yield _judge_date(TokenExpires, each.what, each.ends_wall_s, _NOTICE_S, facts)
 
 
+def check_dates_age(facts: ReportedFacts) -> Iterator[Finding]:
+    """The dates of an old report still count, so that a steward that hangs ends no alert."""
+    age_s = facts.wall_s - facts.dates_wall_s
+    if facts.dates_wall_s and age_s >= DAY_S:
+        text = f"no steward has looked up the dates of your domains and tokens for {humanize_duration(age_s)}"
+        yield warn(StewardSilent, text, subject="dates", since_wall_s=facts.dates_wall_s + DAY_S, after_s=HOUR_S)
+    elif facts.has_entry and not facts.dates_wall_s:
+        text = "no report says yet when your site's domain expires. An older release makes none"
+        yield wait_for(text, None, f"flightmode explain {SiteExpires.code}")
+
+
 def check_entry_domains(facts: ReportedFacts) -> Iterator[Finding]:
-    """An unknown date is advice, because some registries never tell it."""
+    """Some registries never tell the date, and that is only advice.  A failed lookup stops a flight."""
     for each in facts.domains:
         if each.ends_wall_s is not None:
             yield _judge_date(SiteExpires, each.what, each.ends_wall_s, _DOMAIN_NOTICE_S, facts)
         else:
             text = f"can't tell when {each.what} expires: {each.problem}"
-            yield warn(SiteExpires, text, level=Level.NOTE, after_s=2 * DAY_S)
+            yield warn(SiteExpires, text, level=Level.NEWS if each.has_failed else Level.NOTE, after_s=2 * DAY_S)
 
 
 def check_services(facts: ReportedFacts, *, are_own: bool) -> Iterator[Finding]:

@@ -17,8 +17,8 @@ def doubt(what: str, remedy: str) -> Finding:
     return Finding("", Level.DOUBT, what, remedy)
 
 
-def wait_for(what: str, known_by_wall_s: float | None) -> Finding:
-    return Finding("", Level.DOUBT, what, remedy="", pending=True, known_by_wall_s=known_by_wall_s)
+def wait_for(what: str, known_by_wall_s: float | None, remedy: str = "") -> Finding:
+    return Finding("", Level.DOUBT, what, remedy, pending=True, known_by_wall_s=known_by_wall_s)
 
 
 def confirm(what: str) -> Finding:

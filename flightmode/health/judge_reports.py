@@ -22,6 +22,7 @@ RULES: Final[tuple[tuple[str, Callable[[ReportedFacts], Iterable[Finding]]], ...
     ("limits", lambda x: check_resource_limits(x.limits, x.machines, x.wall_s, x.until_wall_s, x.born_wall_s, x.heard)),
     ("tokens", expiry_checks.check_tokens),
     ("heartbeat", lambda x: check_heartbeat(x.heartbeat, x.wall_s, is_expected=x.expects_heartbeat)),
+    ("websites", expiry_checks.check_dates_age),
     ("websites", expiry_checks.check_entry_domains),
     ("websites", partial(expiry_checks.check_services, are_own=True)),
     ("dependencies", partial(expiry_checks.check_services, are_own=False)),

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator
 
-from flightmode.errors import hint_for_message
+from flightmode.errors import StewardSilent, hint_for_message
 from flightmode.errors.node_reports import HeartbeatsMissing, StandbyWasAhead
 from flightmode.health import finding_codes as lacks
 from flightmode.health.expiry_checks import judge_certificate
 from flightmode.health.facts import HealthFacts
-from flightmode.health.finding import Finding, Level
+from flightmode.health.finding import Finding, Level, warn
 from flightmode.health.secret_checks import is_renewing_secrets
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.member import NO_FENCE, MemberRecord, NodeKind
@@ -80,6 +80,10 @@ def _finding_from_warning(member: MemberRecord, level: Level, text: str, said: s
     if remedy is None:
         return lacks.Warned.build_finding(f"{who}: {text}", member.name)
     return Finding(code, level, f"{who}: {words}", remedy, member.name)
+
+
+def build_mute_finding(node: str) -> Finding:
+    return warn(StewardSilent, f"the steward of {node} could not alert anyone", node=node)
 
 
 def check_fences_answer(facts: HealthFacts) -> Iterator[Finding]:

@@ -106,7 +106,7 @@ def run_flight_checks(facts: FlightFacts) -> tuple[FlightCheck, ...]:
 def show_finding(name: str, found: Finding) -> FlightCheck:
     """Return the line of a finding."""
     advice = found.level == Level.NOTE or found.can_wait
-    go, remedy = advice or found.level == Level.OK, "" if found.pending else found.remedy
+    go, remedy = advice or found.level == Level.OK, "" if found.pending and found.is_concern else found.remedy
     return FlightCheck(name, go, found.what, remedy, found.pending, found.known_by_wall_s, advice, found.code)
 
 

@@ -1,8 +1,8 @@
 """Converts the answers of the nodes' APIs into the facts for the flight checks.  Pure."""
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field, fields, replace
-from typing import Any, Final, get_args
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
 
 from flightmode.errors import JobCutOff, JobFailed, JobMissed, JobsUnknown, ReachTested
 from flightmode.errors.node_reports import SlotsLost
@@ -11,8 +11,6 @@ from flightmode.health.disk_checks import check_copy_room
 from flightmode.health.finding import Finding, doubt
 from flightmode.health.flight_advice import advise_on_witness_wal, check_stolen_key_risk
 from flightmode.health.hooks import PartReadiness
-from flightmode.health.machine_load_history import MachineReadings
-from flightmode.health.outside_heartbeat_rules import HeartbeatPing
 from flightmode.health.preflight import CALM_S, FlightFacts, show_finding
 from flightmode.health.reported_facts import (
     BackupPace,
@@ -20,6 +18,7 @@ from flightmode.health.reported_facts import (
     DependenciesReport,
     DependencyState,
     ExpiringToken,
+    ReportedReadings,
 )
 from flightmode.model.cluster_state import read_term_cause
 from flightmode.model.resource_limits import LimitsReport
@@ -38,7 +37,7 @@ Body = Mapping[str, Any]
 
 
 ASKED: Final = ("/alerts", "/backups", "/readings", "/history?count=200", "/limits")
-"""Where `FlightApiAnswers` come from, beside /status, in the order of its fields.  The last is decoded."""
+"""Where `FlightApiAnswers` come from, beside /status, in the order of its fields."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +50,7 @@ class FlightApiAnswers:
     status: Status
     alerts: Body | None
     backups: Body | None
-    readings: Body | None
+    readings: ReportedReadings | None
     history: Sequence[Body] | None
     """The last changes of leader, as `GET /history` has them."""
     limits: Sequence[LimitsReport] | None = None
@@ -82,13 +81,15 @@ def build_flight_facts(
     answers: FlightApiAnswers, expected: FlightExpectations, wall_s: float, until_wall_s: float
 ) -> FlightFacts:
     """Collect the facts that the checks need."""
-    status, alerts, found = answers.status, answers.alerts, answers.readings or {}
+    status, alerts, found = answers.status, answers.alerts, answers.readings or ReportedReadings()
     databases = [each.name for each in status.nodes if each.kind != "witness"]
     ends = {each.name: each.certificate_ends_wall_s for each in status.nodes}
     alarms = None if alerts is None or not alerts["heard"] else _list_recent_alarms(alerts, wall_s)
     cleared = [each["cleared_wall_s"] for each in alarms or ()]
     births = (each["wall_s"] for each in answers.history or () if each["previous"] is None)
-    dates = parse_report(DatesReport, found.get("dates") or {}).drop_if_stale(wall_s)
+    dates = found.dates or DatesReport()
+    # A steward's failed lookup may be an hour old, so only its last known date counts.
+    tokens = (replace(each, problem="") for each in dates.tokens if each.ends_wall_s or not each.problem)
     copy_room = (show_finding("disk", each) for each in check_copy_room(status))
     return FlightFacts(
         wall_s=wall_s,
@@ -110,19 +111,21 @@ def build_flight_facts(
         backups=answers.backups,
         pace=expected.pace,
         expects_second_storage=expected.has_second_storage,
-        readings={each["node"]: parse_report(MachineReadings, each) for each in found.get("nodes", ())},
+        readings={each.node: each for each in found.nodes},
         heard=[each.name for each in status.nodes if each.heard],
         databases=databases,
         machines=[each.name for each in status.nodes],
         certificates_end_wall_s=min((each for each in ends.values() if each), default=None),
         certificates_unseen=[name for name, each in ends.items() if each is None],
         answered=None if alerts is None else _last_ack_by_person(expected.people, alerts),
-        dependencies=_parse_dependency_states(expected, found, wall_s),
-        heartbeat=parse_report(HeartbeatPing, found.get("heartbeat")),
+        dependencies=_list_services(expected, found, wall_s),
+        heartbeat=found.heartbeat,
         expects_heartbeat=expected.has_heartbeat,
         broken_buttons=expected.broken_buttons,
-        tokens=(*expected.tokens, *(x for x in dates.tokens if x not in expected.tokens and not x.problem)),
+        tokens=(*expected.tokens, *(each for each in tokens if each not in expected.tokens)),
         domains=dates.domains,
+        dates_wall_s=dates.wall_s,
+        has_entry=expected.has_entry,
         app_certificates=expected.app_certificates,
         unreached={} if alerts is None else _unreached_people(expected.people, alerts),
         deputies=[expected.people[key] for key in expected.deputies],
@@ -185,23 +188,11 @@ def _unreached_people(people: Mapping[str, str], alerts: Body) -> dict[str, str]
     }
 
 
-def _parse_dependency_states(expected: FlightExpectations, found: Body, wall_s: float) -> Sequence[DependencyState]:
-    """Return each configured service's state.
-
-    One that was not checked recently counts as failing.
-    """
-    told = tuple(parse_report(DependencyState, x) for x in found.get("dependencies", ()))
-    known = {x.name: x for x in DependenciesReport(found.get("dependencies_wall_s") or 0.0, told).list_fresh(wall_s)}
+def _list_services(expected: FlightExpectations, found: ReportedReadings, wall_s: float) -> Sequence[DependencyState]:
+    """Return each configured service's state.  One that was not checked recently counts as failing."""
+    report = DependenciesReport(found.dependencies_wall_s or 0.0, found.dependencies)
+    known = {each.name: each for each in report.list_fresh(wall_s)}
     return [
         known.get(name, DependencyState(name, False, "", is_own=name in expected.websites))
         for name in dict.fromkeys((*expected.websites, *expected.services, *known))
     ]
-
-
-def parse_report(kind: Any, told: Any) -> Any:
-    """Build a `kind` from its JSON, without the fields that only a newer version knows.  None stays None."""
-    if isinstance(told, list | tuple):
-        return tuple(parse_report(get_args(kind)[0], each) for each in told)
-    if isinstance(told, dict):
-        return kind(**{x.name: parse_report(x.type, told[x.name]) for x in fields(kind) if x.name in told})
-    return told

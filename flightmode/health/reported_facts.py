@@ -60,6 +60,8 @@ class ExpiringToken:
     """Why its expiry is unknown now.  `ends_wall_s` is then the last known date, if there is one."""
     source: str = field(default="", compare=False)
     """What was looked up: a domain, or a person and the number of their address.  Empty for a stated date."""
+    has_failed: bool = False
+    """Whether a domain's lookup failed.  A registry that publishes no dates is no failure."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,9 +72,16 @@ class DatesReport:
     tokens: tuple[ExpiringToken, ...] = ()
     domains: tuple[ExpiringToken, ...] = ()
 
-    def drop_if_stale(self, wall_s: float) -> "DatesReport":
-        """An old report is about settings that were removed."""
-        return self if wall_s - self.wall_s < DAY_S else DatesReport()
+
+@dataclass(frozen=True, slots=True)
+class ReportedReadings:
+    """The answer of GET /readings.  An older node lacks some keys."""
+
+    nodes: tuple[MachineReadings, ...] = ()
+    dependencies: tuple[DependencyState, ...] = ()
+    dependencies_wall_s: float | None = None
+    heartbeat: HeartbeatPing | None = None
+    dates: DatesReport | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +127,9 @@ class ReportedFacts:
     tokens: Sequence[ExpiringToken] = ()
     domains: Sequence[ExpiringToken] = ()
     """Those of the web entry."""
+    dates_wall_s: float = 0.0
+    """When a steward last looked up `tokens` and `domains`, or 0."""
+    has_entry: bool = False
     heartbeat: HeartbeatPing | None = None
     expects_heartbeat: bool = False
 

@@ -44,7 +44,7 @@ from flightmode.operations.status import fetch_full_status, fetch_process_status
 from flightmode.pki.certificate_checks import expiry_wall_s
 from flightmode.pki.passwords import API_TOKEN
 from flightmode.store import codec
-from flightmode.store.decode_resource_limit_reports import decode_limit_reports
+from flightmode.store.decode_api_reports import decode_limit_reports, decode_readings
 
 _SWITCH_S: Final = 0.3
 """The time for the detach, one swap in etcd and the promotion.  See docs/guarantees.md."""
@@ -68,7 +68,9 @@ async def run_preflight_checks(
         )
         shares += [await part.fetch_readiness(cluster, config) for part in hooks]
     parts = [each for each in shares if each is not None]
-    answers = FlightApiAnswers(status, alerts, backups, readings, history, decode_limit_reports(limits), parts)
+    answers = FlightApiAnswers(
+        status, alerts, backups, decode_readings(readings), history, decode_limit_reports(limits), parts
+    )
     people = {key: each.name or key for key, each in config.people.items()}
     tokens = await list_expiring_tokens(config, {key: _read_person_addresses(cluster_dir, key) for key in people})
     expected = replace(

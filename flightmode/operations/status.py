@@ -11,9 +11,7 @@ from flightmode.health.finding_codes import Unseen
 from flightmode.health.judge_reports import describe_attention, judge_reports
 from flightmode.health.preflight import check_updates
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
-from flightmode.health.reported_facts import (
-    BackupPace,
-)
+from flightmode.health.reported_facts import BackupPace, ReportedReadings
 from flightmode.hooks import load_table_hooks
 from flightmode.model.finding import PUBLIC_KEYS
 from flightmode.model.status import FullStatus, Status
@@ -24,8 +22,9 @@ from flightmode.operations.checks.shortage_findings import fetch_limit_findings
 from flightmode.operations.checks.unfinished_password_changes import fetch_password_findings
 from flightmode.operations.checks.unfinished_upgrade import list_upgrade_findings
 from flightmode.operations.clients.api import ClusterClient, StatusAnswer, decode_status, fetch_statuses
-from flightmode.operations.clients.choose_best_status import choose_best_status
+from flightmode.operations.clients.choose_best_status import choose_best_status, fetch_unless_older
 from flightmode.operations.local.node_addresses import QuickConfig
+from flightmode.store import codec
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,18 +96,14 @@ def _dump_concerns(found: Sequence[Finding]) -> list[dict[str, Any]]:
     return [{key: getattr(x, key) for key in PUBLIC_KEYS} | {"level": str(x.level)} for x in found if x.is_concern]
 
 
-async def _fetch_readings(cluster: ClusterClient, status: Status) -> tuple[Any, list[Finding]]:
+async def _fetch_readings(cluster: ClusterClient, status: Status) -> tuple[ReportedReadings | None, list[Finding]]:
     """Return the answer, or else the finding of a failed look.  A silent etcd has its own."""
-    if not status.store_reachable:
-        return None, []
     try:
-        answer = await cluster.get(status.node, "/readings")
-        if answer.status in (200, 404):
-            return answer.body if answer.status == 200 else None, []
-        why = f"HTTP {answer.status}"
+        told = await fetch_unless_older(cluster, status.node, "/readings") if status.store_reachable else None
+        return None if told is None else codec.from_data(ReportedReadings, told), []
     except FlightmodeError as failure:
-        why = failure.message
-    return None, [Unseen.build_finding(f"the disks' trends and the expiry dates are unknown: {why}", status.node)]
+        text = f"the disks' trends and the expiry dates are unknown: {failure.message}"
+        return None, [Unseen.build_finding(text, status.node)]
 
 
 async def _cannot_send_alerts(cluster: ClusterClient, node: str) -> bool:

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Protocol, TypeVar
 
-from flightmode.health.machine_load_history import MachineReadings
 from flightmode.model.cluster_state import ClusterState
 from flightmode.model.member import MemberRecord
+from flightmode.store.stored_reports import ReportReader
 
 T = TypeVar("T")
 
@@ -25,7 +25,7 @@ class DutyPlacement(Enum):
     """On every node, without a claim."""
 
 
-class DutyReports(Protocol):
+class DutyReports(ReportReader, Protocol):
     """Reads the reports and requests in etcd, and publishes a duty's own report.
 
     Raises StoreError.
@@ -33,14 +33,8 @@ class DutyReports(Protocol):
     All reads of one round use the same snapshot, so they don't show what that round published.
     """
 
-    async def read_report(self, kind: type[T], duty: str) -> T | None:
-        """Return a duty's latest report."""
-
     async def read_request(self, kind: type[T], duty: str) -> T | None:
         """Return the operator's request to a duty."""
-
-    async def read_readings(self) -> tuple[MachineReadings, ...]:
-        """Return the measurements of all machines."""
 
     async def publish(self, value: object) -> None:
         """Publish this duty's report.  Raises DutyLost if another node has taken the duty over."""

@@ -4,27 +4,25 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import structlog
 
 from flightmode.errors import DutyLost, FlightmodeError, StoreError
-from flightmode.health.machine_load_history import MachineReadings
 from flightmode.model.cluster_state import ClusterState
 from flightmode.model.member import MemberRecord
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.duty_claims import DutyClaim, DutyClaims
 from flightmode.store import codec, keys
-from flightmode.store.port import Compare, Put, Store, StoreSnapshot
+from flightmode.store.port import Compare, Put, Store
 from flightmode.store.shared_read import SharedRead
+from flightmode.store.stored_reports import StoredReports
 
 _log = structlog.get_logger("steward")
 
 TICK_S: Final = 5.0
 _URGENT_TICK_S: Final = 1.0
 _TRIES: Final = 3
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +84,7 @@ class Steward:
             return
         for duty in self._duties if context is not None else ():
             assert context is not None
-            reports = _EtcdReports(self._store, self._cluster, duty, self._me, self._records)
+            reports = _EtcdReports(self._cluster, self._records.read, self._store, duty, self._me)
             mine = duty.where is DutyPlacement.EVERYWHERE or (
                 _can_run_here(duty.where, leads=context.leads)
                 and duty.fit()
@@ -171,37 +169,12 @@ async def _run_duty_logging_errors(duty: Duty, work: Callable[[], Awaitable[None
 
 
 @dataclass(slots=True)
-class _EtcdReports:
-    """A duty's access to etcd for one round.  All reads use the same snapshot."""
+class _EtcdReports(StoredReports):
+    """A duty's access to etcd for one round."""
 
     store: Store
-    cluster: str
     duty: Duty
     me: str
-    records: SharedRead[StoreSnapshot]
-    _taken: StoreSnapshot | None = None
-
-    async def read_report(self, kind: type[T], duty: str) -> T | None:
-        return await self._read_key(kind, keys.duty_report(self.cluster, duty))
-
-    async def read_request(self, kind: type[T], duty: str) -> T | None:
-        return await self._read_key(kind, keys.duty_request(self.cluster, duty))
-
-    async def read_readings(self) -> tuple[MachineReadings, ...]:
-        below = keys.readings_prefix(self.cluster)
-        names = [key for key in sorted((await self._cached_snapshot()).entries) if key.startswith(below)]
-        found = [await self._read_key(MachineReadings, key) for key in names]
-        return tuple(each for each in found if each is not None)
-
-    async def _read_key(self, kind: type[T], key: str) -> T | None:
-        entry = (await self._cached_snapshot()).entries.get(key)
-        return None if entry is None else codec.load_if_readable(kind, entry.value)
-
-    async def _cached_snapshot(self) -> StoreSnapshot:
-        """Return the snapshot, which is read once per round."""
-        if self._taken is None:
-            self._taken = await self.records.read()
-        return self._taken
 
     async def publish(self, value: object) -> None:
         """Write the report if this node holds the duty.

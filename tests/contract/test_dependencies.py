@@ -284,5 +284,6 @@ async def test_a_new_steward_whose_lookups_fail_keeps_the_last_known_dates() -> 
         await publish_dates(nobody, failed)
         last = await publish_dates(nobody, failed)
     assert [(each.what, each.ends_wall_s) for each in last.domains] == [("the domain shop.uk", ENDS_S)]
+    assert last.domains[0].has_failed
     found = check_tokens(ReportedFacts(wall_s=1.0, tokens=last.tokens))
     assert [each.hurts_at_wall_s for each in found if each.is_concern] == [5.0]

@@ -18,6 +18,7 @@ from flightmode.steward.alerts.outside_heartbeat import OutsideHeartbeat, build_
 from flightmode.steward.duty import Duty
 from flightmode.steward.loop import Steward, StewardClocks
 from flightmode.store import codec, keys
+from flightmode.store.decode_api_reports import decode_readings
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 
@@ -168,7 +169,9 @@ async def test_preflight_and_an_alert_say_if_pings_do_not_arrive(service: Servic
 
     def lines(wall_s: float, *, has_address: bool = True) -> list[tuple[bool, str]]:
         expected = FlightExpectations({}, (), has_heartbeat=has_address)
-        facts = build_flight_facts(FlightApiAnswers(SERVED, None, None, readings, None), expected, wall_s, wall_s)
+        facts = build_flight_facts(
+            FlightApiAnswers(SERVED, None, None, decode_readings(readings), None), expected, wall_s, wall_s
+        )
         return [(each.go, each.evidence) for each in run_flight_checks(facts) if each.name == "heartbeat"]
 
     ((go, evidence),) = lines(1010)

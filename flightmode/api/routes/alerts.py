@@ -157,6 +157,7 @@ class ReadingStatus(ApiAnswer):
     unseen: str = Field(description="Why the check for updates failed; empty: it succeeded.")
     stale: tuple[str, ...] = Field(description="The units that need a restart after an update.")
     connections_max: int = Field(description="How many clients PostgreSQL accepts; 0: unknown.")
+    lacks_landlock: bool = Field(default=False, description="Whether the kernel has no Landlock.")
     hours: tuple[HourStatus, ...] = Field(description="The hours of the last week, oldest first.")
 
 

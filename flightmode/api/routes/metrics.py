@@ -222,13 +222,11 @@ PROBLEM: Final = "flightmode_problem"
 PROBLEM_HELP: Final = "1 while a problem needs a person; the label is the error code."
 
 GREEN: Final = "flightmode_green"
-GREEN_HELP: Final = (
-    "1 while customers are served, and the next single failure costs nothing. It does not cover the backups."
-)
+GREEN_HELP: Final = "1 while the agent runs, and `flightmode_lacking` names no problem."
 HURT: Final = "flightmode_customers_hurt"
 HURT_HELP: Final = "1 while customers get errors, have to wait, or can't save anything."
 LACKING: Final = "flightmode_lacking"
-LACKING_HELP: Final = "1 for each problem of the customers, the next failover, the backups, disks or dates, by code."
+LACKING_HELP: Final = "1 for each problem of the customers, the next failover, the backups, disks, dates or jobs."
 LACKING_LABELS: Final = ("code", "level", "node")
 
 
@@ -238,11 +236,12 @@ def _build_finding_metrics(
     current = advance_view(view, now_s)
     facts = collect_health_facts(current, compute_route(current), evidence)
     findings = collect_findings(facts)
-    is_green = not findings and now_s - view.now_s <= STALL_S
+    lacking = (*findings, *reported)
+    is_green = not lacking and now_s - view.now_s <= STALL_S
     yield GaugeMetricFamily(GREEN, GREEN_HELP, float(is_green))
     yield GaugeMetricFamily(HURT, HURT_HELP, float(judge_customer_impact(facts, findings).hurts_customers))
     family = GaugeMetricFamily(LACKING, LACKING_HELP, labels=LACKING_LABELS)
-    for labels in dict.fromkeys((e.code, str(e.level), e.node or "") for e in (*findings, *reported)):
+    for labels in dict.fromkeys((e.code, str(e.level), e.node or "") for e in lacking):
         family.add_metric(labels, 1.0)
     yield family
 

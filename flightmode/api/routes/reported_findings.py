@@ -1,22 +1,20 @@
 """Judges the stewards' reports for the metrics, as `flightmode status` does."""
 
 import asyncio
+from dataclasses import replace
 from math import inf
 from typing import Final
 
 from flightmode.api.hooks import ApiContext
-from flightmode.api.routes.alerts import build_readings_answer
-from flightmode.api.routes.backups import build_backups_answer
-from flightmode.api.routes.resource_limits_report import build_limits_answer
 from flightmode.errors import FlightmodeError
 from flightmode.health.finding import Finding
 from flightmode.health.finding_codes import Unseen
 from flightmode.health.judge_reports import judge_reports
-from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
-from flightmode.model.status import Status
+from flightmode.health.node_checks import build_mute_finding
 from flightmode.model.view import View
-from flightmode.store import codec
-from flightmode.store.decode_resource_limit_reports import decode_limit_reports
+from flightmode.store import keys
+from flightmode.store.read_reported_facts import read_reported_facts
+from flightmode.store.stored_reports import StoredReports
 
 _KEPT_S: Final = 60.0
 _WITHIN_S: Final = 2.0
@@ -42,16 +40,12 @@ class ReportedFindings:
 
 
 async def _read_concerns(api: ApiContext, view: View) -> list[Finding]:
-    wall_s = api.agent.wall_s()
-    answers = (
-        api.build_status(view),
-        await build_backups_answer(api.store, api.cluster, wall_s),
-        await build_readings_answer(api.store, api.cluster),
-        await build_limits_answer(api.store, api.cluster, wall_s, 0.0),
-    )
-    status, backups, readings, limits = (each.model_dump(mode="json") for each in answers)
-    told = FlightApiAnswers(
-        codec.from_data(Status, status), None, backups, readings, None, decode_limit_reports(limits)
-    )
-    facts = build_flight_facts(told, FlightExpectations({}, (), pace=api.pace), wall_s, 0.0)
-    return [each for each in judge_reports(facts) if each.is_concern]
+    reports = StoredReports(api.cluster, lambda: api.store.read(keys.steward_prefix(api.cluster)))
+    nodes, files = api.build_status(view).nodes, api.alert_sources.steward_files
+    facts = await read_reported_facts(reports, [x.name for x in nodes], api.pace, api.agent.wall_s())
+    databases, heard = [x.name for x in nodes if x.kind != "witness"], [x.name for x in nodes if x.heard]
+    found = judge_reports(replace(facts, databases=databases, heard=heard))
+    found += [each for part in api.parts if part.read_findings for each in await part.read_findings(reports)]
+    if api.calls_people and files is not None and not files.can_send_alerts():
+        found.append(build_mute_finding(view.me.name))
+    return [each for each in found if each.is_concern]

@@ -11,9 +11,11 @@ from flightmode.health.resource_shortages import (
     check_resource_limits,
     describe_report_subject,
 )
+from flightmode.model.resource_limits import LimitsReport
 from flightmode.model.status import Status
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.store.decode_resource_limit_reports import decode_limit_reports
+from flightmode.operations.clients.choose_best_status import fetch_unless_older
+from flightmode.store import codec
 
 
 async def fetch_limit_findings(cluster: ClusterClient, status: Status) -> list[Finding]:
@@ -21,19 +23,14 @@ async def fetch_limit_findings(cluster: ClusterClient, status: Status) -> list[F
 
     There are none without etcd, which is a finding already, and none from an older node.
     """
-    if not status.store_reachable:
-        return []
     try:
-        answer = await cluster.get(status.node, "/limits")
+        if not status.store_reachable or (told := await fetch_unless_older(cluster, status.node, "/limits")) is None:
+            return []
+        reports = [codec.from_data(LimitsReport, each) for each in told["reports"]]
     except FlightmodeError as failure:
-        return [_unknown_limits_finding(failure.message)]
-    if answer.status == 404:
-        return []
-    reports = decode_limit_reports(answer.body if answer.status == 200 else None)
-    if reports is None:
-        return [_unknown_limits_finding(f"the answer of {answer.node} is of no use (HTTP {answer.status})")]
+        return [build_shortage(UNKNOWN, "", f"It is unknown whether something runs out: {failure.message}.")]
     heard = [each.name for each in status.nodes if each.heard]
-    found = list(check_resource_limits(reports, heard, answer.body["wall_s"], 0.0, heard=heard))
+    found = list(check_resource_limits(reports, heard, told["wall_s"], 0.0, heard=heard))
     known = {each.node for each in reports}
     missing = [node for node in ("", *heard) if node not in known]
     able = await asyncio.gather(*(_reportable_for_s(cluster, status, node) for node in missing))
@@ -61,7 +58,3 @@ async def _reportable_for_s(cluster: ClusterClient, status: Status, node: str) -
         return 0.0
     running_s = answer.body.get("running_s", 0.0) if answer.status == 200 else 0.0
     return float(min(running_s, status.wall_s - state.since_wall_s))
-
-
-def _unknown_limits_finding(why: str) -> Finding:
-    return build_shortage(UNKNOWN, "", f"It is unknown whether something runs out: {why}.")

@@ -2,12 +2,12 @@
 
 import asyncio
 from collections.abc import Sequence
-from http import HTTPStatus
 
 from flightmode.errors import FlightmodeError, PasswordChangeOpen, shell_quote
 from flightmode.health.finding import Finding, Level
 from flightmode.health.finding_codes import Unseen
 from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.choose_best_status import fetch_unless_older
 
 
 async def fetch_password_findings(cluster: ClusterClient, nodes: Sequence[str]) -> list[Finding]:
@@ -16,18 +16,12 @@ async def fetch_password_findings(cluster: ClusterClient, nodes: Sequence[str]) 
 
     async def ask(node: str) -> dict[str, str]:
         try:
-            answer = await cluster.get(node, "/passwords")
+            answer = await fetch_unless_older(cluster, node, "/passwords")
         except FlightmodeError as failure:
-            why = failure.message
-        else:
-            if answer.status == HTTPStatus.OK:
-                return dict(answer.body["unfinished"])
-            if answer.status == HTTPStatus.NOT_FOUND:
-                return {}
-            why = f"HTTP {answer.status}"
-        what = f"It is unknown whether {node} has an unfinished change of a password: {why}."
-        unseen.append(Unseen.build_finding(what, node))
-        return {}
+            what = f"It is unknown whether {node} has an unfinished change of a password: {failure.message}."
+            unseen.append(Unseen.build_finding(what, node))
+            return {}
+        return {} if answer is None else dict(answer["unfinished"])
 
     told = await asyncio.gather(*map(ask, nodes))
     found = []

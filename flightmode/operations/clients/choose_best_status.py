@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, Final
 
-from flightmode.errors import FlightmodeError
+from flightmode.errors import FlightmodeError, WrongAnswer
 from flightmode.model.api_and_ssh_address import STALE_S
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.status import Status
@@ -52,3 +52,11 @@ async def fetch_or_none(cluster: ClusterClient, path: str) -> Any:
         return await fetch_alerts(cluster) if path == "/alerts" else (await cluster.get_best(path)).body
     except FlightmodeError:
         return None
+
+
+async def fetch_unless_older(cluster: ClusterClient, node: str, path: str) -> Any:
+    """Return that node's answer, or None if its release lacks the path.  Raises FlightmodeError."""
+    answer = await cluster.get(node, path)
+    if answer.status not in (200, 404) or (answer.status == 200 and answer.body is None):
+        raise WrongAnswer(f"HTTP {answer.status}")
+    return answer.body if answer.status == 200 else None

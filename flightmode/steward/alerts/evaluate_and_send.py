@@ -53,7 +53,6 @@ from flightmode.model.status import Status, StatusTerm
 from flightmode.pki.private_files import make_private_directory
 from flightmode.steward.alerts import hourly_preflight_checks
 from flightmode.steward.alerts.deliver import AlertDelivery
-from flightmode.steward.alerts.read_reported_facts import read_reported_facts
 from flightmode.steward.duty import DutyContext
 from flightmode.steward.hooks import (
     AlertSource,
@@ -62,6 +61,7 @@ from flightmode.steward.hooks import (
 from flightmode.steward.offline_state_file import LocalStateFile
 from flightmode.store import codec
 from flightmode.store.first_aid_log_files import read_recorded_acts
+from flightmode.store.read_reported_facts import read_reported_facts
 
 _log = structlog.get_logger("steward.alerting")
 

@@ -19,7 +19,7 @@ from flightmode.model.status import Status
 from flightmode.model.time_units import DAY_S
 from flightmode.steward.duty import DutyContext
 from flightmode.steward.hooks import ReadReadiness
-from flightmode.store.decode_resource_limit_reports import decode_limit_reports
+from flightmode.store.decode_api_reports import decode_limit_reports, decode_readings
 
 NAME: Final = "week"
 EVERY_S: Final = 3600.0
@@ -64,7 +64,7 @@ class WeeklyReportDuty:
         if any(each.is_disturbing(wall_s) for each in parts):
             return
         reports = decode_limit_reports(limits)
-        answers = FlightApiAnswers(status, alerts, backups, readings, history, reports, parts)
+        answers = FlightApiAnswers(status, alerts, backups, decode_readings(readings), history, reports, parts)
         found = run_flight_checks(build_flight_facts(answers, expected, wall_s, wall_s + DAY_S))
         before = await context.reports.read_report(WeekReadiness, NAME) or WeekReadiness()
         week = add_check_results(before, self._local_date(wall_s), found)

@@ -34,6 +34,7 @@ class DomainExpiry:
     wall_s: float | None = None
     problem: str = ""
     """Why the date is unknown."""
+    has_failed: bool = False
 
 
 class DomainExpiryCache:
@@ -71,7 +72,7 @@ class DomainExpiryCache:
             # The last known date stays, so that a failed lookup does not end its alert.
             reported = (x for x in self._reported.values() if x.wall_s and f".{host}".endswith(f".{x.domain}"))
             known = next(reported, known)
-            found = DomainExpiry(known.domain or host, known.wall_s, f"the registry lookup failed: {reason}")
+            found = DomainExpiry(known.domain or host, known.wall_s, f"the registry lookup failed: {reason}", True)
             lasts_s = self._again_s.get(host, _AGAIN_S)
             self._again_s[host] = min(2 * lasts_s, _KNOWN_S)
         else:

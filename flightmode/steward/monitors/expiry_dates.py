@@ -35,7 +35,9 @@ def build_dates_duty(
                 # Registries limit bursts, so the names of one domain share a lookup.
                 if not f".{name}".endswith((*skipped, *(f".{each.domain}" for each in found))):
                     found.append(await cache.look_up_expiry(session, f"https://{name}", ""))
-        domains = tuple(ExpiringToken(f"the domain {x.domain}", x.wall_s, x.problem, x.domain) for x in found)
+        domains = tuple(
+            ExpiringToken(f"the domain {x.domain}", x.wall_s, x.problem, x.domain, x.has_failed) for x in found
+        )
         tokens = tuple(_keep_known_date(each, last.tokens) for each in await list_tokens())
         await context.reports.publish(DatesReport(context.wall_s, tokens, domains))
 

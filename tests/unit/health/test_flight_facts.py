@@ -9,6 +9,7 @@ from flightmode.health.preflight import run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
 from flightmode.model.old_sentences import DISK_FULL
 from flightmode.model.status import Status, StatusNode
+from flightmode.store.decode_api_reports import decode_readings
 
 NOW = 1.0e9
 STATUS = Status(
@@ -36,7 +37,9 @@ def readings(asked_s: float, **more: object) -> dict[str, Any]:
 
 def wrong_with_shop(body: dict[str, Any] | None) -> list[str]:
     expected = FlightExpectations({"jo": "Jo"}, ("shop",))
-    facts = build_flight_facts(FlightApiAnswers(STATUS, None, None, body, None), expected, NOW, NOW + 86400)
+    facts = build_flight_facts(
+        FlightApiAnswers(STATUS, None, None, decode_readings(body), None), expected, NOW, NOW + 86400
+    )
     found = [each for each in run_flight_checks(facts) if each.name == "dependencies"]
     return [each.evidence for each in found if not each.go]
 

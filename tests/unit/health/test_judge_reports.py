@@ -15,12 +15,12 @@ from flightmode.alert.finding_signals import signals_from_findings
 from flightmode.alert.flight_expectations import read_expectations
 from flightmode.alert.signal import AlertSignal
 from flightmode.alert.status_signals import signals_from_status
-from flightmode.api.routes.alerts import build_readings_answer
+from flightmode.api.routes.alerts import ReadingStatus, build_readings_answer
 from flightmode.api.routes.backups import build_backups_answer
 from flightmode.api.routes.build_status_response import FindingStatus
 from flightmode.api.routes.reported_findings import ReportedFindings
 from flightmode.api.routes.resource_limits_report import build_limits_answer
-from flightmode.errors import NoRoomForCopy, StoreUnknown
+from flightmode.errors import JobsUnknown, NoRoomForCopy, StoreUnknown
 from flightmode.health.expiry_checks import judge_certificate
 from flightmode.health.finding import Finding, Level
 from flightmode.health.judge_reports import RULES, judge_reports
@@ -45,10 +45,11 @@ from flightmode.model.status import Status
 from flightmode.model.time_units import DAY_S, HOUR_S
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.status import fetch_full_status
+from flightmode.parts.jobs.hooks.api import HOOKS
 from flightmode.postgres.restore.scratch_server import ScratchServer
-from flightmode.steward.alerts.read_reported_facts import read_reported_facts
 from flightmode.store import codec, keys
-from flightmode.store.decode_resource_limit_reports import decode_limit_reports
+from flightmode.store.decode_api_reports import decode_limit_reports, decode_readings
+from flightmode.store.read_reported_facts import read_reported_facts
 from tests.unit.operations.test_status import RECORDED
 
 STATUS = json.loads(RECORDED.read_text())
@@ -80,6 +81,8 @@ class Cluster:
     ping_problem: str = ""
     keys_used: int = 1
     pinned: str | None = None
+    dates_age_s: float = 0
+    replaced: dict[str, Any] = field(default_factory=dict)
 
     def list_reports(self) -> dict[str, Any]:
         ends = [
@@ -101,10 +104,11 @@ class Cluster:
             "second-storage": self.second_age_s
             and SecondStorageReport("ams", NOW, "b", NOW, newest_wall_s=NOW - self.second_age_s),
             "dependencies": DependenciesReport(NOW, (site,)),
-            "dates": DatesReport(NOW, (token,), (domain,)),
+            "dates": DatesReport(NOW - self.dates_age_s, (token,), (domain,)),
             "heartbeat": HeartbeatPing(NOW, 60, self.ping_problem),
             "limits": LimitsReport("", NOW, LimitMeasurements((gauge,))),
             **{files_report_name(node): LimitsReport(node, NOW) for node in NODES},
+            **self.replaced,
         }
 
     async def read_report(self, _: type, duty: str) -> Any:
@@ -122,6 +126,12 @@ class Cluster:
         store = AsyncMock()
         store.read.return_value.entries = {key: Mock(value=codec.dump(each)) for key, each in stored.items()}
         return store
+
+    async def build_api(self) -> Mock:
+        api = Mock(store=await self.fill_store(), cluster="main", pace=self.pace, parts=[])
+        api.build_status.return_value = codec.from_data(Status, STATUS)
+        api.agent.wall_s.return_value, api.agent.now_s.return_value = NOW, 0
+        return api
 
     async def answer_routes(self) -> dict[str, Any]:
         store = await self.fill_store()
@@ -158,8 +168,12 @@ async def judge(cluster: Any, flight_days: float = 1, routes: dict[str, Any] | N
     here = Mock(path=RECORDED, calls_people=False, tables=(), backup_pace=asdict(cluster.pace))
     read = replace(await read_reported_facts(cluster, NODES, cluster.pace, NOW), databases=NODES[:2], heard=NODES)
     status, limits = codec.from_data(Status, STATUS), decode_limit_reports(told["/limits"])
-    answers = FlightApiAnswers(status, told.get("/alerts"), told["/backups"], told["/readings"], None, limits)
-    facts = build_flight_facts(answers, FlightExpectations({}, (), pace=cluster.pace), NOW, NOW + flight_days * DAY_S)
+    answers = FlightApiAnswers(
+        status, told.get("/alerts"), told["/backups"], decode_readings(told["/readings"]), None, limits
+    )
+    facts = build_flight_facts(
+        answers, FlightExpectations({}, (), has_entry=True, pace=cluster.pace), NOW, NOW + flight_days * DAY_S
+    )
     return Verdicts(
         await fetch_full_status(here, client), signals_from_findings(judge_reports(read)), run_flight_checks(facts)
     )
@@ -181,6 +195,7 @@ DECAY: dict[str, tuple[Any, ...]] = {
     **dict.fromkeys(("is_own", "answers"), (False,)),
     "ping_problem": ("HTTP 404",),
     "keys_used": (90, 100),
+    "dates_age_s": (3 * HOUR_S, 2 * DAY_S),
 }
 
 
@@ -192,6 +207,7 @@ async def test_preflight_names_every_concern_of_status_and_of_the_alerts(count: 
         days = dice.choice((0.1, 2, 30))
         found = await judge(cluster, days)
         assert found.concerns == {each.code for each in found.signals if each.level != "news"}, cluster
+        assert found.concerns == {x.code for x in await ReportedFindings().list_concerns(await cluster.build_api())}
         assert found.status["green"] == (not found.concerns)
         assert {each.code for each in found.signals} <= {each.code for each in found.lines}, cluster
         for each in found.status["findings"]:
@@ -309,12 +325,20 @@ async def test_wal_that_no_planned_rehearsal_will_release_is_a_warning(every_day
 
 async def test_the_metrics_get_the_concerns_of_status_once_a_minute() -> None:
     cluster, reported = Cluster(backup_days=20, token_days=5, keys_used=90, answers=False), ReportedFindings()
-    api = Mock(store=await cluster.fill_store(), cluster="main", pace=cluster.pace)
-    api.build_status().model_dump.return_value, api.agent.wall_s.return_value = STATUS, NOW
+    api = await cluster.build_api()
     concerns = (await judge(cluster)).concerns
     for api.agent.now_s.return_value, codes in ((0, concerns), (59, concerns), (60, {"FM680"})):
         assert {each.code for each in await reported.list_concerns(api)} == codes
         api.store.read.side_effect = StoreUnknown("no answer")
+    assert api.store.read.await_count == 2
+
+
+@pytest.mark.parametrize(("is_used", "codes"), [(True, {JobsUnknown.code, "FM972"}), (False, set())])
+async def test_the_metrics_get_the_jobs_and_a_steward_that_cannot_alert(is_used: bool, codes: set[str]) -> None:
+    api = await Cluster().build_api()
+    api.parts, api.calls_people = [HOOKS.start(api, Mock(config=Mock(jobs=["mail"] * is_used)))], is_used
+    api.alert_sources.steward_files.can_send_alerts.return_value = False
+    assert {each.code for each in await ReportedFindings().list_concerns(api)} == codes
 
 
 async def test_a_machine_that_returns_after_weeks_gets_time_to_start_its_steward() -> None:
@@ -355,9 +379,37 @@ def test_a_certificate_of_six_days_is_a_warning_only_on_its_last(left_days: floa
     assert any(x.is_concern for x in judge_reports(ReportedFacts(wall_s=NOW, dependencies=[site]))) == warns
 
 
-def test_dates_count_between_the_hourly_lookups_but_not_for_ever() -> None:
-    dates = DatesReport(NOW, (ExpiringToken("it", NOW),))
-    assert [dates.drop_if_stale(NOW + hours * HOUR_S) for hours in (3, 25)] == [dates, DatesReport()]
+@pytest.mark.parametrize(("hours", "concerns"), [(3, {"FM993"}), (25, {"FM993", "FM972"})])
+async def test_old_dates_still_count_and_stop_a_flight(hours: int, concerns: set[str]) -> None:
+    found = await judge(Cluster(dates_age_s=hours * HOUR_S, entry_days=20))
+    assert (found.concerns, {x.code for x in found.signals}, found.is_go) == (concerns, concerns, hours < 24)
+
+
+async def test_a_flight_waits_for_the_first_dates_and_the_cluster_stays_green() -> None:
+    found = await judge(Cluster(replaced={"dates": None}))
+    assert (found.status["green"], found.signals) == (True, ())
+    assert [x.pending for x in found.lines if x.name in dict(RULES) and not x.go] == [True]
+
+
+@pytest.mark.parametrize("has_failed", [True, False])
+async def test_a_domain_without_a_date_stops_a_flight_only_if_its_lookup_failed(has_failed: bool) -> None:
+    domain = ExpiringToken("the domain", None, "no date", has_failed=has_failed)
+    found = await judge(Cluster(replaced={"dates": DatesReport(NOW, (), (domain,))}))
+    assert (found.status["green"], found.is_go) == (True, not has_failed)
+
+
+async def test_a_failed_lookup_does_not_hide_a_tokens_last_known_date() -> None:
+    found = await judge(Cluster(replaced={"dates": DatesReport(NOW, (ExpiringToken("it", NOW + 9, "no answer"),))}))
+    assert (found.concerns, found.is_go) == ({"FM994"}, False)
+
+
+async def test_readings_of_an_unknown_shape_are_not_green_and_no_go() -> None:
+    found = await judge(Cluster(), routes=await Cluster().answer_routes() | {"/readings": {"nodes": [{}]}})
+    assert (found.concerns, found.is_go) == ({"FM680"}, False)
+
+
+def test_the_api_passes_on_all_that_a_steward_has_measured() -> None:
+    assert ReadingStatus.model_fields.keys() == asdict(MachineReadings("ams", NOW, 1, 1, 1)).keys()
 
 
 def test_findings_that_share_an_alert_give_it_the_worst_level_and_the_first_date() -> None:

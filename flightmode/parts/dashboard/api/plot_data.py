@@ -7,7 +7,6 @@ from typing import Any, Final
 from flightmode.api.routes.alerts import ReadingStatus
 from flightmode.errors import FlightmodeError
 from flightmode.health.machine_load_history import MachineReadings
-from flightmode.health.preflight_facts import parse_report
 from flightmode.health.reported_facts import SILENT_S
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.history_record import SERIES_PATH, HistorySeries, SeriesPoint
@@ -81,7 +80,7 @@ def build_plot_data(
 
 def _forecast_disk_full(told: ReadingStatus | None, wall_s: float) -> dict[str, Any]:
     """Say when the primary's disk will be full, by the rule of `flightmode preflight`."""
-    readings = parse_report(MachineReadings, told and told.model_dump())
+    readings = None if told is None else codec.from_data(MachineReadings, told.model_dump())
     if readings is None or wall_s - readings.wall_s > SILENT_S or not readings.has_trend:
         return {"text": "no forecast yet", "full_s": None}
     full_s = readings.disk_full_wall_s()

@@ -16,7 +16,7 @@ from flightmode.model.plural import format_count
 from flightmode.model.status import Status
 from flightmode.parts.dashboard.api.headline import DashboardTone
 from flightmode.store import codec
-from flightmode.store.decode_resource_limit_reports import decode_limit_reports
+from flightmode.store.decode_api_reports import decode_limit_reports, decode_readings
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ def build_preflight_answers(
         codec.from_data(Status, _dump_model(status)),
         _dump_model(alerts),
         _dump_model(backups),
-        _dump_model(measured.readings if measured else None),
+        decode_readings(_dump_model(measured.readings if measured else None)),
         measured.history if measured else None,
         decode_limit_reports(_dump_model(measured.limits if measured else None)),
     )

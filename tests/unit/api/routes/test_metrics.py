@@ -70,4 +70,7 @@ async def test_a_token_that_has_expired_is_a_metric_with_its_code() -> None:
     api = Api()
     dates = DatesReport(api.face.wall_s(), (ExpiringToken("the key", 1.0),))
     await api.store.commit((), (Put(keys.duty_report("main", "dates"), codec.dump(dates)),))
-    assert b'flightmode_lacking{code="FM994",level="warning",node=""} 1.0' in (await api.get("/metrics")).body
+    text = (await api.get("/metrics")).body
+    assert b'flightmode_lacking{code="FM994",level="warning",node=""} 1.0' in text
+    assert b"flightmode_green 0.0" in text
+    assert b"flightmode_green 1.0" in (await Api().get("/metrics")).body

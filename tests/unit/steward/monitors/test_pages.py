@@ -13,11 +13,11 @@ from flightmode.health.judge_reports import judge_reports
 from flightmode.health.reported_facts import BackupPace
 from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport
 from flightmode.model.member import MemberRecord
-from flightmode.steward.alerts.read_reported_facts import read_reported_facts
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.monitors.damaged_pages import PageCheckDuty
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
+from flightmode.store.read_reported_facts import read_reported_facts
 from simulator.memory.store import MemoryStore
 from tests.unit.steward.test_duties import DAY, World, looks
 from tests.unit.views import member

@@ -1,9 +1,10 @@
-"""Decodes the stewards' reports on what runs out, as GET /limits passes them on."""
+"""Decodes the stewards' reports, as GET /limits and GET /readings pass them on."""
 
 from collections.abc import Mapping
 from typing import Any
 
 from flightmode.errors import RecordUnreadable
+from flightmode.health.reported_facts import ReportedReadings
 from flightmode.model.resource_limits import LimitsReport
 from flightmode.store import codec
 
@@ -14,5 +15,13 @@ def decode_limit_reports(answer: Mapping[str, Any] | None) -> tuple[LimitsReport
         return None
     try:
         return tuple(codec.from_data(LimitsReport, each) for each in answer["reports"])
+    except RecordUnreadable:
+        return None
+
+
+def decode_readings(answer: Mapping[str, Any] | None) -> ReportedReadings | None:
+    """Return the readings.  None without an answer, or if this version can't read it."""
+    try:
+        return codec.from_data(ReportedReadings, answer)
     except RecordUnreadable:
         return None

@@ -1,4 +1,4 @@
-"""Reads the other duties' reports for the duty `alerts`."""
+"""Reads the stewards' reports from etcd, for the alerts and the metrics."""
 
 from collections.abc import Sequence
 
@@ -10,17 +10,17 @@ from flightmode.model import backup_archive as archive
 from flightmode.model.damaged_pages import PageReport, page_report_name
 from flightmode.model.resource_limits import LIMITS_DUTY, LimitsReport, files_report_name
 from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
-from flightmode.steward.duty import DutyReports
+from flightmode.store.stored_reports import ReportReader
 
 
 async def read_reported_facts(
-    reports: DutyReports, nodes: Sequence[str], pace: BackupPace | None, wall_s: float
+    reports: ReportReader, nodes: Sequence[str], pace: BackupPace | None, wall_s: float
 ) -> ReportedFacts:
     """Return all but the flight, and what the status says of the nodes.  Raises StoreError."""
     read = reports.read_report
     limits = [await read(LimitsReport, name) for name in (LIMITS_DUTY, *map(files_report_name, nodes))]
     services = await read(DependenciesReport, SERVICES) or DependenciesReport(0.0, ())
-    dates = (await read(DatesReport, DATES_DUTY) or DatesReport()).drop_if_stale(wall_s)
+    dates = await read(DatesReport, DATES_DUTY) or DatesReport()
     backups = summarize_backups(
         await read(archive.WalReport, archive.ARCHIVE_DUTY),
         await read(archive.BackupReport, archive.BACKUP_DUTY) if pace else None,
@@ -39,5 +39,6 @@ async def read_reported_facts(
         dependencies=services.list_fresh(wall_s),
         tokens=dates.tokens,
         domains=dates.domains,
+        dates_wall_s=dates.wall_s,
         heartbeat=await read(HeartbeatPing, HEARTBEAT_DUTY),
     )
