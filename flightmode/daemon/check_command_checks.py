@@ -1,4 +1,4 @@
-"""The checks of `flightmode check`, one function each.  They change nothing."""
+"""The checks of `flightmode check`, one function each.  They change nothing.  An alarm fails the command."""
 
 import asyncio
 import os
@@ -6,9 +6,9 @@ import shutil
 import socket
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
-from typing import Final, Literal
+from typing import Final
 
 from flightmode.backup.deletion_protection_verdict import judge_protection
 from flightmode.config import Config
@@ -17,9 +17,10 @@ from flightmode.daemon.factories import archive_config, second_archive_config
 from flightmode.daemon.fence_launcher import find_fence_binary
 from flightmode.errors import ConfigInvalid, FlightmodeError, shell_quote
 from flightmode.health.expiry_checks import judge_certificate
+from flightmode.health.finding import Finding, Level, advise, alarm, confirm
+from flightmode.health.flight_advice import judge_key_risk
 from flightmode.health.node_checks import SCARCE
 from flightmode.model.backup_archive import StorageTrial
-from flightmode.model.deletion_protection_report import BackupsDestroyable, describe_verdict
 from flightmode.model.member import NodeKind
 from flightmode.model.plural import format_count
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -43,40 +44,28 @@ from flightmode.repository.run_pgbackrest import installed_version
 
 _STORAGE_S: Final = 20.0
 
-Level = Literal["ok", "warning", "error"]
+Look = Callable[[ClusterDir, str], Iterator[Finding]]
 
 
-@dataclass(frozen=True, slots=True)
-class NodeCheckResult:
-    """The result of one check."""
-
-    level: Level
-    what: str
-    hint: str | None = None
-
-
-Look = Callable[[ClusterDir, str], Iterator[NodeCheckResult]]
-
-
-def check_certificates(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+def check_certificates(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check the node's certificate, key and CA."""
     directory = place.node_locations(node).tls_dir
     try:
         standing = check_certificate(directory, "node")
     except FlightmodeError as wrong:
-        yield _result_from_error(wrong)
+        yield alarm(wrong.message, wrong.hint_text)
         return
     days = format_count(standing.days_left, "day")
     if standing.name != node:
         text = f"the certificate in {directory} belongs to {standing.name}, but this node is {node}"
-        yield NodeCheckResult("error", text, "flightmode init --help")
+        yield alarm(text, "flightmode init --help")
     elif (found := judge_certificate(node, standing.expires_wall_s, time.time())).is_concern:
-        yield NodeCheckResult("warning", found.what, found.remedy)
+        yield found
     else:
-        yield NodeCheckResult("ok", f"the certificate of {node} is valid for {days}")
+        yield confirm(f"the certificate of {node} is valid for {days}")
 
 
-def check_secrets(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+def check_secrets(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check that the secrets exist and are private."""
     directory = place.node_locations(node).secrets_dir
     withheld = list_withheld_secrets(place.config.nodes[node].kind)
@@ -87,37 +76,37 @@ def check_secrets(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
         try:
             read()
         except FlightmodeError as failure:
-            wrong.append(_result_from_error(failure))
+            wrong.append(alarm(failure.message, failure.hint_text))
     yield from wrong
     if not wrong:
-        yield NodeCheckResult("ok", f"all {format_count(len(needed), 'secret')} exist and are private")
+        yield confirm(f"all {format_count(len(needed), 'secret')} exist and are private")
     # `os.path.exists` is false where this user may not look, which is reported above.
     if needless := [name for name in withheld if os.path.exists(directory / name)]:
         text = f"a witness does not need these secrets in {directory}: {', '.join(needless)}"
-        yield NodeCheckResult("warning", text, "flightmode provision")
+        yield advise(text, "flightmode provision")
     if not withheld and find_node_group() is not None and not has_landlock():
         text = "this kernel has no Landlock, so a restored server could read the node's secrets"
-        yield NodeCheckResult("warning", text, "cat /sys/kernel/security/lsm")
+        yield advise(text, "cat /sys/kernel/security/lsm")
 
 
-def check_programs(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+def check_programs(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check that the fence and the right major version of PostgreSQL are installed."""
     if place.config.nodes[node].kind is NodeKind.WITNESS:
         return
     try:
-        yield NodeCheckResult("ok", f"the fence is installed at {find_fence_binary()}")
+        yield confirm(f"the fence is installed at {find_fence_binary()}")
     except FlightmodeError as wrong:
-        yield _result_from_error(wrong)
+        yield alarm(wrong.message, wrong.hint_text)
     major = place.config.cluster.postgres_major
     try:
         bin_dir = find_bin_dir(place.config.postgres.bin_dir, major)
     except ConfigInvalid as wrong:
-        yield from (NodeCheckResult("error", each, wrong.hint_text) for each in wrong.problems)
+        yield from (alarm(each, wrong.hint_text) for each in wrong.problems)
     else:
-        yield NodeCheckResult("ok", f"PostgreSQL {major} is in {bin_dir}")
+        yield confirm(f"PostgreSQL {major} is in {bin_dir}")
 
 
-def check_setting_values(place: ClusterDir) -> Iterator[NodeCheckResult]:
+def check_setting_values(place: ClusterDir) -> Iterator[Finding]:
     """Find setting values that PostgreSQL can't parse.
 
     PostgreSQL checks the rest on each machine.
@@ -126,10 +115,10 @@ def check_setting_values(place: ClusterDir) -> Iterator[NodeCheckResult]:
         wrong = unit_value_problem(name, value)
         if wrong is not None:
             text = f"postgres.parameters.{name}: {value!r} is {wrong}"
-            yield NodeCheckResult("error", text, f"sensible-editor {shell_quote(place.path)}")
+            yield alarm(text, f"sensible-editor {shell_quote(place.path)}")
 
 
-def check_postgres_starts(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+def check_postgres_starts(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check that this machine's PostgreSQL would start with its settings."""
     config, edit = place.config, f"sensible-editor {shell_quote(place.path)}"
     if config.nodes[node].kind is NodeKind.WITNESS:
@@ -147,17 +136,17 @@ def check_postgres_starts(place: ClusterDir, node: str) -> Iterator[NodeCheckRes
         return
     except PermissionError:
         text = "not root: skipped the check that PostgreSQL would run with its settings"
-        yield NodeCheckResult("warning", text, "sudo flightmode check")
+        yield advise(text, "sudo flightmode check")
         return
     except (trial.Silent, OSError) as silent:
-        yield NodeCheckResult("warning", f"PostgreSQL could not check its settings: {silent}", edit)
+        yield advise(f"PostgreSQL could not check its settings: {silent}", edit)
         return
-    yield from (NodeCheckResult("error", f"[postgres.parameters]: {each}", edit) for each in found)
+    yield from (alarm(f"[postgres.parameters]: {each}", edit) for each in found)
     if not found:
-        yield NodeCheckResult("ok", "PostgreSQL would run with its settings")
+        yield confirm("PostgreSQL would run with its settings")
 
 
-def check_system_user(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+def check_system_user(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check the system user that PostgreSQL runs as."""
     if place.config.nodes[node].kind is NodeKind.WITNESS:
         return
@@ -165,73 +154,73 @@ def check_system_user(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]
     try:
         entry = look_up_system_user(name)
     except ConfigInvalid as wrong:
-        yield from (NodeCheckResult("error", each, wrong.hint_text) for each in wrong.problems)
+        yield from (alarm(each, wrong.hint_text) for each in wrong.problems)
         return
     if entry.pw_uid == 0:
         text = f"the user {name!r} is root; PostgreSQL never runs as root"
-        yield NodeCheckResult("error", text, f"sensible-editor {shell_quote(place.path)}")
+        yield alarm(text, f"sensible-editor {shell_quote(place.path)}")
     else:
-        yield NodeCheckResult("ok", f"PostgreSQL runs as {name}")
+        yield confirm(f"PostgreSQL runs as {name}")
 
 
-def check_data_directory(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+def check_data_directory(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check the data directory's mode, and the free space of its parent,
     which also holds old copies."""
     if place.config.nodes[node].kind is NodeKind.WITNESS:
         return
     parent = place.node_locations(node).data_dir.parent
     if not parent.is_dir():
-        yield NodeCheckResult("error", f"{parent} does not exist", f"mkdir -p {shell_quote(parent)}")
+        yield alarm(f"{parent} does not exist", f"mkdir -p {shell_quote(parent)}")
         return
     free = shutil.disk_usage(parent)
     part = free.free / free.total
-    level: Level = "ok" if part >= SCARCE else "warning"
-    yield NodeCheckResult(level, f"{parent}: {part:.0%} of the disk is free", f"df -h {shell_quote(parent)}")
+    level = Level.OK if part >= SCARCE else Level.WARNING
+    yield Finding("", level, f"{parent}: {part:.0%} of the disk is free", f"df -h {shell_quote(parent)}")
     data_dir = place.node_locations(node).data_dir
     if data_dir.is_dir() and data_dir.stat().st_mode & 0o077:
         text = f"{data_dir} is accessible to other users: PostgreSQL would not start"
-        yield NodeCheckResult("error", text, f"chmod 700 {shell_quote(data_dir)}")
+        yield alarm(text, f"chmod 700 {shell_quote(data_dir)}")
 
 
-def check_hosts_resolve(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+def check_hosts_resolve(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check that every node's host name resolves."""
     for name, each in place.config.nodes.items():
         try:
             socket.getaddrinfo(each.host, each.api_port)
         except OSError as wrong:
             text = f"can't resolve {each.host}, the host of {name}: {wrong.strerror}"
-            yield NodeCheckResult("error", text, f"getent hosts {each.host}")
+            yield alarm(text, f"getent hosts {each.host}")
 
 
-def check_own_address(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+def check_own_address(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check that this machine has the node's address."""
     host = place.config.nodes[node].host
     try:
         with socket.create_server((host, 0), family=_address_family(host)):
-            yield NodeCheckResult("ok", f"this machine has the address {host}")
+            yield confirm(f"this machine has the address {host}")
     except OSError as wrong:
         text = f"this machine can't listen on {host}: {wrong.strerror}"
-        yield NodeCheckResult("error", text, "ip address")
+        yield alarm(text, "ip address")
 
 
 def _address_family(host: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in host else socket.AF_INET
 
 
-def check_fence_privileges(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+def check_fence_privileges(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check what the fence needs: root, the watchdog device and nft."""
     wants = place.config.fence
     if os.geteuid() != 0 and (wants.cgroup or wants.nft or wants.watchdog):
         text = "not root: skipped the fence checks that need root"
-        yield NodeCheckResult("warning", text, "sudo flightmode check")
+        yield advise(text, "sudo flightmode check")
     if wants.watchdog is not None and not wants.watchdog.exists():
         text = f"there is no {wants.watchdog} on this machine"
-        yield NodeCheckResult("error", text, "modprobe softdog")
+        yield alarm(text, "modprobe softdog")
     if wants.nft and shutil.which("nft") is None:
-        yield NodeCheckResult("error", "nft is not installed", "apt-get install nftables")
+        yield alarm("nft is not installed", "apt-get install nftables")
 
 
-def check_backup_storage(place: ClusterDir, node: str) -> Iterator[NodeCheckResult]:
+def check_backup_storage(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check that the storage can be written and read, and that the passphrase opens the backups."""
     wanted = place.config.backup.kind is not None
     if not wanted or place.config.nodes[node].kind is NodeKind.WITNESS:
@@ -243,16 +232,16 @@ def check_backup_storage(place: ClusterDir, node: str) -> Iterator[NodeCheckResu
 
 def _check_one_storage(
     place: ClusterDir, node: str, build: Callable[[Config, str], ArchiveConfig | None]
-) -> Iterator[NodeCheckResult]:
+) -> Iterator[Finding]:
     try:
         if (storage := build(place.config, node)) is None:
             return
         archive = PgBackRest(storage, answer_s=_STORAGE_S)
         count, trial = asyncio.run(_probe_backup_storage(archive, place.config.cluster.postgres_major))
     except FlightmodeError as wrong:
-        yield _result_from_error(wrong)
+        yield alarm(wrong.message, wrong.hint_text)
         return
-    yield NodeCheckResult("ok", f"the backup storage can be written and read; backups: {count}")
+    yield confirm(f"the backup storage can be written and read; backups: {count}")
     yield from check_storage_key_rights(trial)
 
 
@@ -262,22 +251,13 @@ async def _probe_backup_storage(archive: BackupArchive, pg_major: int) -> tuple[
     return count, await archive.check_read_write()
 
 
-def check_storage_key_rights(trial: StorageTrial) -> Iterator[NodeCheckResult]:
+def check_storage_key_rights(trial: StorageTrial) -> Iterator[Finding]:
     """Report what the storage key can destroy.  Every database node has it, so it may be stolen."""
     if not trial.deletes:
         text = "the storage key can't delete backups: old backups stay forever and cost money"
-        yield NodeCheckResult("warning", text)
+        yield advise(text)
     if trial.protection is not None:
-        answer, reason = judge_protection(trial.protection, time.time())
-        text = describe_verdict(answer, reason)
-        if answer is BackupsDestroyable.NO:
-            yield NodeCheckResult("ok", text)
-        else:
-            yield NodeCheckResult("warning", text, "flightmode explain protect-the-backups")
-
-
-def _result_from_error(failure: FlightmodeError) -> NodeCheckResult:
-    return NodeCheckResult("error", failure.message, failure.hint_text)
+        yield judge_key_risk(*judge_protection(trial.protection, time.time()))
 
 
 LOOKS: Final[tuple[Look, ...]] = (
@@ -294,6 +274,6 @@ LOOKS: Final[tuple[Look, ...]] = (
 )
 
 
-def run_all_checks(place: ClusterDir, node: str) -> list[NodeCheckResult]:
+def run_all_checks(place: ClusterDir, node: str) -> list[Finding]:
     """Run all checks in order."""
     return [finding for look in LOOKS for finding in look(place, node)]

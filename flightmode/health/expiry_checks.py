@@ -21,7 +21,7 @@ def describe_expiry(left_s: float) -> str:
     return f"expires in {humanize_duration(left_s)}" if left_s > 0 else "has expired"
 
 
-def _judge_date(
+def judge_date(
     kind: type[FlightmodeError], thing: str, ends_s: float, notice_s: float | None, facts: ReportedFacts
 ) -> Finding:
     """Warn from `notice_s` before the end.  Earlier, or without a notice, the date only matters to a flight."""
@@ -34,7 +34,7 @@ def _judge_date(
 def judge_certificate(owner: str, ends_wall_s: float, wall_s: float, until_wall_s: float = 0.0) -> Finding:
     """Judge one of the cluster's own certificates."""
     times = ReportedFacts(wall_s=wall_s, until_wall_s=until_wall_s)
-    found = _judge_date(CertificateEnds, f"the certificate of {owner}", ends_wall_s, _NOTICE_S, times)
+    found = judge_date(CertificateEnds, f"the certificate of {owner}", ends_wall_s, _NOTICE_S, times)
     return replace(found, node=owner, subject="")
 
 
@@ -45,7 +45,7 @@ def check_tokens(facts: ReportedFacts) -> Iterator[Finding]:
         elif each.ends_wall_s is None:
             yield confirm(f"{each.what} never expires")
         if each.ends_wall_s is not None:
-            yield _judge_date(TokenExpires, each.what, each.ends_wall_s, _NOTICE_S, facts)
+            yield judge_date(TokenExpires, each.what, each.ends_wall_s, _NOTICE_S, facts)
 
 
 def check_dates_age(facts: ReportedFacts) -> Iterator[Finding]:
@@ -63,7 +63,7 @@ def check_entry_domains(facts: ReportedFacts) -> Iterator[Finding]:
     """Some registries never tell the date, and that is only advice.  A failed lookup stops a flight."""
     for each in facts.domains:
         if each.ends_wall_s is not None:
-            yield _judge_date(SiteExpires, each.what, each.ends_wall_s, _DOMAIN_NOTICE_S, facts)
+            yield judge_date(SiteExpires, each.what, each.ends_wall_s, _DOMAIN_NOTICE_S, facts)
         else:
             text = f"can't tell when {each.what} expires: {each.problem}"
             yield warn(SiteExpires, text, level=Level.NEWS if each.has_failed else Level.NOTE, after_s=2 * DAY_S)
@@ -94,8 +94,8 @@ def _check_service(each: DependencyState, facts: ReportedFacts) -> Iterator[Find
     if (ends_s := each.certificate_ends_wall_s) is not None:
         # Tools renew a certificate when a third of its life is left.
         notice_s = min(14 * DAY_S, each.certificate_life_s / 6) if each.is_own else None
-        yield _judge_date(SiteExpires, f"the TLS certificate of {each.name}", ends_s, notice_s, facts)
+        yield judge_date(SiteExpires, f"the TLS certificate of {each.name}", ends_s, notice_s, facts)
     if (ends_s := each.domain_ends_wall_s) is not None:
         notice_s = _DOMAIN_NOTICE_S if each.is_own else None
-        found = _judge_date(SiteExpires, f"the domain {each.domain} of {each.name}", ends_s, notice_s, facts)
+        found = judge_date(SiteExpires, f"the domain {each.domain} of {each.name}", ends_s, notice_s, facts)
         yield replace(found, subject=f"the domain {each.domain}")

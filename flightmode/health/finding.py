@@ -5,12 +5,20 @@ from typing import Any
 from flightmode.errors import FlightmodeError
 from flightmode.model.finding import Finding, Level
 
-__all__ = ["Finding", "Level", "confirm", "doubt", "wait_for", "warn"]
+__all__ = ["Finding", "Level", "advise", "alarm", "confirm", "doubt", "wait_for", "warn"]
 
 
 def warn(kind: type[FlightmodeError], what: str, **fields: Any) -> Finding:
     """Return a warning with the code and the hint of `kind`.  `fields` may also set another level or remedy."""
     return Finding(kind.code, what=what, **{"remedy": kind.hint, **fields})
+
+
+def alarm(what: str, remedy: str) -> Finding:
+    return Finding("", Level.ALARM, what, remedy)
+
+
+def advise(what: str, remedy: str = "") -> Finding:
+    return Finding("", Level.NOTE, what, remedy)
 
 
 def doubt(what: str, remedy: str) -> Finding:

@@ -3,18 +3,15 @@
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from flightmode.health.finding import Finding, advise, confirm
 from flightmode.health.finding_codes import WitnessLacksWal
-from flightmode.health.preflight import FlightCheck, FlightFacts
+from flightmode.health.reported_facts import ReportedFacts
 from flightmode.model.deletion_protection_report import BackupsDestroyable, describe_verdict
 from flightmode.model.plural import format_count
 from flightmode.model.status import Status
 
 
-def _advise(name: str, text: str, page: str) -> FlightCheck:
-    return FlightCheck(name, True, text, f"flightmode explain {page}", advice=True)
-
-
-def advise_on_witness_wal(status: Status) -> Iterator[FlightCheck]:
+def advise_on_witness_wal(status: Status) -> Iterator[Finding]:
     """Yield the witness's lag unless a finding names it, and the advice to let commits wait for it."""
     wal = status.witness_wal
     if wal is None:
@@ -22,17 +19,15 @@ def advise_on_witness_wal(status: Status) -> Iterator[FlightCheck]:
     if all(each.code != WitnessLacksWal.code for each in status.findings or ()):
         if wal.lag_bytes is None:
             text = f"it is unknown how much WAL {wal.witness} lacks"
-            yield FlightCheck("witness", True, text, WitnessLacksWal.hint, advice=True)
+            yield advise(text, WitnessLacksWal.hint)
         else:
-            yield FlightCheck(
-                "witness", True, f"the WAL on {wal.witness} is {format_count(wal.lag_bytes, 'byte')} behind"
-            )
+            yield confirm(f"the WAL on {wal.witness} is {format_count(wal.lag_bytes, 'byte')} behind")
     if not wal.wait_in_solo:
         text = (
             "while the standby is away, commits are acknowledged on one disk: set [witness] wait_in_solo = true. "
             f"In that time, each commit then takes a round trip to {wal.witness} longer"
         )
-        yield _advise("witness", f"{text}: {_describe_round_trips(status, wal.witness)}", "wait-for-the-witness")
+        yield advise(f"{text}: {_describe_round_trips(status, wal.witness)}", "flightmode explain wait-for-the-witness")
 
 
 def _describe_round_trips(status: Status, witness: str) -> str:
@@ -42,20 +37,21 @@ def _describe_round_trips(status: Status, witness: str) -> str:
     return ", ".join(told) or "it is not measured yet"
 
 
-def check_stolen_key_risk(backups: Mapping[str, Any] | None) -> tuple[FlightCheck, ...]:
-    """Return the line for an answer of GET /backups.  Without a backup there is none.
-
-    It only advises: an unprotected storage is no worse during a flight than on any other day.
-    """
+def check_stolen_key_risk(backups: Mapping[str, Any] | None) -> tuple[Finding, ...]:
+    """Judge an answer of GET /backups, if there is a backup."""
     if backups is None or backups["newest_wall_s"] is None:
         return ()
     answer = next((x for x in BackupsDestroyable if x == backups.get("destroyable")), BackupsDestroyable.UNKNOWN)
-    reason = backups.get("destroyable_reason", "the cluster runs an older release")
-    remedy = "" if answer is BackupsDestroyable.NO else "flightmode explain protect-the-backups"
-    return (FlightCheck("theft", True, describe_verdict(answer, reason), remedy, advice=bool(remedy)),)
+    return (judge_key_risk(answer, backups.get("destroyable_reason", "the cluster runs an older release")),)
 
 
-def advise_on_secret_access(facts: FlightFacts) -> Iterator[FlightCheck]:
+def judge_key_risk(answer: BackupsDestroyable, reason: str) -> Finding:
+    """It only advises: an unprotected storage is no worse during a flight than on any other day."""
+    text = describe_verdict(answer, reason)
+    return confirm(text) if answer is BackupsDestroyable.NO else advise(text, "flightmode explain protect-the-backups")
+
+
+def advise_on_secret_access(facts: ReportedFacts) -> Iterator[Finding]:
     """Yield the lines `users`.  None is a NO-GO, because a failover works all the same."""
     for name in facts.databases:
         if name in facts.readings and facts.readings[name].lacks_landlock:
@@ -63,14 +59,14 @@ def advise_on_secret_access(facts: FlightFacts) -> Iterator[FlightCheck]:
                 f"the kernel of {name} has no Landlock, so a restored server or pg_rewind could "
                 "read the node's secrets: boot the kernel of Debian or Ubuntu"
             )
-            yield _advise("users", text, "shield-the-secrets")
+            yield advise(text, "flightmode explain shield-the-secrets")
 
 
-def advise_on_api_exposure(*, has_token: bool, is_public: bool) -> Iterator[FlightCheck]:
+def advise_on_api_exposure(*, has_token: bool, is_public: bool) -> Iterator[Finding]:
     """Yield the lines `api`.  None is a NO-GO, because a script or a monitor may need them."""
     if has_token:
         text = "the API's token alone can order a failover that loses data: set api.token = false"
-        yield _advise("api", text, "close-the-api")
+        yield advise(text, "flightmode explain close-the-api")
     if is_public:
         text = "the API shows its status to strangers: set api.public_status = false"
-        yield _advise("api", text, "close-the-api")
+        yield advise(text, "flightmode explain close-the-api")

@@ -5,23 +5,23 @@ Each check reports what it saw.  What could not be seen is a NO-GO with its reas
 What only time can tell is pending: no GO either, but there is nothing to fix.
 """
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from flightmode.health.disk_checks import check_copy_room
 from flightmode.health.expiry_checks import judge_certificate
-from flightmode.health.finding import Finding, Level, confirm, doubt
+from flightmode.health.finding import Finding, Level, confirm, doubt, wait_for
+from flightmode.health.flight_advice import advise_on_witness_wal, check_stolen_key_risk
 from flightmode.health.hooks import PartReadiness
 from flightmode.health.judge_reports import RULES
 from flightmode.health.machine_load_history import MachineReadings
-from flightmode.health.reported_facts import (
-    REPORTED_S,
-    ReportedFacts,
-)
+from flightmode.health.reported_facts import REPORTED_S, ReportedFacts
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.describe_pending_updates import REMEDY, describe_pending_update
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.plural import format_count
+from flightmode.model.status import Status
 from flightmode.model.time_units import DAY_S
 
 CALM_S: Final = DAY_S
@@ -36,7 +36,7 @@ _SAME: Final = 0.95
 
 @dataclass(frozen=True, slots=True)
 class FlightCheck:
-    """The result of one check, shown as one line."""
+    """A finding as one line of `preflight`.  Only `show_finding` makes one."""
 
     name: str
     go: bool
@@ -90,15 +90,16 @@ class FlightFacts(ReportedFacts):
     alarms_ended_wall_s: float | None = None
     """When the last of `alarms` was resolved.  None if one is still open."""
     parts: Sequence[PartReadiness] = ()
-    advice: Sequence[FlightCheck] = ()
-    """The lines about the witness's WAL, the room for a copy and the storage's key."""
+    status: Status = field(default_factory=Status)
     alerts: Sequence[Finding] = ()
     """The open alerts.  Only a steward sees the causes of some."""
 
 
 def run_flight_checks(facts: FlightFacts) -> tuple[FlightCheck, ...]:
     """All lines, in the order in which they are shown."""
-    lines = [line for check in _CHECKS for line in check(facts)]
+    lines = [show_finding(name, each) for name, rule in _FLIGHT_RULES for each in rule(facts)]
+    lines += (line for part in facts.parts for line in part.check_service(facts))
+    lines += (line for part in facts.parts for line in part.check_practice(facts))
     named = {each.code for each in lines}
     return (*lines, *(show_finding("alerts", each) for each in facts.alerts if each.code not in named))
 
@@ -110,74 +111,75 @@ def show_finding(name: str, found: Finding) -> FlightCheck:
     return FlightCheck(name, go, found.what, remedy, found.pending, found.known_by_wall_s, advice, found.code)
 
 
+def show_findings(**named: Iterable[Finding]) -> list[FlightCheck]:
+    """Return the lines of the findings, each under its keyword."""
+    return [show_finding(name, each) for name, found in named.items() for each in found]
+
+
 def pending_until_wall_s(found: Sequence[FlightCheck]) -> float | None:
     """Return when the last of the pending checks that have a time will be known."""
     return max((each.known_by_wall_s for each in found if each.known_by_wall_s), default=None)
 
 
-def _build_pending_check(name: str, text: str, by_wall_s: float | None, remedy: str = "") -> FlightCheck:
-    return FlightCheck(name, False, text, remedy, pending=True, known_by_wall_s=by_wall_s)
-
-
-def _check_customers_served(facts: FlightFacts) -> Iterator[FlightCheck]:
+def _check_customers_served(facts: FlightFacts) -> Iterator[Finding]:
     if facts.customers == CustomerVerdict.SERVED:
-        yield FlightCheck("customers", True, "your customers are served")
+        yield confirm("your customers are served")
     elif facts.customers is None:
         text = "the cluster runs an older release, which does not measure what your customers get"
-        yield FlightCheck("customers", False, text, "flightmode upgrade")
+        yield doubt(text, "flightmode upgrade")
     else:
-        yield FlightCheck("customers", False, facts.headline, "flightmode status")
+        yield doubt(facts.headline, "flightmode status")
 
 
-def _check_cluster_health(facts: FlightFacts) -> Iterator[FlightCheck]:
+def _check_cluster_health(facts: FlightFacts) -> Iterator[Finding]:
     if all(each.can_wait for each in facts.lacks):
-        yield FlightCheck("cluster", True, facts.headline)
-    yield from (show_finding("cluster", each) for each in sorted(facts.lacks, key=lambda each: each.can_wait))
+        yield confirm(facts.headline)
+    yield from sorted(facts.lacks, key=lambda each: each.can_wait)
 
 
-def _check_recent_incidents(facts: FlightFacts) -> Iterator[FlightCheck]:
+def _check_recent_incidents(facts: FlightFacts) -> Iterator[Finding]:
     """Check for failovers and alarms in the last day, because they may happen again."""
     last_s, ended_s = facts.last_failover_wall_s, facts.alarms_ended_wall_s
     if last_s is not None and facts.wall_s - last_s < CALM_S:
         since = humanize_duration(facts.wall_s - last_s)
         text = f"the last failover was {since} ago: it may happen again within a day"
-        yield _build_pending_check("calm", text, max(last_s, ended_s or 0.0) + CALM_S, "flightmode why")
+        yield wait_for(text, max(last_s, ended_s or 0.0) + CALM_S, "flightmode why")
     elif not facts.failovers_seen:
         text = "the time of the last failover is unknown"
-        yield FlightCheck("calm", False, text, "flightmode status")
+        yield doubt(text, "flightmode status")
     elif facts.alarms is None:
         text = "the alerts can't be read, or no steward is checking for them"
-        yield FlightCheck("calm", False, text, _STEWARD)
+        yield doubt(text, _STEWARD)
     elif facts.alarms:
         text = f"within the last day: {'; '.join(facts.alarms)}"
         if ended_s is None:
-            yield FlightCheck("calm", False, text, "flightmode alerts")
+            yield doubt(text, "flightmode alerts")
         else:
-            yield _build_pending_check("calm", text, ended_s + CALM_S, "flightmode alerts")
+            yield wait_for(text, ended_s + CALM_S, "flightmode alerts")
     else:
-        yield FlightCheck("calm", True, "no failover and no alarm within the last day")
+        yield confirm("no failover and no alarm within the last day")
 
 
-def _check_standby_capacity(facts: FlightFacts) -> Iterator[FlightCheck]:
+def _check_standby_capacity(facts: FlightFacts) -> Iterator[Finding]:
     primary = facts.fresh_readings.get(facts.primary or "")
     unmeasured = "the load of a whole day has not been measured yet"
     if primary is None:
-        yield show_finding("capacity", facts.judge_unmeasured(unmeasured, DAY_S))
+        yield facts.judge_unmeasured(unmeasured, DAY_S)
         return
     if primary.measured_duration_s < DAY_S:
         by_s = primary.wall_s - primary.measured_duration_s + DAY_S + REPORTED_S
-        yield _build_pending_check("capacity", unmeasured, by_s)
+        yield wait_for(unmeasured, by_s)
         return
     for name in facts.standbys:
         standby = facts.fresh_readings.get(name)
         if standby is None:
-            yield FlightCheck("capacity", False, f"the size of {name} is unknown", f"ssh {name}")
+            yield doubt(f"the size of {name} is unknown", f"ssh {name}")
             continue
         yield _check_peak_load_fits(facts.primary or "", primary, name, standby)
         yield from _check_connection_room(facts.primary or "", primary, name, standby)
 
 
-def _check_peak_load_fits(name: str, primary: MachineReadings, other: str, standby: MachineReadings) -> FlightCheck:
+def _check_peak_load_fits(name: str, primary: MachineReadings, other: str, standby: MachineReadings) -> Finding:
     """Check that a standby could carry the primary's peak.  One of the same size always can."""
     cores, memory = (primary.peak_cores / standby.cores, primary.peak_memory / standby.memory_size)
     same = standby.cores >= primary.cores and standby.memory_size >= _SAME * primary.memory_size
@@ -186,64 +188,64 @@ def _check_peak_load_fits(name: str, primary: MachineReadings, other: str, stand
     text += ", which is at least as large" if same else ""
     text += "" if room else f", and its data would not fit on the disk of {other}"
     fits = room and (same or max(cores, memory) <= HEADROOM)
-    return FlightCheck("capacity", fits, text, "" if fits else "flightmode node replace --help")
+    return confirm(text) if fits else doubt(text, "flightmode node replace --help")
 
 
 def _check_connection_room(
     name: str, primary: MachineReadings, other: str, standby: MachineReadings
-) -> Iterator[FlightCheck]:
+) -> Iterator[Finding]:
     """Yield a NO-GO unless the standby accepts the primary's peak clients plus its own."""
     clients, most = primary.peak_connections + standby.connections_now, standby.connections_max
     if not most:
         text = f"{other} has not reported how many connections its PostgreSQL accepts"
-        yield FlightCheck("capacity", False, text, _STEWARD)
+        yield doubt(text, _STEWARD)
     elif clients > most:
         peak = format_count(primary.peak_connections, "client")
         text = (
             f"{name} had {peak} at its peak: after a failover {other} "
             f"would have {clients} including its own, but accepts only {most} (max_connections)"
         )
-        yield FlightCheck("capacity", False, text, "flightmode config apply --help")
+        yield doubt(text, "flightmode config apply --help")
 
 
-def _check_certificate_expiry(facts: FlightFacts) -> Iterator[FlightCheck]:
+def _check_certificate_expiry(facts: FlightFacts) -> Iterator[Finding]:
     ends_s = facts.certificates_end_wall_s
     if ends_s is None or facts.certificates_unseen:
         names = ", ".join(facts.certificates_unseen) or "any node"
         text = f"the certificate expiry date is not known for {names}"
-        yield FlightCheck("certificates", False, text, "flightmode status")
+        yield doubt(text, "flightmode status")
         return
-    yield show_finding("certificates", judge_certificate("a node", ends_s, facts.wall_s, facts.until_wall_s))
+    yield judge_certificate("a node", ends_s, facts.wall_s, facts.until_wall_s)
     for name, app_ends_s in facts.app_certificates.items():
         found = judge_certificate(f"{name}'s proxy", app_ends_s, facts.wall_s, facts.until_wall_s)
         if found.level != Level.OK:
-            yield show_finding("certificates", found)
+            yield found
 
 
-def _check_people_reachable(facts: FlightFacts) -> Iterator[FlightCheck]:
+def _check_people_reachable(facts: FlightFacts) -> Iterator[Finding]:
     if not facts.answered:
         text = "nobody gets alerts" if facts.answered is not None else "the alerts can't be read"
-        yield FlightCheck("people", False, text, "flightmode people add owner")
+        yield doubt(text, "flightmode people add owner")
         return
     if len(facts.answered) < 2:
         text = "there is no deputy: while you fly, nobody else is called"
-        yield FlightCheck("people", False, text, "flightmode people add anna --deputy")
+        yield doubt(text, "flightmode people add anna --deputy")
     elif not any(person in facts.deputies for person in facts.answered):
         text = "nobody is marked as deputy: while you fly, alarms still go to you first"
-        yield FlightCheck("people", False, text, "flightmode people add WHO --deputy")
+        yield doubt(text, "flightmode people add WHO --deputy")
     for person, answered_s in facts.answered.items():
         if person in facts.unreached:
             text = f"{person} can't be reached: {facts.unreached[person]}"
-            yield FlightCheck("people", False, text, "flightmode people test")
+            yield doubt(text, "flightmode people test")
             continue
         if answered_s is None:
             text = f"{person} has never acknowledged a test alert"
-            yield FlightCheck("people", False, text, "flightmode people test")
+            yield doubt(text, "flightmode people test")
             continue
         age_s = facts.wall_s - answered_s
         fresh = age_s <= ANSWERED_S
         text = f"{person} acknowledged a test alert {humanize_duration(age_s)} ago"
-        yield FlightCheck("people", fresh, text, "" if fresh else "flightmode people test")
+        yield confirm(text) if fresh else doubt(text, "flightmode people test")
 
 
 def check_updates(readings: MachineReadings) -> Iterator[Finding]:
@@ -254,26 +256,25 @@ def check_updates(readings: MachineReadings) -> Iterator[Finding]:
         yield doubt(f"it is unknown which updates {readings.node} needs: {readings.unseen}", "apt-get update")
 
 
-def _check_pending_updates(facts: FlightFacts) -> Iterator[FlightCheck]:
+def _check_pending_updates(facts: FlightFacts) -> list[Finding]:
     found, fresh = list[Finding](), facts.fresh_readings
     for name in facts.machines:
         text = f"{name} has not reported recently whether it needs updates"
         found += check_updates(fresh[name]) if name in fresh else [facts.judge_unmeasured(text)]
-    for each in found or [confirm("no reboot and no security update is pending")]:
-        yield show_finding("updates", each)
+    return found or [confirm("no reboot and no security update is pending")]
 
 
-_CHECKS: Final[tuple[Callable[[FlightFacts], Iterator[FlightCheck]], ...]] = (
-    _check_customers_served,
-    _check_cluster_health,
-    _check_recent_incidents,
-    _check_standby_capacity,
-    lambda facts: iter(facts.advice),
-    lambda facts: (show_finding(name, each) for name, rule in RULES for each in rule(facts)),
-    _check_certificate_expiry,
-    _check_people_reachable,
-    lambda facts: (FlightCheck("people", False, x, "flightmode explain FM963") for x in facts.broken_buttons),
-    _check_pending_updates,
-    lambda facts: (line for part in facts.parts for line in part.check_service(facts)),
-    lambda facts: (line for part in facts.parts for line in part.check_practice(facts)),
+_FLIGHT_RULES: Final[tuple[tuple[str, Callable[[FlightFacts], Iterable[Finding]]], ...]] = (
+    ("customers", _check_customers_served),
+    ("cluster", _check_cluster_health),
+    ("calm", _check_recent_incidents),
+    ("capacity", _check_standby_capacity),
+    ("witness", lambda facts: advise_on_witness_wal(facts.status)),
+    ("disk", lambda facts: check_copy_room(facts.status)),
+    ("theft", lambda facts: check_stolen_key_risk(facts.backups)),
+    *RULES,
+    ("certificates", _check_certificate_expiry),
+    ("people", _check_people_reachable),
+    ("people", lambda facts: (doubt(each, "flightmode explain FM963") for each in facts.broken_buttons)),
+    ("updates", _check_pending_updates),
 )

@@ -7,11 +7,9 @@ from typing import Any, Final
 from flightmode.errors import JobCutOff, JobFailed, JobMissed, JobsUnknown, ReachTested
 from flightmode.errors.node_reports import SlotsLost
 from flightmode.health import finding_codes as lacks
-from flightmode.health.disk_checks import check_copy_room
 from flightmode.health.finding import Finding, doubt
-from flightmode.health.flight_advice import advise_on_witness_wal, check_stolen_key_risk
 from flightmode.health.hooks import PartReadiness
-from flightmode.health.preflight import CALM_S, FlightFacts, show_finding
+from flightmode.health.preflight import CALM_S, FlightFacts
 from flightmode.health.reported_facts import (
     BackupPace,
     DatesReport,
@@ -90,14 +88,13 @@ def build_flight_facts(
     dates = found.dates or DatesReport()
     # A steward's failed lookup may be an hour old, so only its last known date counts.
     tokens = (replace(each, problem="") for each in dates.tokens if each.ends_wall_s or not each.problem)
-    copy_room = (show_finding("disk", each) for each in check_copy_room(status))
     return FlightFacts(
         wall_s=wall_s,
         until_wall_s=until_wall_s,
         headline=status.headline,
         lacks=_list_status_problems(status),
         alerts=[] if alerts is None else _list_open_alerts(alerts),
-        advice=(*advise_on_witness_wal(status), *copy_room, *check_stolen_key_risk(answers.backups)),
+        status=status,
         primary=status.writes,
         standbys=[each for each in databases if each != status.writes],
         last_failover_wall_s=_last_failover_s(answers.history or (), answers.parts),

@@ -27,7 +27,7 @@ class Finding:
     """What one rule says about one thing."""
 
     code: str
-    """Stable; docs/reference/errors.md has a line for each.  Empty if only `preflight` shows the finding."""
+    """Stable; docs/reference/errors.md has a line for each.  Empty if only `preflight` or `check` shows the finding."""
     level: str = Level.WARNING
     """A `Level`, or a word of a newer release."""
     what: str = ""

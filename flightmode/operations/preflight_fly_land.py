@@ -19,7 +19,7 @@ from flightmode.alert.flight_expectations import read_expectations
 from flightmode.alert.status_signals import STOPPED, STOPS_CUSTOMERS
 from flightmode.errors import FlightmodeError
 from flightmode.health.flight_advice import advise_on_api_exposure, advise_on_secret_access
-from flightmode.health.preflight import FlightCheck, run_flight_checks
+from flightmode.health.preflight import FlightCheck, run_flight_checks, show_findings
 from flightmode.health.preflight_facts import ASKED, FlightApiAnswers, build_flight_facts
 from flightmode.hooks import load_hooks
 from flightmode.model.cluster_state import read_term_cause
@@ -81,9 +81,10 @@ async def run_preflight_checks(
     )
     facts = build_flight_facts(answers, expected, time.time(), until_wall_s)
     facts = replace(facts, lacks=[*facts.lacks, *list_process_findings(status)])
-    found = (*run_flight_checks(facts), *advise_on_secret_access(facts), *advise_on_left_secrets(cluster_dir.path))
     has_token = config.api.asks_for_token or (config.api.token and _has_secret(cluster_dir, API_TOKEN))
-    return (*found, *advise_on_api_exposure(has_token=has_token, is_public=config.api.public_status))
+    api = advise_on_api_exposure(has_token=has_token, is_public=config.api.public_status)
+    users, secrets = advise_on_secret_access(facts), advise_on_left_secrets(cluster_dir.path)
+    return (*run_flight_checks(facts), *show_findings(users=users, secrets=secrets, api=api))
 
 
 def _has_secret(cluster_dir: ClusterDir, name: str) -> bool:

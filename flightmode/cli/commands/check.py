@@ -1,15 +1,15 @@
 """`flightmode check`: is flightmode.toml valid, and does this machine match it?"""
 
-from dataclasses import asdict
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 from rich.text import Text
 
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
 from flightmode.cli.output import out, print_json
-from flightmode.daemon.check_command_checks import NodeCheckResult, check_setting_values, run_all_checks
+from flightmode.daemon.check_command_checks import check_setting_values, run_all_checks
 from flightmode.errors import AppSecretsWrong, CheckFailed, FileUnsafe, FlightmodeError, ProjectUnfit
+from flightmode.health.finding import Finding, Level, advise, alarm, confirm
 from flightmode.model.plural import format_count
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 
@@ -31,7 +31,7 @@ def check(
     cluster_dir = load_cluster_dir(config)
     name = node if node is None else cluster_dir.require_node(node)
     name = name or cluster_dir.find_own_node()
-    findings = [NodeCheckResult("ok", f"{config} is valid: {format_count(len(cluster_dir.config.nodes), 'node')}")]
+    findings = [confirm(f"{config} is valid: {format_count(len(cluster_dir.config.nodes), 'node')}")]
     findings += check_setting_values(cluster_dir)
     if not file_only:
         findings += _check_entry_files(cluster_dir) + _check_app_secrets(cluster_dir, of_staging=False)
@@ -39,14 +39,14 @@ def check(
     if name is not None and not file_only:
         findings += run_all_checks(cluster_dir, name)
     if json:
-        print_json({"node": name, "findings": [asdict(each) for each in findings]})
+        print_json({"node": name, "findings": [_dump_finding(each) for each in findings]})
     else:
         _print_findings(findings)
-    if errors := sum(each.level == "error" for each in findings):
-        raise CheckFailed(f"{errors} to fix", hint=_first_error_hint(findings))
+    if hints := [each.remedy for each in findings if each.level == Level.ALARM]:
+        raise CheckFailed(f"{len(hints)} to fix", hint=next(filter(None, hints), None))
 
 
-def _check_entry_files(cluster_dir: ClusterDir) -> list[NodeCheckResult]:
+def _check_entry_files(cluster_dir: ClusterDir) -> list[Finding]:
     """Check the files that [entry] needs.  Only the directory that `init` made has them."""
     home = cluster_dir.home
     if not (cluster_dir.config.entry.domains and (home / "nodes").is_dir()):
@@ -55,14 +55,14 @@ def _check_entry_files(cluster_dir: ClusterDir) -> list[NodeCheckResult]:
     from flightmode.parts.entry.provision.operator_files import find_file_problems, list_warnings
 
     wrong = find_file_problems(cluster_dir.config, home)
-    found = [NodeCheckResult("error", each.message, each.hint_text) for each in wrong]
+    found = [alarm(each.message, each.hint_text) for each in wrong]
     if found:
         return found
-    warnings = (NodeCheckResult("warning", *each) for each in list_warnings(cluster_dir.config, home))
-    return [NodeCheckResult("ok", "the files of the web entry can be used"), *warnings]
+    warnings = (advise(*each) for each in list_warnings(cluster_dir.config, home))
+    return [confirm("the files of the web entry can be used"), *warnings]
 
 
-def _check_app_secrets(cluster_dir: ClusterDir, *, of_staging: bool) -> list[NodeCheckResult]:
+def _check_app_secrets(cluster_dir: ClusterDir, *, of_staging: bool) -> list[Finding]:
     """Check a file of the application's secrets.  Only the directory that `init` made has them."""
     home, app = cluster_dir.home, cluster_dir.config.app
     path = app.staging.secrets_file if of_staging else app.secrets_file
@@ -75,12 +75,12 @@ def _check_app_secrets(cluster_dir: ClusterDir, *, of_staging: bool) -> list[Nod
     try:
         found = (read_staging_secrets if of_staging else read_app_secrets)(cluster_dir.config, home)
     except FlightmodeError as wrong:
-        return [NodeCheckResult("error", wrong.message, wrong.hint_text)]
+        return [alarm(wrong.message, wrong.hint_text)]
     whom = "the staging site" if of_staging else "your application"
-    return [NodeCheckResult("ok", f"{path} has {format_count(len(found), 'variable')} for {whom}")]
+    return [confirm(f"{path} has {format_count(len(found), 'variable')} for {whom}")]
 
 
-def _check_project(cluster_dir: ClusterDir) -> list[NodeCheckResult]:
+def _check_project(cluster_dir: ClusterDir) -> list[Finding]:
     """Check the last commit of `app.project`.  A node has no project."""
     home, project = cluster_dir.home, cluster_dir.config.app.project
     if project is None or not (home / "nodes").is_dir():
@@ -89,23 +89,23 @@ def _check_project(cluster_dir: ClusterDir) -> list[NodeCheckResult]:
     from flightmode.parts.app.operations.project_check import check_app
 
     try:
-        warnings = [NodeCheckResult("warning", each) for each in check_app(cluster_dir.config, home)]
+        warnings = [advise(each) for each in check_app(cluster_dir.config, home)]
     except ProjectUnfit as unfit:
-        return [NodeCheckResult("error", f"{unfit.code}: {unfit.message}", unfit.hint_text)]
+        return [alarm(f"{unfit.code}: {unfit.message}", unfit.hint_text)]
     except (AppSecretsWrong, FileUnsafe):
-        return [NodeCheckResult("warning", "the project's variables are checked once the secrets are right")]
+        return [advise("the project's variables are checked once the secrets are right")]
     fine = "the project's Python, its packages and its server program fit"
-    return warnings or [NodeCheckResult("ok", fine)]
+    return warnings or [confirm(fine)]
 
 
-def _print_findings(findings: list[NodeCheckResult]) -> None:
-    for each in findings:
-        mark = Text(f"{each.level:7}", style=_STYLES[each.level])
-        out.print(mark.append(f"  {each.what}", style="default"))
-        if each.level != "ok" and each.hint is not None:
-            out.print(f"           hint: {each.hint}")
+def _dump_finding(found: Finding) -> dict[str, Any]:
+    level = "error" if found.level == Level.ALARM else "ok" if found.level == Level.OK else "warning"
+    return {"level": level, "what": found.what, "hint": found.remedy or None}
 
 
-def _first_error_hint(findings: list[NodeCheckResult]) -> str:
-    hints = (each.hint for each in findings if each.level == "error" and each.hint)
-    return next(hints, CheckFailed.hint)
+def _print_findings(findings: list[Finding]) -> None:
+    for each in map(_dump_finding, findings):
+        mark = Text(f"{each['level']:7}", style=_STYLES[each["level"]])
+        out.print(mark.append(f"  {each['what']}", style="default"))
+        if each["level"] != "ok" and each["hint"]:
+            out.print(f"           hint: {each['hint']}")

@@ -23,8 +23,8 @@ from flightmode.cli.output import out, print_json, render_decision, render_statu
 from flightmode.cli.preflight_report import checks_json, format_upcoming_time, show_checks
 from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.terminal import FoldedRenderable
-from flightmode.daemon.check_command_checks import NodeCheckResult
 from flightmode.errors import RequestWrong
+from flightmode.health.finding import advise
 from flightmode.health.preflight import FlightCheck
 from flightmode.model.lsn import Lsn
 from flightmode.model.provision_progress import ProvisionProgress
@@ -88,7 +88,7 @@ SCREENS: dict[str, Callable[[], object]] = {
     "status": lambda: out.print(render_status(status())),
     "status --watch": lambda: out.print(FoldedRenderable(render_status(status())), crop=True),
     "preflight": lambda: show_checks([FlightCheck("dependencies", False, WHY, COMMAND)], WALL_S),
-    "check": lambda: check._print_findings([NodeCheckResult("warning", WHY, COMMAND)]),
+    "check": lambda: check._print_findings([advise(WHY, COMMAND)]),
     "error": error,
     "staging up": lambda: staging._print_database_urls(COPY, NODE),
     "why": lambda: out.print(render_decision({**DECISION, "did": [WHY]})),

@@ -11,6 +11,7 @@ from flightmode.config import parse_config
 from flightmode.daemon.alert_duties import build_ack_link_maker
 from flightmode.daemon.api import build_access_control
 from flightmode.health.flight_advice import advise_on_api_exposure
+from flightmode.health.preflight import show_findings
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import create_missing_secrets
 from flightmode.pki.metrics_token import derive_metrics_token
@@ -51,6 +52,6 @@ def test_a_node_without_the_token_makes_links_that_its_api_accepts(tmp_path: Pat
 
 
 def test_preflight_only_advises_to_close_the_api() -> None:
-    lines = advise_on_api_exposure(has_token=True, is_public=True)
+    lines = show_findings(api=advise_on_api_exposure(has_token=True, is_public=True))
     assert [(each.go, each.advice) for each in lines] == [(True, True)] * 2
     assert not list(advise_on_api_exposure(has_token=False, is_public=False))

@@ -2,6 +2,7 @@
 
 import pytest
 
+from flightmode.cli.commands.check import _dump_finding
 from flightmode.daemon.check_command_checks import check_storage_key_rights
 from flightmode.model.backup_archive import StorageTrial
 from flightmode.model.deletion_protection_report import StorageProtection
@@ -30,7 +31,7 @@ SAFE = StorageProtection(
 )
 def test_a_key_that_can_destroy_or_never_tidies_up_is_a_warning(trial: StorageTrial, level: str, words: str) -> None:
     (found,) = check_storage_key_rights(trial)
-    assert found.level == level
+    assert _dump_finding(found)["level"] == level
     assert words in found.what
 
 

@@ -13,6 +13,7 @@ from flightmode.health.preflight import (
     FlightFacts,
     pending_until_wall_s,
     run_flight_checks,
+    show_findings,
 )
 from flightmode.health.reported_facts import DependencyState, ExpiringToken
 from flightmode.model.resource_limits import LimitsReport
@@ -71,7 +72,7 @@ def against(facts: FlightFacts) -> list[FlightCheck]:
 def test_a_cluster_in_order_may_fly() -> None:
     assert against(GOOD) == []
     names = {each.name for each in run_flight_checks(GOOD)}
-    assert len(names) == 12
+    assert len(names) == 13
 
 
 def test_a_token_that_lasts_or_never_ends_is_no_reason_to_stay() -> None:
@@ -309,6 +310,6 @@ def test_a_kernel_without_landlock_is_advice() -> None:
     assert not list(advise_on_secret_access(GOOD))
     name = GOOD.databases[0]
     facts = replace(GOOD, readings=measured(**{name: busy(name, lacks_landlock=True)}))
-    (kernel,) = advise_on_secret_access(facts)
+    (kernel,) = show_findings(users=advise_on_secret_access(facts))
     assert f"{name} has no Landlock" in kernel.evidence
     assert (kernel.go, kernel.advice) == (True, True)

@@ -22,6 +22,9 @@ from tests.unit.parts.entry.rules.overviews import NODES, ONE, SITE, TWO, WELL, 
 
 TRIALS = tuple(DnsProviderTrial(node, "new", servers=(("ns1", 0.2), ("ns2", 31.0)), ttl_s=60) for node in NODES)
 LANDING_S = WELL.wall_s + DAY_S
+FAILING = replace(
+    WELL.certificate, renew_wall_s=WELL.wall_s, ends_wall_s=WELL.wall_s + 30 * DAY_S, problem="rate limit"
+)
 
 
 def lines(**change: Any) -> list[FlightCheck]:
@@ -72,7 +75,9 @@ def test_a_healthy_site_is_go_and_shows_the_time_of_each_server() -> None:
         (on_web2(ends_wall_s=LANDING_S), "expires in 24 h"),
         (on_web2(fingerprint=""), "web2 has no valid certificate"),
         (on_web2(peer_ends_wall_s=LANDING_S), "flightmode certs renew"),
-        ({"certificate": SiteCertificate(problem="rate limit")}, "not renewed: rate limit"),
+        ({"certificate": SiteCertificate(problem="rate limit")}, "no certificate yet: rate limit"),
+        ({"certificate": replace(FAILING, problem_wall_s=WELL.wall_s - 60)}, "not renewed: rate limit"),
+        ({"certificate": replace(FAILING, problem_wall_s=WELL.wall_s - DAY_S)}, "renewal fails: rate limit"),
         ({"records_ago_s": None}, "can't be checked"),
     ],
 )

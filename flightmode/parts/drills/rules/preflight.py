@@ -5,8 +5,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from flightmode.health.finding import Finding, advise, confirm, doubt
 from flightmode.health.hooks import PartReadiness
-from flightmode.health.preflight import FlightCheck
+from flightmode.health.preflight import show_findings
 from flightmode.model.drill import (
     DrillKind,
     DrillResultHistory,
@@ -20,7 +21,6 @@ from flightmode.model.time_units import DAY_S
 from flightmode.parts.drills.rules.alert_suppression import is_drilled_failover
 
 OLD_S: Final = 90 * DAY_S
-_NAME: Final = "drills"
 _DECIDING: Final = (DrillVerdict.PASSED, DrillVerdict.FAILED, DrillVerdict.NOT_APPLICABLE)
 """An aborted or refused drill does not make up for a failed one."""
 
@@ -47,7 +47,7 @@ def build_drill_readiness(facts: DrillFacts | None, *, has_entry: bool) -> PartR
     """Return the drills' share of the checks, and of the weekly report."""
     request = None if facts is None else facts.drills.request
     return PartReadiness(
-        check_practice=lambda flight: run_drill_checks(facts, flight.wall_s, has_entry=has_entry),
+        check_practice=lambda flight: show_findings(drills=run_drill_checks(facts, flight.wall_s, has_entry=has_entry)),
         caused_failover=partial(is_drilled_failover, () if facts is None else facts.windows),
         is_disturbing=lambda wall_s: request is not None and wall_s < request.expires_wall_s,
         events=None if facts is None else [(each.ended_wall_s, _describe_drill(each)) for each in facts.results],
@@ -60,15 +60,15 @@ def _describe_drill(result: DrillResultRecord) -> str:
     return f"`{result.kind}` {result.verdict}{pause}"
 
 
-def run_drill_checks(facts: DrillFacts | None, wall_s: float, *, has_entry: bool) -> Iterator[FlightCheck]:
+def run_drill_checks(facts: DrillFacts | None, wall_s: float, *, has_entry: bool) -> Iterator[Finding]:
     """Yield the age of each kind.  `facts` is None if no node could tell, as in older releases."""
     if facts is None:
-        yield FlightCheck(_NAME, True, "it is unknown when drills ran: no node could say", advice=True)
+        yield advise("it is unknown when drills ran: no node could say")
         return
     running = facts.drills.running
     if running is not None or facts.drills.request is not None:
         what = "a drill" if running is None else f"the drill `{running.plan.kind}`"
-        yield FlightCheck(_NAME, False, f"{what} is running", "flightmode drill")
+        yield doubt(f"{what} is running", "flightmode drill")
     last = {each.kind: each for each in facts.results if each.verdict in _DECIDING}
     kinds = [each for each in DrillKind if has_entry or each is not DrillKind.ENTRY]
     for kind in kinds:
@@ -76,16 +76,15 @@ def run_drill_checks(facts: DrillFacts | None, wall_s: float, *, has_entry: bool
             yield _check_last_result(last[kind], wall_s)
     if never := [each for each in kinds if each not in last]:
         remedy = _drill_command(never[0]) if len(never) == 1 else "flightmode drill --all"
-        yield FlightCheck(_NAME, True, f"never passed: {', '.join(never)}", remedy, advice=True)
+        yield advise(f"never passed: {', '.join(never)}", remedy)
 
 
-def _check_last_result(result: DrillResultRecord, wall_s: float) -> FlightCheck:
+def _check_last_result(result: DrillResultRecord, wall_s: float) -> Finding:
     age_s = max(wall_s - result.ended_wall_s, 0.0)
     text = f"`{result.kind}` {result.verdict} {humanize_duration(age_s)} ago"
     if result.verdict is DrillVerdict.FAILED:
-        return FlightCheck(_NAME, False, f"{text}: {result.reason}", "flightmode explain FM687")
-    is_old = age_s > OLD_S
-    return FlightCheck(_NAME, True, text, _drill_command(result.kind) if is_old else "", advice=is_old)
+        return doubt(f"{text}: {result.reason}", "flightmode explain FM687")
+    return advise(text, _drill_command(result.kind)) if age_s > OLD_S else confirm(text)
 
 
 def _drill_command(kind: DrillKind) -> str:

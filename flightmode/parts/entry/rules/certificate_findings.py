@@ -8,7 +8,7 @@ from flightmode.health import entry_finding_codes as lacks
 from flightmode.health.client_findings import sanitize_remote_text
 from flightmode.health.expiry_checks import describe_expiry, judge_certificate
 from flightmode.health.facts import HealthFacts
-from flightmode.health.finding import Finding, Level
+from flightmode.health.finding import Finding, Level, doubt
 from flightmode.model.entry import is_covered_by_certificate
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.time_units import DAY_S
@@ -38,11 +38,12 @@ def check_site_certificate(facts: HealthFacts) -> Iterator[Finding]:
     if entry.seen.site.has_own_certificate:
         yield from _check_own_certificate(entry)
     elif has_fresh_records(entry.seen):
-        yield from _check_renewal(entry)
+        yield from (each for each in check_renewal(entry) if each.is_concern)
         yield from _check_newest_is_served(entry)
 
 
-def _check_renewal(entry: SiteFacts) -> Iterator[Finding]:
+def check_renewal(entry: SiteFacts) -> Iterator[Finding]:
+    """Judge the authority's certificate.  A failure that may still heal only stops a flight."""
     seen, stored = entry.seen, entry.seen.certificate
     why = f": {sanitize_remote_text(stored.problem)}" if stored.problem else ""
     failing_s = entry.seconds_since(stored.problem_wall_s) if stored.problem else 0.0
@@ -68,6 +69,8 @@ def _check_renewal(entry: SiteFacts) -> Iterator[Finding]:
         text = f"the site's certificate {describe_expiry(left_s)}, and its renewal {how}"
         found = replace(lacks.RenewalLate.build_finding(text), hurts_at_wall_s=stored.ends_wall_s)
         yield replace(found, level=Level.ALARM) if is_close else found
+    elif stored.problem and not missing:
+        yield doubt(f"the site's certificate is not renewed{why}", "flightmode entry")
 
 
 def _check_newest_is_served(entry: SiteFacts) -> Iterator[Finding]:

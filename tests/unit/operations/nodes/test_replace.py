@@ -412,8 +412,8 @@ async def test_a_machine_that_keeps_its_secrets_is_named(toml: Path, broken: set
     news = list[News]()
     await NodeReplacer(toml, wait_s=0.5, report=news.append, access=World(broken=broken)).replace_node(by("10.0.0.4"))
     assert ("The old disk of ams" in str(news)) == ("secrets renew" in str(news[-1])) == bool(broken)
-    assert ["old disk of ams" in each.evidence for each in advise_on_left_secrets(toml)] == [True] * len(broken)
-    assert all(each.go and each.advice for each in advise_on_left_secrets(toml)), "preflight still exits with 0"
+    assert ["old disk of ams" in each.what for each in advise_on_left_secrets(toml)] == [True] * len(broken)
+    assert all(each.level == "note" for each in advise_on_left_secrets(toml)), "preflight still exits with 0"
 
 
 async def test_no_new_node_gets_the_name_in_a_certificate_that_has_left(toml: Path) -> None:
@@ -428,7 +428,7 @@ async def test_the_old_disk_of_a_machine_that_comes_anew_is_named(toml: Path) ->
     news, world = list[News](), World(alive={"ams", "wit"})
     await begin_reinstall(load_cluster_dir(toml), "fra", world, force=False, wait_s=0.5, report=news.append)
     assert "The old disk of fra" in str(news)
-    assert "old disk of fra" in next(advise_on_left_secrets(toml)).evidence
+    assert "old disk of fra" in next(advise_on_left_secrets(toml)).what
 
 
 async def test_a_fresh_machine_that_is_uninstalled_does_not_hide_the_old_disk(toml: Path) -> None:
@@ -445,7 +445,7 @@ async def test_the_old_disk_of_an_incoming_machine_that_comes_anew_is_named(toml
         await exchanging(toml, world).replace_node(by("10.0.0.4"))
     await NodeReplacer(toml, wait_s=0.5, report=news.append, access=world).reinstall("par", force=False)
     assert "The old disk of par" in str(news[-1])
-    assert "old disk of par" in next(advise_on_left_secrets(toml)).evidence
+    assert "old disk of par" in next(advise_on_left_secrets(toml)).what
 
 
 async def test_another_machine_comes_in_the_place_of_one_that_was_to_come_anew(toml: Path) -> None:

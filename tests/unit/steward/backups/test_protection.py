@@ -4,7 +4,7 @@ import pytest
 
 from flightmode.errors import ArchiveUnreachable
 from flightmode.health.flight_advice import check_stolen_key_risk
-from flightmode.health.preflight import FlightCheck
+from flightmode.health.preflight import FlightCheck, show_findings
 from flightmode.model.deletion_protection_report import PROTECTION_DUTY, StorageProtection
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
@@ -33,7 +33,7 @@ class Trials:
     async def run_after(self, pause_s: float) -> FlightCheck:
         self.stage.world.now += pause_s
         await looks(self._steward)
-        (line,) = check_stolen_key_risk(await self.stage.answer())
+        (line,) = show_findings(theft=check_stolen_key_risk(await self.stage.answer()))
         return line
 
 
@@ -71,7 +71,7 @@ async def test_a_storage_that_is_no_bucket_never_counts_as_protected(stage: Stag
 
 
 def test_an_older_release_s_answer_is_unknown_and_no_backup_has_no_line() -> None:
-    (line,) = check_stolen_key_risk({"newest_wall_s": 1.0})
+    (line,) = show_findings(theft=check_stolen_key_risk({"newest_wall_s": 1.0}))
     assert (line.go, line.advice, "unknown" in line.evidence) == (True, True, True)
     assert check_stolen_key_risk({"newest_wall_s": None}) == ()
 
