@@ -19,6 +19,7 @@ from flightmode.health.old_data_advice import advise_on_old_data
 from flightmode.model.describe_pending_updates import REMEDY
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.latency_timing_rules import NEAR_S, describe_commit_latency
+from flightmode.model.old_sentences import list_failed_actions
 from flightmode.model.plural import format_count
 from flightmode.model.printable import escape_json_strings
 from flightmode.model.status import FullStatus, StatusEntryMachine, StatusNode, StatusWitnessWal
@@ -322,6 +323,7 @@ def render_decision(told: dict[str, Any]) -> Text:
     text.append(f"\n    {told['why']}", style="not dim")
     if told["problem"]:
         text.append(f"\n    {told['problem']}", style="bold red")
+    failed = list_failed_actions(told["did"], told.get("failed"))
     for done in told["did"]:
-        text.append(f"\n    -> {done}", style="red" if ": FAILED: " in done else "not dim cyan")
+        text.append(f"\n    -> {done}", style="red" if done in failed else "not dim cyan")
     return text

@@ -49,7 +49,7 @@ from flightmode.errors.backup import (
     UndoUnknown,
     WitnessWalUnavailable,
 )
-from flightmode.errors.base import FlightmodeError, shell_quote
+from flightmode.errors.base import FlightmodeError, read_code, shell_quote
 from flightmode.errors.cli_and_api import (
     AgentUnavailable,
     CheckFailed,
@@ -471,5 +471,5 @@ def error_from_code(code: str, message: str, hint: str) -> FlightmodeError:
 
 def hint_for_message(told: str) -> str | None:
     """Return the command to type next for a node's `CODE: text`, or None if the code is unknown."""
-    kind = find_error_class(told.partition(":")[0])
+    kind = find_error_class(read_code(told))
     return None if kind is None else kind.hint

@@ -51,3 +51,8 @@ class FlightmodeError(Exception):
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}"
+
+
+def read_code(told: str | None) -> str:
+    """Return the code of a problem or a warning.  Records store these as `str` prints an error: `CODE: text`."""
+    return (told or "").partition(":")[0]

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from flightmode.errors.base import read_code
 from flightmode.errors.node_reports import DataGone
 from flightmode.health import finding_codes as lacks
 from flightmode.health.facts import HealthFacts
@@ -51,7 +52,7 @@ def check_primary_serves(facts: HealthFacts) -> Iterator[Finding]:
 def _has_solo_leader_lost_data(facts: HealthFacts) -> bool:
     state = facts.state
     leader = facts.store.find_member(state.leader) if state is not None and state.mode is CommitMode.SOLO else None
-    return leader is not None and (leader.problem or "").startswith(DataGone.code)
+    return leader is not None and read_code(leader.problem) == DataGone.code
 
 
 def silent_leader_name(facts: HealthFacts) -> str | None:

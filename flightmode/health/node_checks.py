@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from flightmode.errors import StewardSilent, hint_for_message
+from flightmode.errors.base import read_code
 from flightmode.errors.node_reports import HeartbeatsMissing, StandbyWasAhead
 from flightmode.health import finding_codes as lacks
 from flightmode.health.expiry_checks import judge_certificate
@@ -65,12 +66,12 @@ def check_node_warnings(facts: HealthFacts) -> Iterator[Finding]:
             text = (
                 f"it was ahead of the primary: {', '.join(member.kept_ahead)} may have commits that the cluster lacks"
             )
-            yield _finding_from_warning(member, Level.ALARM, f"{StandbyWasAhead.code}: {text}")
+            yield warn(StandbyWasAhead, f"{member.name}: {text}", level=Level.ALARM, node=member.name)
         if member.readiness is not None and (logs := member.readiness.witness_logs_ahead):
             text = f"the witness was ahead: its log {', '.join(map(str, logs))} may have commits that the cluster lacks"
-            yield _finding_from_warning(member, Level.ALARM, f"{StandbyWasAhead.code}: {text}")
+            yield warn(StandbyWasAhead, f"{member.name}: {text}", level=Level.ALARM, node=member.name)
         for warning in member.warnings if heard else ():
-            if not (warning.startswith(HeartbeatsMissing.code) and is_renewing_secrets(facts)):
+            if not (read_code(warning) == HeartbeatsMissing.code and is_renewing_secrets(facts)):
                 yield _finding_from_warning(member, Level.WARNING, warning)
 
 

@@ -121,7 +121,8 @@ def _find_gauge_shortages(report: LimitsReport, wall_s: float, needed_s: float) 
             text = describe_forecast(report, each, wall_s)
             found = build_shortage(CODES[each.kind], report.node, text, near and each.urgent)
             found = replace(found, hurts_at_wall_s=ends_s if ends_s < wall_s + FAR_S else None, can_wait=not is_short)
-            yield replace(found, customers=_GONE) if each.urgent and each.used_fraction >= 1 else found
+            is_gone = each.urgent and each.used_fraction >= 1
+            yield replace(found, customers=_GONE, hurts_at_wall_s=report.wall_s) if is_gone else found
 
 
 def describe_forecast(report: LimitsReport, gauge: LimitGauge, wall_s: float) -> str:
@@ -159,9 +160,7 @@ def _keep_most_urgent(found: Iterable[Finding]) -> Iterator[Finding]:
     def kind_of(each: Finding) -> tuple[str, bool, bool]:
         return each.code, not each.is_concern, each.can_wait
 
-    ordered = sorted(
-        found, key=lambda x: (kind_of(x), x.level != Level.ALARM, x.customers != _GONE, x.hurts_at_wall_s or math.inf)
-    )
+    ordered = sorted(found, key=lambda x: (kind_of(x), x.level != Level.ALARM, x.hurts_at_wall_s or math.inf))
     for _, group in groupby(ordered, key=kind_of):
         same = list(group)
         if len(same) > _SHOWN:

@@ -77,3 +77,8 @@ def name_silent_copy(name: str) -> str:
 def parse_failed_action(did: tuple[str, ...]) -> str:
     """Return the first action that a decision's event calls failed, or an empty string."""
     return next((each.removesuffix(ACTION_FAILED) for each in did if each.endswith(ACTION_FAILED)), "")
+
+
+def list_failed_actions(did: list[str], recorded: list[str] | None) -> list[str]:
+    """Return the failed actions of a decision in /why.  `recorded` is its key `failed`."""
+    return [each for each in did if ": FAILED: " in each] if recorded is None else recorded

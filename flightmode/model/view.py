@@ -1,6 +1,6 @@
 """Everything that a decision may depend on, frozen at one moment."""
 
-from flightmode.errors.base import LossPreview
+from flightmode.errors.base import LossPreview, read_code
 from flightmode.model.cluster_state import ClusterRequest, ClusterState, StandbyCompletion
 from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.etcd_space import NOT_MEASURED, EtcdSpace
@@ -121,7 +121,7 @@ class JobResult:
     @property
     def error_code(self) -> str | None:
         """The code of the error's class."""
-        return None if self.error is None else self.error.partition(":")[0]
+        return None if self.error is None else read_code(self.error)
 
 
 @frozen

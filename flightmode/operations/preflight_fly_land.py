@@ -16,7 +16,7 @@ from flightmode.alert.availability_periods import (
     seconds_by_service_level,
 )
 from flightmode.alert.flight_expectations import read_expectations
-from flightmode.alert.status_signals import STOPPED, STOPS_CUSTOMERS
+from flightmode.alert.status_signals import STOPS_CUSTOMERS
 from flightmode.errors import FlightmodeError
 from flightmode.health.flight_advice import advise_on_api_exposure, advise_on_secret_access
 from flightmode.health.preflight import FlightCheck, run_flight_checks, show_findings
@@ -25,6 +25,7 @@ from flightmode.hooks import load_hooks
 from flightmode.model.cluster_state import read_term_cause
 from flightmode.model.entry_overview import AddressChange
 from flightmode.model.first_aid import AppliedRemedy
+from flightmode.model.old_sentences import parse_service_level
 from flightmode.model.status import FullStatus
 from flightmode.model.term_cause import TermCause
 from flightmode.notify.build_channels import HEARTBEAT_SECRET
@@ -184,7 +185,7 @@ class FlightSummary:
                 each["raised_wall_s"], min(alert_ended_s(each) or self.landed_wall_s, until_s), ServiceLevel.STOPPED
             )
             for each in self.alerts
-            if each["code"] in STOPS_CUSTOMERS or each.get("customers") == STOPPED
+            if each["code"] in STOPS_CUSTOMERS or parse_service_level(each.get("customers", "")) == ServiceLevel.STOPPED
         ]
         # The steward's clock may be ahead of the one that recorded the landing.
         return seconds_by_service_level(merge_periods((*seen, *failovers, *outages)), self.began_wall_s, math.inf)

@@ -16,6 +16,7 @@ from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.api.state.health_findings import STALL_S, advance_view, collect_health_facts
 from flightmode.decide.client_routing import compute_route, is_writable_primary, unhealthy_reason
 from flightmode.decide.wal_order import summarize_witness_wal
+from flightmode.errors.base import read_code
 from flightmode.health.collect_findings import collect_findings
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.health.customer_impact import judge_customer_impact
@@ -280,7 +281,7 @@ class _AgentCollector(Collector):
         yield from self._of_parts
         problem = GaugeMetricFamily(PROBLEM, PROBLEM_HELP, labels=("code",))
         if decision is not None and decision.problem is not None:
-            problem.add_metric((decision.problem.partition(":")[0],), 1.0)
+            problem.add_metric((read_code(decision.problem),), 1.0)
         yield problem
 
 

@@ -23,18 +23,27 @@ class DecisionSummary:
     """The actions in order.  A failed one ends with its error."""
     routine: bool = False
     """Whether it succeeded, and only gave another sign of life."""
+    failed: tuple[str, ...] = ()
+    """Those of `did` that failed."""
+    notable: tuple[tuple[str, bool], ...] = ()
+    """Each action that failed or is not routine, without its error, and whether it failed."""
 
 
 def summarize_decision(wall_s: float, decision: Decision, errors: Sequence[str | None] = ()) -> DecisionSummary:
     """A decision in words.  `errors`: one for each action that was tried."""
     tried = [*errors, *[None] * len(decision.actions)]
-    did = tuple(
-        describe_action(action) if error is None else f"{describe_action(action)}: FAILED: {error}"
-        for action, error in zip(decision.actions, tried, strict=False)
+    did, failed, notable = [], [], []
+    for action, error in zip(decision.actions, tried, strict=False):
+        words = describe_action(action)
+        did.append(words if error is None else f"{words}: FAILED: {error}")
+        if error is not None:
+            failed.append(did[-1])
+        if error is not None or not is_routine(action):
+            notable.append((words, error is not None))
+    routine = decision.problem is None and not notable
+    return DecisionSummary(
+        wall_s, decision.rule, decision.why, decision.problem, tuple(did), routine, tuple(failed), tuple(notable)
     )
-    quiet = decision.problem is None and not any(errors)
-    routine = quiet and all(map(is_routine, decision.actions))
-    return DecisionSummary(wall_s, decision.rule, decision.why, decision.problem, did, routine)
 
 
 def append_decision(decisions: deque[DecisionSummary], summary: DecisionSummary) -> None:

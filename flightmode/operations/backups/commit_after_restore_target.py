@@ -8,6 +8,7 @@ import uuid
 from typing import Final
 
 from flightmode.errors import ArchiveTaken, MomentUnreachable, StoreError
+from flightmode.errors.base import read_code
 from flightmode.model.backup_archive import ARCHIVE_DUTY, EndMarkerRequest, Lineage, WalReport
 from flightmode.polling import Poll
 from flightmode.store import codec, keys
@@ -25,7 +26,7 @@ async def read_reported_lineage(store: Store, cluster: str) -> Lineage | None:
 async def is_storage_taken(store: Store, cluster: str) -> bool:
     """Whether the leader reports that another cluster has written to its backups."""
     stored = await _read_wal_report(store, cluster)
-    return stored is not None and (stored.problem or "").startswith(ArchiveTaken.code)
+    return stored is not None and read_code(stored.problem) == ArchiveTaken.code
 
 
 async def _read_wal_report(store: Store, cluster: str) -> WalReport | None:

@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from flightmode.decide.member_record import KEPT
-from flightmode.errors import RequestWrong
+from flightmode.errors import RequestWrong, SettingsRefused
+from flightmode.errors.base import read_code
 from flightmode.model.status import Status
 
 FLOORS = (
@@ -63,7 +63,7 @@ def must_primary_go_first(directions: Mapping[str, int]) -> bool:
 def list_setting_errors(status: Status, name: str) -> tuple[str, ...]:
     """Return the errors of that node's PostgreSQL about its settings."""
     nodes = (node for node in status.nodes if node.name == name)
-    return tuple(each for node in nodes for each in node.warnings if each.endswith(KEPT))
+    return tuple(each for node in nodes for each in node.warnings if read_code(each) == SettingsRefused.code)
 
 
 def order_restarts(waiting: Mapping[str, Sequence[str]], primary: str, *, primary_first: bool) -> list[PostgresRestart]:

@@ -207,6 +207,8 @@ async def test_why_tells_the_last_decisions_in_words() -> None:
         "promote PostgreSQL to the primary of term 5: FAILED: FM200: no",
         "accept clients",
     ]
+    assert last["failed"] == last["did"][:1]
+    assert last["notable"] == [["promote PostgreSQL to the primary of term 5", True], ["accept clients", False]]
 
 
 async def test_history_is_in_the_order_of_terms() -> None:

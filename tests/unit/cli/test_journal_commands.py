@@ -14,6 +14,7 @@ import pytest
 
 from flightmode.agent.journal import JournalRecord
 from flightmode.agent.journal_replay import ReplayedDecision
+from flightmode.cli.output import render_decision
 from flightmode.decide import decide
 from flightmode.decide.describe_actions import PUBLISHED
 from flightmode.model.action import Admit, FencePostgres, Publish
@@ -218,3 +219,11 @@ def test_logs_that_are_followed_can_be_read_by_a_program(made: Path) -> None:
             assert following.wait(WAIT_S) == 130
         finally:
             following.kill()
+
+
+@pytest.mark.parametrize(
+    "told", [{"did": ["stop", "start"], "failed": ["start"]}, {"did": ["stop", "start: FAILED: no"]}]
+)
+def test_why_shows_a_failed_action_in_red_also_from_an_older_node(told: dict[str, object]) -> None:
+    shown = render_decision({"wall_s": 1.0, "node": "ams", "rule": "r", "why": "so", "problem": None, **told})
+    assert [each.style == "red" for each in shown.spans[-2:]] == [False, True]

@@ -16,7 +16,7 @@ from flightmode.api.state.agent_state_interface import AgentStateReader, Decisio
 from flightmode.api.state.health_findings import advance_view, collect_health_facts
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.decide.client_routing import compute_route
-from flightmode.decide.describe_actions import PUBLISHED
+from flightmode.errors.base import read_code
 from flightmode.health.collect_findings import collect_findings
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.health.customer_impact import judge_customer_impact
@@ -45,7 +45,6 @@ _CALM_S: Final = 5.0
 """How often the verdict is computed while customers are served, and the view stays the same."""
 _TROUBLED_S: Final = 0.4
 _SILENT: Final = "silent"
-_ROUTINE: Final = (PUBLISHED, "renew the right to lead", "extend the primary's permission to run")
 
 
 class ChangeTracker:
@@ -157,13 +156,8 @@ class ChangeTracker:
 
     def _note_decision(self, summary: DecisionSummary, view: View) -> None:
         """Keep a decision, unless it repeats the last one or only gives a sign of life."""
-        actions = [each.partition(": FAILED: ") for each in summary.did]
-        did = tuple(
-            cut_before_quotation(words) + ACTION_FAILED * bool(failed)
-            for words, failed, _ in actions
-            if failed or words not in _ROUTINE
-        )
-        problem = (summary.problem or "").partition(":")[0]
+        did = tuple(cut_before_quotation(words) + ACTION_FAILED * failed for words, failed in summary.notable)
+        problem = read_code(summary.problem)
         decided = summary.rule, problem, did
         if decided == self._decided or (not did and decided[:2] == self._decided[:2]):
             return
@@ -171,7 +165,7 @@ class ChangeTracker:
         text = cut_before_quotation(summary.why) + (f" ({problem})" if problem else "")
         term = 0 if view.store.state is None else view.store.state.term
         event = HistoryEvent(summary.wall_s, HistoryEventKind.DECISION, text, self._node, summary.rule, term=term)
-        first = next((cut_before_quotation(words) for words, failed, _ in actions if failed), "")
+        first = next((cut_before_quotation(words) for words, failed in summary.notable if failed), "")
         self.add_event(replace(event, did=did, failed=first))
 
 

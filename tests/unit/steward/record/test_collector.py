@@ -192,7 +192,9 @@ async def test_a_failover_is_told_and_the_new_leader_gives_the_figures(node: Nod
 async def test_only_changed_decisions_are_kept_without_what_errors_said(node: Node) -> None:
     calm = DecisionSummary(WALL_S, "serve", "all is well", None, ("renew the right to lead",), routine=True)
     error = f"FM204: row {SECRET}"
-    sick = DecisionSummary(WALL_S, "start", f"it failed: {error}", error, (f"start: FAILED: {SECRET}",))
+    sick = DecisionSummary(
+        WALL_S, "start", f"it failed: {error}", error, (f"start: {SECRET}",), notable=(("start", True),)
+    )
     node.observe(0, None, calm, calm, sick, sick, calm)
     told = [(each.text, each.did, each.failed) for each in of(await node.round(0), HistoryEventKind.DECISION)]
     well = "all is well", (), ""
