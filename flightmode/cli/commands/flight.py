@@ -91,8 +91,8 @@ def land(config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
     """Declare that you are back. Shows what happened, what was done, and what needs attention."""
     found = asyncio.run(preflight_fly_land.end_flight(load_cluster_dir(config)))
     if json:
-        times = ("stopped_s", "hurt_s", "unmeasured_s", "unknown_s")
-        print_json({**asdict(found), **{name: getattr(found, name) for name in times}})
+        times = {"stopped_s": found.write_outage_s, "hurt_s": found.degraded_s, "unmeasured_s": found.unmeasured_s}
+        print_json({**asdict(found), **times, "unknown_s": found.unknown_s})
     else:
         _print_flight_summary(found)
 

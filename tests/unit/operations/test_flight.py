@@ -1,9 +1,14 @@
 """Tests how the downtime during a flight is computed from the cluster's history and alerts."""
 
+import json
 from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import pytest
 
 from flightmode.alert.status_signals import STOPPED
 from flightmode.api.routes.alerts import FlyBody, end_flight, start_flight
+from flightmode.cli.commands import flight
 from flightmode.decide import decide
 from flightmode.health.finding_codes import Alone, NobodyServes
 from flightmode.model.action import SwapState
@@ -91,3 +96,12 @@ async def test_a_flight_that_is_extended_began_when_it_began() -> None:
     await end_flight(store, "shop", 1000.0)
     again = await start_flight(store, "shop", FlyBody(until_wall_s=2900.0), "operator", 2000.0)
     assert again.began_wall_s == 2000.0
+
+
+def test_land_prints_the_times_as_json(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    summary = FlightSummary(0.0, 1000.0, [], [alert(NobodyServes.code, 100.0, 200.0)], {})
+    monkeypatch.setattr(flight, "load_cluster_dir", Mock())
+    monkeypatch.setattr("flightmode.operations.preflight_fly_land.end_flight", AsyncMock(return_value=summary))
+    flight.land(json=True)
+    told = json.loads(capsys.readouterr().out)
+    assert [told[key] for key in ("stopped_s", "hurt_s", "unmeasured_s", "unknown_s")] == [100, 0, 0, 900]
