@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class ReportReader(Protocol):
-    """Raises StoreError."""
+    """Reads what the stewards have published.  Raises StoreError."""
 
     async def read_report(self, kind: type[T], duty: str) -> T | None:
         """Return a duty's latest report."""
