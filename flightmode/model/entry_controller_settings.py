@@ -36,3 +36,5 @@ class EntrySettings:
     staging: StagingSite | None = None
     witnesses: tuple[str, ...] = ()
     """Those of `nodes` that get the reports, but whose orders don't count."""
+    revoked: tuple[int, ...] = ()
+    """The serial numbers of the certificates that the peer port refuses."""

@@ -1,11 +1,11 @@
 """Revokes certificates, in the operator's directory.
 
-etcd and the witness's store read a revocation list, and the API reads `revoked_serials`.  No number ever leaves
-them, and no reader looks at the list's dates.
+etcd and the witness's store read a revocation list, and the API and the entries get `revoked_serials`.  No number
+ever leaves them, and no reader looks at the list's dates.
 """
 
 import datetime
-from collections.abc import Set
+from collections.abc import Collection, Set
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -26,6 +26,7 @@ _LIST: Final = "ca/apps/retired.crl"
 _ISSUED: Final = "ca/issued"
 """It has a file for each machine, with the serial numbers of that machine's earlier certificates."""
 _OF_ENTRY: Final = "entries/{}/tls/client.crt"
+_OF_CACHE: Final = "cache/{}/tls/client.crt"
 _OF_NODE: Final = ("nodes/{}/tls/node.crt", "parts/{}/tls/client.crt", _OF_ENTRY)
 """The certificates on a node's disk that the API admits: its own, its proxy's and its web entry's."""
 _OF_APP: Final = (_OF_ENTRY, "apps/{}/tls/client.crt")
@@ -96,10 +97,22 @@ def revoke_node_certificates(home: Path, name: str, *, new_host: str | None = No
     serials = read_serials(path) | _list_node_serials(home, name)
     if new_host is not None:
         issue_node_certificate(CertificateAuthority.load(home / "ca"), home, name, new_host)
-        # `provision` issues a missing one.  The proxy's follows the node's.
-        if (of_entry := home / _OF_ENTRY.format(name)).exists():
-            durable_write.remove_file(of_entry)
+    else:
+        record_serials(home, name, _list_node_serials(home, name))
+    # `provision` issues missing ones.  The proxy's follows the node's.
+    _remove_certificates(home, name, (_OF_ENTRY, _OF_CACHE))
     write_private(path, render_serials(serials))
+
+
+def list_certified_nodes(home: Path, apps: Collection[str]) -> set[str]:
+    """Return the nodes that have a certificate which is not revoked, also if their folder was deleted.
+
+    The records also have the certificates with which `apps` once reached etcd.
+    """
+    revoked = read_serials(home / "secrets" / REVOKED)
+    recorded = {each.name for each in (home / _ISSUED).glob("[!.]*") if "@" not in each.name} - {*apps}
+    names = recorded | {each.parents[1].name for each in home.glob("nodes/*/tls/node.crt")}
+    return {name for name in names if _list_node_serials(home, name) - revoked}
 
 
 def record_app_serials(home: Path, name: str) -> None:
@@ -120,9 +133,7 @@ def revoke_app_certificates(home: Path, name: str, *, is_now_node: bool) -> None
     path, records = home / "secrets" / REVOKED, [_AS_APP.format(name), *(() if is_now_node else (name,))]
     serials = read_serials(path).union(*(read_serials(home / _ISSUED / each) for each in records))
     write_private(path, render_serials(serials))
-    for each in _OF_APP:
-        if (file := home / each.format(name)).exists():
-            durable_write.remove_file(file)
+    _remove_certificates(home, name, (_OF_CACHE, *_OF_APP))
 
 
 def revoke_at_etcd(home: Path, name: str, certificate: x509.Certificate) -> None:
@@ -139,6 +150,11 @@ def update_revocation_list(home: Path) -> bytes | None:
     if (home / "ca" / "ca.key").exists() and not (path.exists() and revoked <= listed):
         _write_list(home, listed | revoked)
     return path.read_bytes() if path.exists() else None
+
+
+def _remove_certificates(home: Path, name: str, patterns: tuple[str, ...]) -> None:
+    for each in patterns:
+        durable_write.remove_file(home / each.format(name))
 
 
 def _list_node_serials(home: Path, name: str) -> set[int]:

@@ -20,7 +20,11 @@ from flightmode.provision.clock_check import (
     describe_wrong_local_clock,
 )
 from flightmode.provision.desired_state import DesiredFile, DesiredHost
-from flightmode.provision.detect_missed_revocation import refuse_missed_renewal, refuse_missed_revocation
+from flightmode.provision.detect_missed_revocation import (
+    refuse_etcd_without_list,
+    refuse_missed_renewal,
+    refuse_missed_revocation,
+)
 from flightmode.provision.detect_stale_local_passwords import refuse_outdated_files
 from flightmode.provision.forbidden_config_edits import ANOTHER_S, WHOSE, trusts_only_foreign_cas
 from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
@@ -138,6 +142,7 @@ async def plan_all_hosts(
         if not trusts_only_foreign_cas(each, facts.authority):
             refuse_outdated_files(each, facts.password_change)
             refuse_missed_revocation(each, facts.revoked)
+            refuse_etcd_without_list(each, facts.revoked)
             refuse_missed_renewal(each, facts.certificate)
     if problems:
         raise HostUnfit("\n  ".join(("nothing was changed:", *problems)))

@@ -209,6 +209,8 @@ class HostBundle:
     named: tuple[NamedFile, ...] = ()
     staging: StagingSite | None = None
     """What its web entry must know of the staging site."""
+    revoked: tuple[int, ...] = ()
+    """The serial numbers that its web entry refuses."""
     parts: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     """The certificates of a database node's PostgreSQL and proxy (`pki/postgres_and_proxy_certificates.py`)."""
     withheld: tuple[str, ...] = ()

@@ -2,9 +2,10 @@
 
 from typing import Final
 
-from flightmode.errors import DirectoryOutdated
+from flightmode.errors import BundleMissing, DirectoryOutdated
 from flightmode.pki.revoked_serials import REVOKED
-from flightmode.provision.desired_state import ETC, DesiredHost
+from flightmode.provision.desired_state import ETC, ETCD, UNITS, DesiredHost
+from flightmode.provision.systemd_units import RETIRED
 
 REVOKED_ON_HOST: Final = f"{ETC}/secrets/{REVOKED}"
 CERTIFICATE_ON_HOST: Final = f"{ETC}/tls/node.crt"
@@ -22,6 +23,17 @@ def refuse_missed_revocation(host: DesiredHost, held: bytes) -> None:
             f"on {host.name} has a line that secrets/{REVOKED} lacks.\n"
             "Replace this directory with the copy that replaced the machine. If that copy is lost, "
             "run `flightmode regain` as root on a database node that has this line."
+        )
+
+
+def refuse_etcd_without_list(host: DesiredHost, held: bytes) -> None:
+    """Raise BundleMissing if the host has revoked certificates, and its etcd would stop reading their list."""
+    paths = {file.path for file in host.files}
+    if held and f"{UNITS}/{ETCD}" in paths and str(RETIRED) not in paths:
+        raise BundleMissing(
+            f"this copy of the cluster's directory lacks ca/apps/retired.crl, so etcd on {host.name} would accept "
+            "revoked certificates again. Put ca/ back, with or without keys. If it is lost, regain the directory",
+            hint="flightmode regain --help",
         )
 
 

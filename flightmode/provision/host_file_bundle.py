@@ -194,7 +194,7 @@ def new_passphrase_warning(config: Config, toml: Path) -> str | None:
     if config.backup.kind is None or path.exists():
         return None
     return (
-        f"all backups are encrypted with {path}, which is being created now. Keep a copy somewhere "
+        f"all backups are encrypted with {path}, which `provision` creates. Keep a copy somewhere "
         "other than your machines: without it, nobody can read the backups"
     )
 

@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from typing import Annotated
 
@@ -17,6 +18,8 @@ from flightmode.errors import RequestUnfinished
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.credentials.replace_short_certificates import should_replace_certificates
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.operations.local.draft_directory import open_draft
+from flightmode.operations.local.progress_events import Report
 from flightmode.operations.rollout.close_etcd_to_apps import list_apps_with_etcd_access
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.operations.upgrade_release_or_os import (
@@ -102,12 +105,15 @@ def upgrade(
             return major_upgrade_dialog.show_plan(command, give_up_after_s, json=json)
         return major_upgrade_dialog.run_major_upgrade(command, give_up_after_s, yes=yes, json=json)
     run = _upgrade_os_packages if system else _upgrade_flightmode
-    asyncio.run(run(cluster_dir, wait_s=wait_s, only_plan=plan, json=json))
-
-
-async def _upgrade_flightmode(cluster_dir: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
-    began_s = time.monotonic()
     report = make_progress_printer(json=json, words=err)
+    with open_draft(cluster_dir, report) if plan else nullcontext((cluster_dir, report)) as (directory, say):
+        asyncio.run(run(directory, say, wait_s=wait_s, only_plan=plan, json=json))
+
+
+async def _upgrade_flightmode(
+    cluster_dir: ClusterDir, report: Report, *, wait_s: float, only_plan: bool, json: bool
+) -> None:
+    began_s = time.monotonic()
     rolling, release = await prepare_release_upgrade(cluster_dir, wait_s=wait_s, report=report)
     if only_plan:
         last = [HostPlan(name, (), (_CLOSE_ETCD,)) for name in list_apps_with_etcd_access(cluster_dir)]
@@ -124,9 +130,11 @@ async def _upgrade_flightmode(cluster_dir: ClusterDir, *, wait_s: float, only_pl
         out.print(f"all machines have {release}; this took {took_s:.0f} s")
 
 
-async def _upgrade_os_packages(cluster_dir: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
+async def _upgrade_os_packages(
+    cluster_dir: ClusterDir, report: Report, *, wait_s: float, only_plan: bool, json: bool
+) -> None:
     began_s = time.monotonic()
-    rolling, found = prepare_os_upgrade(cluster_dir, wait_s=wait_s, report=make_progress_printer(json=json, words=err))
+    rolling, found = prepare_os_upgrade(cluster_dir, wait_s=wait_s, report=report)
     if only_plan:
         await _print_upgrade_plan(rolling, json=json)
         _report_pending_reboots(cluster_dir, found)

@@ -35,12 +35,14 @@ from flightmode.operations.clients.api import StatusAnswer
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client, submit_and_wait
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.draft_directory import open_draft
 from flightmode.operations.local.progress_events import Caution, Provisioned, Report
 from flightmode.operations.rollout.close_etcd_to_apps import close_etcd_to_apps
 from flightmode.operations.rollout.create_databases import DatabaseCreator, plan_databases
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, finish_rollout, raise_if_unfinished
 from flightmode.operations.rollout.initial_os_updates import Agrees, update_fresh_nodes
 from flightmode.operations.rollout.revoke_departed_apps import revoke_departed_apps
+from flightmode.operations.rollout.revoke_lost_nodes import revoke_lost_nodes
 from flightmode.operations.rollout.rolling_restarts import install_on_standbys_first, restart_hosts_in_turn
 from flightmode.operations.rollout.signing_key_rotation import require_signed_orders
 from flightmode.operations.rollout.take_over_old_witness import (
@@ -83,12 +85,20 @@ async def preview_plans(
 
     Changes nothing, and raises like `provision`.
     """
+    with open_draft(cluster_dir, report) as (draft, say):
+        return await _plan_in_draft(draft, names, say, from_backup=from_backup)
+
+
+async def _plan_in_draft(
+    cluster_dir: ClusterDir, names: Sequence[str], report: Report, *, from_backup: bool
+) -> Sequence[HostPlan]:
     if from_backup:
         _require_backup_passphrase(cluster_dir)
         if (removal := await preview_witness_takeover(cluster_dir, names, report)) is not None:
             report("after these steps, all machines are set up as a new cluster. Only then can those steps be planned")
             return [removal]
-    async with _connect_and_plan(cluster_dir, names, {}, report) as planned:
+    planning = partial(_connect_and_plan, cluster_dir, names, {}, report)
+    async with _plan_with_os_updates(cluster_dir, planning, None, report, is_restored=from_backup) as planned:
         has_server = any(_has_postgres(cluster_dir, name) for name in names)
         return [*planned.plans, *(await plan_databases(cluster_dir, report) if has_server else ())]
 
@@ -275,6 +285,8 @@ async def _plan_with_os_updates(
         has_revoked = await revoke_departed_apps(
             cluster_dir, certified, planned.plans, planned.remotes, report, is_restored=is_restored
         )
+        if is_restored:
+            has_revoked |= await revoke_lost_nodes(cluster_dir, planned.plans, planned.remotes, report)
         has_updated = updates is not None and await update_fresh_nodes(cluster_dir, planned.hosts, updates, report)
         if not (has_revoked or has_updated):
             yield planned

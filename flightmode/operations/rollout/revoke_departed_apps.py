@@ -31,7 +31,7 @@ async def revoke_departed_apps(
     if is_new and not is_restored:
         return False
     staying = [name for name in certified if name in config.provision.apps]
-    blank = [name for name in staying if name in remotes and await _is_blank(name, remotes[name])]
+    blank = [name for name in staying if name in remotes and await is_blank_host(name, remotes[name])]
     if (key := find_missing_ca_key(home)) is not None:
         if not blank:
             return False  # A later run revokes a removed one.  Until then, the API refuses its name.
@@ -44,7 +44,7 @@ async def revoke_departed_apps(
     departed = [name for name in certified if name in blank or name not in staying]
     for name in departed:
         revoke_app_certificates(home, name, is_now_node=name in config.nodes)
-        text = f"this run revokes the earlier certificates of {name}. Update your copies of {home} afterwards"
+        text = f"`provision` revokes the earlier certificates of {name}. Update your copies of {home} afterwards"
         rest = f". They still work at {', '.join(skipped)}, until `flightmode provision` has run there"
         report(Caution(text + rest if skipped else text))
     return bool(departed)
@@ -53,13 +53,14 @@ async def revoke_departed_apps(
 async def refuse_blank_apps(cluster_dir: ClusterDir, remotes: Mapping[str, RemoteHost]) -> None:
     """Raise HostUnfit for a blank application machine, because only `provision` revokes its predecessor."""
     for name in cluster_dir.config.provision.apps:
-        if name in remotes and await _is_blank(name, remotes[name]):
+        if name in remotes and await is_blank_host(name, remotes[name]):
             text = f"{name} has no Flightmode yet. Take it out of flightmode.toml, and upgrade. "
             hint = f"sensible-editor {shell_quote(cluster_dir.path)}"
             raise HostUnfit(f"{text}Then put it back, and run `flightmode provision`", hint=hint)
 
 
-async def _is_blank(name: str, remote: RemoteHost) -> bool:
+async def is_blank_host(name: str, remote: RemoteHost) -> bool:
+    """Whether the machine has no certificates yet.  Raises StepFailed."""
     done = await remote.run(f"test -s {AUTHORITY}")
     if done.status not in (0, 1):
         raise StepFailed(f"{name}: can't look for {AUTHORITY}: {done.err.strip()}")

@@ -33,7 +33,9 @@ def add_web_entry(config: Config, host: DesiredHost, bundle: HostBundle) -> Desi
     user, home = entry_controller_settings.USER, entry_controller_settings.DIRECTORY
     nodes = tuple(api_url(config, each) for each in config.nodes)
     witnesses = (name for name, each in config.nodes.items() if each.kind is NodeKind.WITNESS)
-    plain = entry_controller_settings.EntrySettings(host.name, site, nodes, staging=bundle.staging)
+    plain = entry_controller_settings.EntrySettings(
+        host.name, site, nodes, staging=bundle.staging, revoked=bundle.revoked
+    )
     settings = codec.dump(replace(plain, witnesses=tuple(api_url(config, x) for x in witnesses)))
     path = f"{home}/{entry_controller_settings.SETTINGS}"
     units = {

@@ -25,6 +25,7 @@ from flightmode.pki import CertificateAuthority, app_certificates, read_private_
 from flightmode.pki.certificate_checks import extract_certificates
 from flightmode.pki.entry_certificates import issue_entry_certificate
 from flightmode.pki.private_files import check_private, make_private_directory, write_private
+from flightmode.pki.revoked_serials import REVOKED, read_serials
 from flightmode.pki.site_certificate_pinning import certificate_to_pin, find_distrust_reason, merge_pins
 from flightmode.pki.validate_site_certificate import validate_and_order_pem
 from flightmode.provision.desired_state import HostBundle
@@ -52,7 +53,8 @@ def _issue_certificate(home: Path, machine: str) -> None:
 def add_entry_files(config: Config, home: Path, machine: str, bundle: HostBundle) -> HostBundle:
     """Add the files of the machine's entry, and a node's secrets for the entries."""
     secrets = collect_node_secrets(config, home, config.nodes[machine].kind) if machine in config.nodes else {}
-    return replace(bundle, files={**bundle.files, **secrets}, entry=collect_entry_files(config, home, machine))
+    entry, revoked = collect_entry_files(config, home, machine), sorted(read_serials(home / "secrets" / REVOKED))
+    return replace(bundle, files={**bundle.files, **secrets}, entry=entry, revoked=tuple(revoked))
 
 
 def collect_entry_files(config: Config, home: Path, machine: str) -> dict[str, bytes]:

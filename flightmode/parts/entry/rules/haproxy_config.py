@@ -423,6 +423,13 @@ def _render_staging(plan: HaproxyPlan) -> str:
     return render_staging_backends(staging, local, peer, _CHECK_HEADER, to_nginx)
 
 
+def _render_revocations(settings: EntrySettings) -> str:
+    """A revocation list would expire, and HAProxy would need one from each CA.  Plain numbers have neither fault."""
+    serials = (each.to_bytes((each.bit_length() + 7) // 8 or 1).hex() for each in settings.revoked)
+    acls = "".join(f"\n    acl revoked ssl_c_serial -m bin {each}" for each in serials)
+    return acls and f"{acls}\n    http-request deny deny_status 403 if revoked"
+
+
 def _render_peer_frontend(plan: HaproxyPlan) -> str:
     settings, site = plan.setup.settings, plan.setup.settings.site
     tls = (
@@ -439,7 +446,7 @@ frontend peers
     maxconn 5000
     # The sender closes idle connections first, so none closes under a request.
     timeout http-keep-alive 120s
-    {listed}
+    {listed}{_render_revocations(settings)}
     acl check req.hdr({_CHECK_HEADER}) -m found
     acl staging req.hdr({_CHECK_HEADER}) -m str {STAGING_MARK}
     http-request return status {site.health_status} \
