@@ -98,9 +98,9 @@ def check_restore_room(facts: ReportedFacts) -> Iterator[Finding]:
 
 
 def _median_growth(sizes: Sequence[tuple[float, int]]) -> float:
-    """Return bytes a second, from times and sizes.  The median ignores an import."""
+    """Return bytes a second, from times and sizes.  The median ignores an import, and a cleanup ends a trend."""
     rates = sorted((b - a) / (b_s - a_s) for (a_s, a), (b_s, b) in pairwise(sizes) if b_s - a_s > HOUR_S)
-    return rates[(len(rates) - 1) // 2] if len(rates) > 2 else 0.0
+    return rates[(len(rates) - 1) // 2] if len(rates) > 2 and sizes[-1][1] > sizes[0][1] else 0.0
 
 
 def check_copy_room(status: Status) -> Iterator[Finding]:
