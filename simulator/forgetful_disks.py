@@ -57,12 +57,15 @@ class ForgetfulDisks(Faults):
     """Adds the fault "forget"."""
 
     def _forget(self, fault: Fault, node: str) -> None:
-        """After `amount` seconds the node loses power, and all that PostgreSQL has written from now on."""
+        """After `amount` seconds the node loses power, and all that PostgreSQL has written from now on.
+
+        With `other` = "kill postgres" its agent lives on and compares nothing, as after a snapshot with the memory.
+        """
         world = self._world
         server = world.servers[node]
 
         def reset(snapshot: Data) -> None:
-            self.happen(replace(fault, kind="power", node=node))
+            self.happen(replace(fault, kind=fault.other or "power", other="", node=node))
             world.history.add(Forgot(world.loop.time(), node, world.rows_of(server) - snapshot.wal.rows()))
             server.data = snapshot
 

@@ -5,6 +5,7 @@ answered, and since when commits are known to wait for which standbys.
 """
 
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -92,6 +93,12 @@ class SimPostgres:
 
     async def observe(self, fence: FenceView) -> PostgresView:
         await self._takes(0.003)
+        seen, data = self._look(fence), self._server.data
+        if data is None or data.ahead_until is None or seen.run is PostgresRunState.PRIMARY:
+            return seen
+        return replace(seen, ahead_until=data.ahead_until)
+
+    def _look(self, fence: FenceView) -> PostgresView:
         server = self._server
         if fence.reachable and not fence.running:
             self._answered = 0
@@ -260,6 +267,9 @@ class SimPostgres:
             await self._takes(0.01)
             self._running()
 
+    async def mark_ahead(self, until: Lsn) -> None:
+        await self._write(lambda data: setattr(data, "ahead_until", until))
+
     async def follow(self, member: str) -> None:
         await self._point_to("follow", member)
 
@@ -400,6 +410,7 @@ class SimPostgres:
         await self._takes(0.02)
         await self._until_disk(self._server.started)
         server, data = self._server, self._running(PRIMARY)
+        data.ahead_until = None
         for name in [name for name in data.slots if name not in slots]:
             if name not in server.senders:
                 del data.slots[name]

@@ -124,6 +124,7 @@ class Data:
     """The numbers of the empty history files (postgres/datadir/timeline_history.py)."""
     refusal: str = ""
     """The SQLSTATE with which it refuses logins.  That outlasts a restart and a rewind."""
+    ahead_until: Lsn | None = None
     major: int = 15
     linked: bool = False
     """It shares its files with the directory of a newer major, and must never start again."""

@@ -154,8 +154,7 @@ class ActionExecutor:
             case verbs.Promote():
                 await self._promote(action)
             case verbs.Detach():
-                self._require_term(action.term)
-                await self._postgres.detach()
+                await self._detach(action)
             case verbs.Follow():
                 self._require_term(action.term)
                 await self._postgres.follow(action.leader)
@@ -200,7 +199,7 @@ class ActionExecutor:
                 self._jobs.begin(JobKind.CHECKPOINT, action.term, postgres.checkpoint())
             case verbs.Clone():
                 self._require_term(action.term)
-                self._jobs.begin(JobKind.CLONE, action.term, self._clone(action.leader), source=action.leader)
+                self._jobs.begin(JobKind.CLONE, action.term, self._clone(action), source=action.leader)
             case verbs.Refill():
                 self._require_term(action.term)
                 self._jobs.begin(JobKind.REFILL, action.term, self._refill_wal(action.leader), source=action.leader)
@@ -355,10 +354,19 @@ class ActionExecutor:
         dismiss = None if self._hands.wal_orders is None else self._hands.wal_orders.withdraw_order
         return stop_postgres(action, postgres, fence, clock, self._member_wal_position, told, last, dismiss)
 
-    def _clone(self, leader: str) -> Coroutine[None, None, None]:
+    async def _detach(self, action: verbs.Detach) -> None:
+        self._require_term(action.term)
+        try:
+            if action.ahead_until is not None:
+                await self._postgres.mark_ahead(action.ahead_until)
+        finally:
+            await self._postgres.detach()
+
+    def _clone(self, action: verbs.Clone) -> Coroutine[None, None, None]:
+        leader = action.leader
         state, source = self._tracker.state, self._tracker.cached_member(keys.member(self._hands.cluster, leader))
         judge = None if state is None or source is None else partial(judge_old_data, self._me, state, source)
-        return self._postgres.clone(leader, judge)
+        return self._postgres.clone(leader, None if action.keeps_old else judge)
 
     async def _refill_wal(self, leader: str) -> None:
         if self._hands.refilling is None:

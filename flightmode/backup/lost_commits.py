@@ -35,8 +35,9 @@ def _list_copies_ahead(member: MemberRecord) -> Iterator[tuple[int, str, str]]:
             yield timeline, f"{member.name}:{name}", f"{name} on {member.name}"
     if member.history is not None and (member.problem or "").startswith(StandbyWasAhead.code):
         # Such a node stands still, so its position tells this loss from a later one.
-        place = f"the data directory of {member.name}, at {member.position}"
-        yield member.history.timeline, f"{member.name}:{member.position}", place
+        end = member.ahead_until or member.position
+        place = f"the data directory of {member.name}, at {end}"
+        yield member.history.timeline, f"{member.name}:{end}", place
     if (ready := member.readiness) is not None:
         for timeline, log in zip(ready.witness_timelines_ahead, ready.witness_logs_ahead, strict=False):
             yield timeline, str(log), f"log {log} of the witness"

@@ -9,6 +9,7 @@ from typing import Final
 
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.member_freshness import is_member_fresh
+from flightmode.decide.only_copy import may_have_unmatched_wal
 from flightmode.decide.operator_requests import build_planned_stop
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.errors.base import ErrorCase
@@ -130,7 +131,7 @@ def _handle_failure(view: View, request: ClusterRequest, result: JobResult) -> D
 
 def _has_every_commit(view: View) -> bool:
     state = cluster_state_of(view)
-    return state.mode is CommitMode.SYNC and view.me.name in state.sync
+    return state.mode is CommitMode.SYNC and view.me.name in state.sync and not may_have_unmatched_wal(view)
 
 
 def _find_reason_not_to_ask(view: View, request: ClusterRequest) -> str | None:

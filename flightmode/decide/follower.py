@@ -7,7 +7,12 @@ from flightmode.decide.election import await_forced_completion, decide_election,
 from flightmode.decide.major_upgrade.follower import decide_follower_upgrade
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.needs_wal_from_backup import has_refill_failed, lacks_only_wal
-from flightmode.decide.only_copy import hold_unmatched_wal, may_have_only_copy, track_unmatched_wal
+from flightmode.decide.only_copy import (
+    hold_unmatched_wal,
+    may_have_only_copy,
+    may_have_unmatched_wal,
+    track_unmatched_wal,
+)
 from flightmode.decide.operator_requests import build_planned_stop, handle_reload_or_restart, request_for_this_node
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.decide.refused_logins import stop_damaged_standby
@@ -73,7 +78,7 @@ def _await_claim_outcome(view: View) -> Decision:
 def _stop_if_wal_is_gone(view: View) -> Decision | None:
     """Stop PostgreSQL if its recovery waits for WAL that is gone: it would never come up."""
     source = None if is_paused(view) else _ready_leader_record(view)
-    starts = view.server.run is PostgresRunState.STARTING and view.job is None
+    starts = view.server.run is PostgresRunState.STARTING and view.job is None and not may_have_unmatched_wal(view)
     if source is None or not starts or not _is_slot_lost(view, source):
         return None
     why = f"{source.name} no longer has the WAL that this node needs to recover: stopping PostgreSQL"
@@ -343,7 +348,10 @@ def _recover_stopped_node(view: View) -> Decision:
     if failed is not None:
         why = "the last attempt to rejoin failed; trying again shortly"
         return make_decision(view, "rejoin: failed", why, problem=failed)
-    if view.server.run is PostgresRunState.ABSENT or _must_clone(view, data, leader):
+    is_given_up = view.server.run is PostgresRunState.ABSENT or (leader is not None and _is_reinit_pending(view))
+    if not is_given_up and (held := hold_unmatched_wal(view)) is not None:
+        return held
+    if is_given_up or _must_clone(view, data, leader):
         return _clone_from_leader(view, leader)
     wrong = unusable_data_reason(view, data)
     if wrong is not None:
@@ -368,10 +376,8 @@ def _start_for_forced_failover(view: View) -> Decision | None:
 
 
 def _must_clone(view: View, data: DataDirectory | None, leader: MemberRecord | None) -> bool:
-    """Whether the data is unusable: incomplete, too old for the leader's WAL, or to be replaced."""
+    """Whether the data is unusable: incomplete, or too old for the leader's WAL."""
     state = cluster_state_of(view)
-    if leader is not None and _is_reinit_pending(view):
-        return True
     if data is None or data.system_identifier != state.system_identifier:
         return is_pre_upgrade_data(view, data)
     lacks_wal = leader is not None and _lacks_wal(view, leader)
@@ -412,7 +418,8 @@ def _clone_from_leader(view: View, leader: MemberRecord | None) -> Decision:
     why = f"copying {leader.name}'s data; any old data directory is kept, unless it is outdated and in the way"
     if has_refill_failed(view):
         why = f"the WAL from the backups did not help: {why}"
-    return make_decision(view, "rejoin: clone", why, Clone(state.term, leader.name), wake_s=0.1)
+    clone = Clone(state.term, leader.name, keeps_old=may_have_unmatched_wal(view))
+    return make_decision(view, "rejoin: clone", why, clone, wake_s=0.1)
 
 
 def _is_in_sync_set(view: View) -> bool:

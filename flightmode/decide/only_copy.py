@@ -4,7 +4,8 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.decide.builders import make_decision
-from flightmode.model.action import Detach
+from flightmode.decide.unusable_data import unusable_data_reason
+from flightmode.model.action import Detach, StartPostgres
 from flightmode.model.cluster_state import ClusterState
 from flightmode.model.decision import Decision
 from flightmode.model.decision_memory import DecisionMemory, UnmatchedWal
@@ -12,7 +13,7 @@ from flightmode.model.longest_history import Copy, Piece, build_node_copy, find_
 from flightmode.model.lsn import Lsn
 from flightmode.model.member import MemberRecord
 from flightmode.model.old_data import OldDataFate
-from flightmode.model.postgres_state import DataDirectory, PostgresRunState
+from flightmode.model.postgres_state import DataDirectory, PostgresRole, PostgresRunState
 from flightmode.model.timeline import TimelineHistory
 from flightmode.model.view import StoreView, View
 
@@ -61,6 +62,8 @@ def track_unmatched_wal(view: View, leader: MemberRecord | None) -> DecisionMemo
     """
     memory, server = view.memory, view.server
     seen = memory.unmatched
+    if server.ahead_until is not None:
+        return replace(memory, unmatched=None)
     if seen is not None and seen.is_proven:
         return memory
     if leader is None or leader.wall_s is None or leader.history != server.history:
@@ -72,14 +75,43 @@ def track_unmatched_wal(view: View, leader: MemberRecord | None) -> DecisionMemo
     return memory if seen == memory.unmatched else replace(memory, unmatched=seen)
 
 
-def hold_unmatched_wal(view: View) -> Decision | None:
-    """Detach a standby whose leader writes other WAL at its positions: streaming would overwrite its own."""
+def find_unmatched_end(view: View) -> Lsn | None:
+    """Return the end of this node's WAL, if the primary is proven to have lost it."""
     seen = view.memory.unmatched
-    if seen is None or not seen.is_proven:
+    return seen.end if seen is not None and seen.is_proven else view.server.ahead_until
+
+
+def may_have_unmatched_wal(view: View) -> bool:
+    """Whether this node must neither follow, nor replace its data unasked."""
+    return view.server.is_mark_unread or find_unmatched_end(view) is not None
+
+
+def hold_unmatched_wal(view: View) -> Decision | None:
+    """Run a standby detached if its leader writes other WAL at its positions: streaming would mix the two."""
+    server, term, end = view.server, view.memory.term, find_unmatched_end(view)
+    if not may_have_unmatched_wal(view):
         return None
-    why = f"this standby has WAL up to {seen.end} that the primary has lost: it keeps its data, and does not follow"
-    detach = () if view.server.following is None else (Detach(view.memory.term),)
-    return make_decision(view, "following: ahead", why, *detach, problem=f"{_AHEAD}: {why}")
+    is_stopped = server.run is PostgresRunState.STOPPED
+    if end is None or (is_stopped and unusable_data_reason(view, server.data)):
+        wrong = unusable_data_reason(view, None if end is None else server.data)
+        return make_decision(view, "rejoin: unusable data", "not touching this data", problem=wrong)
+    why = _describe_hold(end)
+    if is_stopped:
+        return make_decision(view, "rejoin: ahead", why, StartPostgres(PostgresRole.STANDBY, term, None, None))
+    is_held = server.following is None and server.ahead_until is not None
+    return make_decision(view, "following: ahead", why, *(() if is_held else (Detach(term, end),)))
+
+
+def report_unmatched_wal(view: View, decision: Decision) -> Decision:
+    """Put FM633 before any other problem, whatever PostgreSQL does: `reinit` and `node replace` go by it."""
+    end = find_unmatched_end(view if decision.memory is view.memory else replace(view, memory=decision.memory))
+    if end is None:
+        return decision
+    return replace(decision, problem=". ".join(filter(None, [f"{_AHEAD}: {_describe_hold(end)}", decision.problem])))
+
+
+def _describe_hold(end: Lsn) -> str:
+    return f"this standby has WAL up to {end} that the primary has lost: it keeps its data, and does not follow"
 
 
 def describe_only_copy(store: StoreView, member: MemberRecord) -> str | None:
@@ -88,8 +120,8 @@ def describe_only_copy(store: StoreView, member: MemberRecord) -> str | None:
     leader = None if state is None else store.find_member(state.leader)
     if member.run is PostgresRunState.ABSENT:
         return ""
-    if (member.problem or "").startswith(_AHEAD):
-        return f"WAL up to {member.position}, which the primary has lost"
+    if member.ahead_until is not None or (member.problem or "").startswith(_AHEAD):
+        return f"WAL up to {member.ahead_until or member.position}, which the primary has lost"
     if leader is None or leader.history is None or member.system_identifier != leader.system_identifier:
         return None
     if (piece := _find_abandoned_wal(member.history, member.position, leader)) is not None:

@@ -11,6 +11,7 @@ from flightmode.errors.base import LossPreview
 from flightmode.model.cluster_state import ClusterRequest, ClusterState, LeaderChange, StandbyCompletion
 from flightmode.model.frozen import frozen
 from flightmode.model.longest_history import Copy, SilentCopy
+from flightmode.model.lsn import Lsn
 from flightmode.model.major_upgrade import UpgradeStepKind
 from flightmode.model.member import MemberRecord
 from flightmode.model.postgres_state import PostgresRole
@@ -170,6 +171,8 @@ class Detach:
     """
 
     term: int
+    ahead_until: Lsn | None = None
+    """First mark the data directory: it has WAL up to here that the primary has lost."""
 
 
 @frozen
@@ -255,6 +258,8 @@ class Clone:
 
     term: int
     leader: str
+    keeps_old: bool = False
+    """The old directory is never deleted, whatever its position."""
 
 
 @frozen

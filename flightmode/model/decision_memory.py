@@ -76,7 +76,7 @@ class UnmatchedWal:
     """The time in the first such record."""
     since_s: float
     is_proven: bool = False
-    """The leader has lost that WAL."""
+    """The leader has lost that WAL.  This is kept only until the data directory is marked."""
 
 
 @frozen

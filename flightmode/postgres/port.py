@@ -96,6 +96,9 @@ class Postgres(Protocol):
     async def detach(self) -> None:
         """Clear primary_conninfo and reload.  Does not wait for the receiver to end."""
 
+    async def mark_ahead(self, until: Lsn) -> None:
+        """Set `PostgresView.ahead_until` durably.  It lasts until a clone, or until `prepare_primary`."""
+
     async def follow(self, member: str) -> None:
         """Point the running standby at `member` and reload."""
 

@@ -7,20 +7,16 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, LiteralString
 
-from psycopg import sql
-
 from flightmode.errors import (
     AgentOutdated,
     DataUnreadable,
     PostgresError,
     ServerRefusedConnection,
     ServerSilent,
-    SyncNamesUnproven,
 )
 from flightmode.model.lsn import Lsn
 from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView, SyncProof
-from flightmode.polling import Poll
 from flightmode.postgres import post_promotion_steps, roles, settings
 from flightmode.postgres.conf import standby_minimums
 from flightmode.postgres.conf.hba import HbaFile
@@ -28,6 +24,7 @@ from flightmode.postgres.conf.login_repair import LoginRepair
 from flightmode.postgres.conf.write_conf_with_fallback import ConfFile, ConfigRereader
 from flightmode.postgres.datadir import initdb_clone_rewind as copying
 from flightmode.postgres.datadir import preserve_wal_across_rewind, timeline_history
+from flightmode.postgres.datadir.ahead_mark import AheadMark
 from flightmode.postgres.datadir.free_space import FreeSpaceCache, is_wal_limit_outdated
 from flightmode.postgres.datadir.offline_state import DataDirReader
 from flightmode.postgres.health import parse_status
@@ -54,6 +51,7 @@ from flightmode.postgres.sql.connection import (
 from flightmode.postgres.sql.end_queries_blocking_promotion import PromotionUnblocker
 from flightmode.postgres.sql.login_sqlstate import is_out_of_connections
 from flightmode.postgres.sql.observer_session import PendingConnection
+from flightmode.postgres.sql.wait_for_setting import wait_for_query_result, wait_for_setting
 from flightmode.postgres.system import build_program_argv, durable_file_operations, password_files, postmaster
 from flightmode.postgres.system.environment import server_environment
 from flightmode.postgres.system.nonblocking_reads import WITHIN_S, NonblockingReader
@@ -65,8 +63,6 @@ from flightmode.postgres.wal.sync_standby_logical_slots import drop_slots_ahead_
 
 _LOOK_S = 0.4
 _ACT_S = 5.0
-_EFFECTIVE_S = 10.0
-_POLL_S = 0.01
 _LET_IN_S = 2.0
 
 
@@ -79,6 +75,7 @@ class PostgresServer:
         self._data = DataDirReader(config)
         self._disk_of_data = NonblockingReader()
         self._room = FreeSpaceCache(config.data_dir, self._disk_of_data)
+        self._ahead = AheadMark(config, self._disk_of_data)
         self._admitted = True
         """Whether the last pg_hba.conf that we wrote admits clients.  Used while the disk hangs."""
         self._looking: Connection | None = None
@@ -105,7 +102,7 @@ class PostgresServer:
         room = await self._room.read()
         down = fence.reachable and not fence.running
         seen = await (self._observe_stopped(fence) if down else self._observe_running(fence))
-        return replace(seen, disk_free=room.free, replaced=room.replaced)
+        return replace(await self._ahead.add_to_view(seen), disk_free=room.free, replaced=room.replaced)
 
     async def check_connection(self) -> None:
         await self._run_observe_query()
@@ -309,28 +306,12 @@ class PostgresServer:
     async def _reload(self) -> None:
         await self._query_on_open_connection(queries.RELOAD)
 
-    async def _wait_for_setting(self, name: str, wanted: str) -> None:
-        """Wait until a new connection sees the value.
-
-        The postmaster signals its children before it forks again, so by then every process has the
-        signal.  Raises SyncNamesUnproven.
-        """
-        show = queries.SHOW.format(sql.Identifier(name))
-        await self._wait_for_query_result(show, (), wanted, f"{name} did not become {wanted!r}")
-
-    async def _wait_for_query_result(
-        self, query: LiteralString | sql.Composed, values: tuple[Any, ...], wanted: object, no: str
-    ) -> None:
-        async for _ in Poll(_EFFECTIVE_S, _POLL_S, late_try=False):
-            async with local_connection(self._config) as connection:
-                rows = await fetch_rows(connection, query, values, within_s=_ACT_S)
-            if rows and rows[0][0] == wanted:
-                return
-        raise SyncNamesUnproven(f"{no} within {_EFFECTIVE_S:g} s")
+    async def mark_ahead(self, until: Lsn) -> None:
+        await self._writing.write_with_timeout("the mark", partial(self._ahead.write, until))
 
     async def detach(self) -> None:
         await self._rewrite_conf_and_reload(lambda _: ReplicationSettings(None, ()))
-        await self._wait_for_setting("primary_conninfo", "")
+        await wait_for_setting(self._config, "primary_conninfo", "")
 
     async def follow(self, member: str) -> None:
         await self._writing.write_with_timeout("the passwords", self._rewrite_password_file)
@@ -418,10 +399,10 @@ class PostgresServer:
         async with local_connection(self._config) as connection:
             await fetch_rows(connection, queries.RELOAD, within_s=_ACT_S)
         wanted = settings.render_sync_names(tuple(sorted(names)))
-        await self._wait_for_setting("synchronous_standby_names", wanted)
+        await wait_for_setting(self._config, "synchronous_standby_names", wanted)
         ours = ([settings.member_slot_name(name) for name in names],)
-        await self._wait_for_query_result(
-            queries.OTHERS_COUNT, ours, 0, "commits did not stop relying on another standby"
+        await wait_for_query_result(
+            self._config, queries.OTHERS_COUNT, ours, 0, "commits did not stop relying on another standby"
         )
         async with local_connection(self._config) as connection:
             started = str((await fetch_rows(connection, queries.STARTED, within_s=_ACT_S))[0][0])
@@ -461,6 +442,7 @@ class PostgresServer:
             await fetch_rows(connection, queries.CHECKPOINT, within_s=None)
 
     async def prepare_primary(self, slots: tuple[str, ...]) -> None:
+        await self._ahead.remove()
         started = await post_promotion_steps.create_roles_and_slots(self._config, slots)
         self._prepared = f"{started} {PostgresRunState.PRIMARY}"
 

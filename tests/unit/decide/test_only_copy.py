@@ -6,12 +6,16 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.decide.only_copy import describe_only_copy, judge_old_data
+from flightmode.decide.successor import can_take_over
 from flightmode.errors import RequestRefused
+from flightmode.model.action import Detach, StartPostgres
 from flightmode.model.cluster_state import TimelineSkip
+from flightmode.model.decision_memory import UnmatchedWal
 from flightmode.model.longest_history import build_node_copy
 from flightmode.model.lsn import Lsn
 from flightmode.model.member import MemberRecord
 from flightmode.model.old_data import OldDataFate
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.status import Status, StatusNode, StatusWitnessWal
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.nodes.only_copy_check import check_data_dispensable
@@ -93,6 +97,37 @@ def test_a_standby_that_stays_ahead_on_one_timeline_stops_following(later: int, 
         memory = decision.memory
     assert verbs(decision) == ["Detach"] * is_ahead
     assert bool(describe_only_copy(store(), member(FRA, STANDBY, problem=decision.problem))) == is_ahead
+
+
+MARKED = replace(STANDBY, ahead_until=HERE, following=None, receiver=None, starved=True)
+
+
+@pytest.mark.parametrize("run", [PostgresRunState.STANDBY, PostgresRunState.STARTING, PostgresRunState.STOPPED])
+def test_a_new_agent_reports_a_marked_directory_and_attaches_nothing(run: PostgresRunState) -> None:
+    decision = decide(follower(store=store(SOLO), server=replace(MARKED, run=run, data=STOPPED_STANDBY.data)))
+    assert verbs(decision) == ["StartPostgres"] * (run is PostgresRunState.STOPPED)
+    assert not any(each.following for each in decision.actions if isinstance(each, StartPostgres))
+    assert (decision.problem or "").startswith("FM633")
+
+
+def test_a_mark_that_cannot_be_read_may_be_there() -> None:
+    for server in (MARKED, STOPPED_STANDBY):
+        decision = decide(follower(store=store(SOLO), server=replace(server, ahead_until=None, is_mark_unread=True)))
+        assert (verbs(decision), (decision.problem or "")[:5]) == ([], "FM605")
+
+
+@pytest.mark.parametrize("until", [None, HERE])
+def test_a_marked_node_of_the_sync_set_does_not_take_over(until: Lsn | None) -> None:
+    etcd = store(members=(seen(member(FRA, STANDBY, ahead_until=until)),))
+    view = follower(store=replace(etcd, state_changed_s=NOW_S - 60), server=replace(MARKED, ahead_until=until))
+    assert (decide(view).rule == "following: claim") == can_take_over(view, "fra") == (until is None)
+
+
+def test_a_proof_is_written_until_the_mark_shows_and_ends_with_it() -> None:
+    proven = replace(follower().memory, unmatched=UnmatchedWal(HERE, 0, 0, is_proven=True))
+    view = follower(store=store(SOLO), server=replace(MARKED, ahead_until=None), memory=proven)
+    assert decide(view).actions[0] == Detach(SOLO.term, HERE)
+    assert decide(replace(view, server=MARKED)).memory.unmatched is None
 
 
 def check(node: StatusNode, *, drop_commits: bool = False, is_leaving: bool = True) -> str:
