@@ -104,9 +104,7 @@ class CompletionJob:
             why = [f"The cause: {causes}"] if plan.left_out else []
             text = ". ".join([describe_end(plan.end), *lost, *why, *unknown])
             case = ErrorCase.LOSES_COMMITS if dropped else ErrorCase.COPY_SILENT
-            raise StandbyIncomplete(
-                text, case=case, preview=LossPreview(int(plan.end), tuple(x.name for x in plan.unknown))
-            )
+            raise StandbyIncomplete(text, case=case, preview=_build_preview(plan, plan.end))
 
     async def _carry_out(
         self, standby: StandbyWal, survey: CopySurvey, plan: LongestHistory, goal: Lsn
@@ -122,9 +120,12 @@ class CompletionJob:
         replayed = await self.copies.await_replay(goal)
         if replayed.end < goal:
             short = f"PostgreSQL's replay stands at {replayed.end}, but the WAL goes on to {goal}"
-            if kept is not None or not self.order.drops_commits or self.order.stops_at_any_loss:
+            must_show = self.order.stops_at_any_loss or is_end_new(replayed.end, self.order)
+            if kept is not None or not self.order.drops_commits or must_show:
                 old = "" if kept is None else f". The data from before the rebuild is in {kept}"
-                raise StandbyIncomplete(f"{short}. `flightmode logs --postgres` may say why{old}")
+                text = f"{describe_end(replayed.end)}. {short}. `flightmode logs --postgres` may say why{old}"
+                text = ". ".join([text, *describe_unknown(plan.unknown)])
+                raise StandbyIncomplete(text, case=ErrorCase.REPLAY_SHORT, preview=_build_preview(plan, replayed.end))
             dropped += (short,)
         return StandbyCompletion(
             replayed.end,
@@ -137,6 +138,10 @@ class CompletionJob:
             unknown=describe_unknown(plan.unknown),
             silent=tuple(each.name for each in plan.unknown),
         )
+
+
+def _build_preview(plan: LongestHistory, end: Lsn) -> LossPreview:
+    return LossPreview(int(end), tuple(each.name for each in plan.unknown))
 
 
 def _list_losses(plan: LongestHistory, survey: CopySurvey) -> tuple[str, ...]:

@@ -19,6 +19,7 @@ from flightmode.decide.operator_requests import build_planned_stop, request_for_
 from flightmode.decide.primary_permission import build_swap, cluster_state_of
 from flightmode.decide.strange_storages import list_strange_storages
 from flightmode.decide.successor import can_take_over
+from flightmode.errors.base import LossPreview
 from flightmode.model.action import CompleteStandby, Detach, FinishRequest, ListCopies, StartPostgres
 from flightmode.model.cluster_state import ClusterRequest, CommitMode, RequestKind
 from flightmode.model.decision import Decision
@@ -315,8 +316,10 @@ def _add_lacking_wal(view: View, lacking: tuple[Piece, ...]) -> Decision | None:
     unknown = () if result.completion is None else result.completion.unknown
     problem = ". ".join([f"FM634: {why}", result.error or "That WAL could not be added", *unknown])
     request = request_for_this_node(view, RequestKind.FAILOVER)
-    if request is not None and request.stop_at_any_loss:
-        refuse = FinishRequest(request, False, f"{view.me.name} was not promoted. {problem}")
+    if request is not None and (request.stop_at_any_loss or _has_loss_grown(view, result)):
+        silent = () if result.completion is None else result.completion.silent
+        preview = result.error_preview or LossPreview(int(view.server.replayed), silent)
+        refuse = FinishRequest(request, False, f"{view.me.name} was not promoted. {problem}", preview=preview)
         return make_decision(view, "leading: lacks WAL", why, refuse, problem=problem, wake_s=SOON_S)
     if view.now_s - result.ended_s < view.policy.job_retry_s:
         return make_decision(view, "leading: lacks WAL", f"{why}: trying again shortly", problem=problem)
@@ -329,7 +332,16 @@ def _is_complete(view: View, result: JobResult, lacking: tuple[Piece, ...]) -> b
     if done is None or view.server.replayed < done.position:
         return False
     is_left = any(x.copy in view.policy.database_nodes or x.copy in done.silent for x in lacking)
-    return not is_left or _is_loss_accepted(view)
+    return not is_left or (_is_loss_accepted(view) and not _has_loss_grown(view, result))
+
+
+def _has_loss_grown(view: View, result: JobResult) -> bool:
+    """Whether the job has found a loss, or a silent copy, that the person has not seen."""
+    consent, found = _find_consent(view), result.error_preview or result.completion
+    if consent is None or consent.preview is None or found is None:
+        return False
+    is_shorter = isinstance(found, LossPreview) and found.end < consent.preview.end
+    return is_shorter or not set(found.silent) <= set(consent.preview.silent)
 
 
 def _begin_completion(view: View, lacking: tuple[Piece, ...]) -> Decision:
@@ -337,6 +349,7 @@ def _begin_completion(view: View, lacking: tuple[Piece, ...]) -> Decision:
     consent = _find_consent(view)
     asks_witness = consent is None or not consent.without_witness
     order = CompleteStandby(term, view.me.name, asks_witness=asks_witness, drops_commits=_is_loss_accepted(view))
+    order = replace(order, preview=None if consent is None else consent.preview)
     step = Detach(term) if is_attached else _limit_to_known_history(view, order)
     return make_decision(view, "leading: complete", f"{_describe_lack(lacking)}: adding it", step, wake_s=SOON_S)
 

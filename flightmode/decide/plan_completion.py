@@ -92,7 +92,7 @@ def is_silence_new(copies: Iterable[SilentCopy], order: CompleteStandby) -> bool
 
 
 def is_end_new(end: Lsn, order: CompleteStandby) -> bool:
-    """Whether a person has accepted a loss that does not begin at `end`.  The second fetch may get less."""
+    """Whether a person has accepted only a loss that begins after `end`.  A fetch or the replay may get less."""
     if order.preview is not None:
-        return end != order.preview.end
+        return end < order.preview.end
     return order.named_loss is not None and f"{describe_end(end)}." not in order.named_loss

@@ -17,6 +17,8 @@ class ErrorCase(StrEnum):
     COPY_SILENT = "copy-silent"
     """A forced failover stopped only because a copy does not answer."""
     LOSES_COMMITS = "loses-commits"
+    REPLAY_SHORT = "replay-short"
+    """PostgreSQL has replayed less than the plan of a forced failover.  No preview can show that."""
     NO_WAL = "no-wal"
     OTHER_CLUSTER = "other-cluster"
     NOT_A_TIME = "not-a-time"

@@ -136,7 +136,7 @@ class OutcomeAnswer(ApiAnswer):
     ok: bool | None = Field(description="Whether the request succeeded; null: it is still open.")
     why: str | None
     wall_s: float | None
-    case: str | None = Field(description="`loses-commits`: a forced failover needs `drop_commits`. null: unknown.")
+    case: str | None = Field(description="`loses-commits`, `replay-short`: it needs `drop_commits`. null: unknown.")
     preview: ShownLoss | None = Field(None, description="Only after a forced failover that stopped at a loss.")
     completion: CompletionAnswer | None = Field(None, description="Only after a forced failover.")
 

@@ -123,14 +123,33 @@ async def _submit_failover(
         return await submit_and_print(cluster, replace(request, body={**request.body, _CAREFUL: True}), json=json)
     except FlightmodeError as refusal:
         if StandbyIncomplete.code in refusal.message or LeaderLacksWal.code in refusal.message:
-            _confirm_loss(refusal, name, may_drop="drop_commits" in request.body)
-            named: dict[str, object] = {_NAMED: refusal.message}
-            if refusal.preview is not None:
-                named[_PREVIEW] = asdict(refusal.preview)
-            return await _submit_named_loss(cluster, request, named, json=json)
+            return await _confirm_and_submit(cluster, request, refusal, name, json=json)
         if _CAREFUL not in refusal.message:
             raise
     return await submit_and_print(cluster, request, json=json)
+
+
+async def _confirm_and_submit(
+    cluster: ClusterClient, request: OperatorRequest, refusal: FlightmodeError, name: str | None, *, json: bool
+) -> dict[str, object]:
+    """Ask again about a loss that a repeated command could not show either.
+
+    No preview replays WAL, and that of a waiting leader fetches none.
+    """
+    shown = []
+    while True:
+        _confirm_loss(refusal, name, may_drop="drop_commits" in request.body)
+        shown.append(refusal.preview)
+        named: dict[str, object] = {_NAMED: refusal.message}
+        if refusal.preview is not None:
+            named[_PREVIEW] = asdict(refusal.preview)
+        try:
+            return await _submit_named_loss(cluster, request, named, json=json)
+        except FlightmodeError as later:
+            is_found_late = later.case == ErrorCase.REPLAY_SHORT or LeaderLacksWal.code in later.message
+            if not is_found_late or later.preview is None or later.preview in shown:
+                raise
+            refusal = later
 
 
 async def _submit_named_loss(
@@ -147,7 +166,8 @@ async def _submit_named_loss(
 
 def _confirm_loss(refusal: FlightmodeError, name: str | None, *, may_drop: bool) -> None:
     found = refusal.message
-    if (refusal.case == ErrorCase.LOSES_COMMITS or LeaderLacksWal.code in found) and not may_drop:
+    is_loss = refusal.case in (ErrorCase.LOSES_COMMITS, ErrorCase.REPLAY_SHORT) or LeaderLacksWal.code in found
+    if is_loss and not may_drop:
         text = f"{found}. Remove the cause and repeat the command. To give those commits up, add --drop-commits"
         raise RequestRefused(text, hint=StandbyIncomplete.hint)
     if name is None:

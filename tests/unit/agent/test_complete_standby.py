@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -11,8 +12,9 @@ import pytest
 from flightmode.agent import other_copies
 from flightmode.agent.complete_standby import CompletionJob
 from flightmode.agent.other_copies import WitnessAndStorages
-from flightmode.errors import StandbyIncomplete, WitnessWalUnavailable
-from flightmode.errors.base import ErrorCase
+from flightmode.cli.commands import failover
+from flightmode.errors import RequestRefused, StandbyIncomplete, WitnessWalUnavailable
+from flightmode.errors.base import ErrorCase, LossPreview
 from flightmode.model.action import CompleteStandby
 from flightmode.model.backup_archive import WalSegment
 from flightmode.model.cluster_state import StandbyCompletion
@@ -21,6 +23,7 @@ from flightmode.model.longest_history import Copy, Piece, SilentCopy, WalRange
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory
 from flightmode.model.witness_wal import FetchedWal, FetchedWalEnd, ListedLog, StandbyWal
+from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 from flightmode.postgres.wal import add_to_standby
 
 SIZE = 1 << 20
@@ -163,3 +166,32 @@ async def test_a_loss_that_grows_after_the_preview_stops_the_failover(is_older: 
     with pytest.raises(StandbyIncomplete, match="would lose commits: the storage"):
         await job.run()
     assert (await (await preview()).run()).dropped
+
+
+@pytest.mark.parametrize("declines", [False, True])
+async def test_the_command_asks_about_a_replay_that_stops_short_of_the_preview(
+    monkeypatch: pytest.MonkeyPatch, declines: bool
+) -> None:
+    stored, copies, events = Copy("the storage", STANDBY.history, (WalRange(Lsn(0), END),)), AsyncMock(), []
+    copies.await_replay.return_value, copies.check_wal.return_value = STANDBY, END
+    copies.survey.return_value = CopySurvey((stored,), witness_damage="the witness's log is damaged")
+    copies.fetch_wal.return_value = copies.find_differing_segment.return_value = None
+
+    async def submit(_cluster: object, request: Mock, *, json: bool) -> None:
+        order = CompleteStandby(1, "ams", drops_commits=True, stops_at_any_loss="stop_at_any_loss" in request.body)
+        if shown := request.body.get(failover._PREVIEW):
+            order = replace(order, preview=LossPreview(**shown))
+        try:
+            await CompletionJob(order, copies, Mock(), Mock()).run()
+        except StandbyIncomplete as no:
+            raise RequestRefused(str(no), case=no.case, preview=no.preview) from None
+        events.append("promoted")
+
+    monkeypatch.setattr(failover, "submit_and_print", submit)
+    monkeypatch.setattr(failover, "err", Mock(print=lambda text, **_: events.append(text)))
+    monkeypatch.setattr(failover, "confirm_cluster_name", Mock(side_effect=[None, EOFError if declines else None]))
+    request = OperatorRequest("/failover", {"drop_commits": True}, 1.0, lambda _: True)
+    with pytest.raises(EOFError) if declines else nullcontext():
+        await failover._submit_failover(Mock(), request, "shop", json=False)
+    assert f"replay stands at {STANDBY.end}" in events[1]
+    assert events[2:] == ([] if declines else ["promoted"])

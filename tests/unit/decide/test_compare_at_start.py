@@ -10,6 +10,7 @@ import pytest
 from flightmode.agent.list_copies import list_copies
 from flightmode.decide import decide
 from flightmode.decide.plan_completion import plan_completion
+from flightmode.errors.base import LossPreview
 from flightmode.model.action import CompleteStandby, FinishRequest, ListCopies, Promote, StartPostgres, SwapState
 from flightmode.model.cluster_state import ClusterState, CommitMode, RequestKind, StandbyCompletion, TimelineSkip
 from flightmode.model.copy_survey import CopySurvey
@@ -188,6 +189,20 @@ def test_a_leader_shows_the_loss_to_a_person_who_asks_for_that() -> None:
     assert CompleteStandby(3, "ams", ON_3) in decide(forced_and_booted(**careful)).actions
     (finish,) = (x for x in decide(forced_and_booted(UNHEARD, **careful)).actions if isinstance(x, FinishRequest))
     assert (finish.ok, "the witness is silent" in finish.why) == (False, True)
+
+
+@pytest.mark.parametrize("found", [LossPreview(HERE, ()), LossPreview(MORE, ("the witness",)), None])
+def test_a_leader_asks_again_about_a_loss_that_the_person_has_not_seen(found: LossPreview | None) -> None:
+    before = forced_and_booted(replace(replace(FAILED, error_preview=found) if found else UNHEARD, ended_s=NOW_S - 60))
+
+    def accept(shown: LossPreview | None) -> View:
+        asked = request(RequestKind.FAILOVER, "ams", drop_commits=True, preview=shown)
+        return replace(before, store=replace(before.store, requests=(asked,)))
+
+    (finish,) = (x for x in decide(accept(LossPreview(MORE, ()))).actions if isinstance(x, FinishRequest))
+    assert (finish.ok, finish.preview) == (False, found or LossPreview(HERE, ("the witness",)))
+    again, order = decide(accept(finish.preview)), CompleteStandby(3, "ams", ON_3, drops_commits=True, preview=found)
+    assert order in again.actions if found else "Promote" in verbs(again)
 
 
 def test_the_standby_that_gets_the_term_compares_too_and_never_hands_it_back() -> None:
