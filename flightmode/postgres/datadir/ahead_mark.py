@@ -7,7 +7,7 @@ moves with the data, and a new copy has none.
 from dataclasses import replace
 from typing import Final
 
-from flightmode.errors import DataUnreadable
+from flightmode.errors import DataUnreadable, PostgresError
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.postgres_state import PostgresRunState, PostgresView
 from flightmode.postgres.settings import PostgresConfig
@@ -44,7 +44,7 @@ class AheadMark:
             return Lsn.parse(self._path.read_text())
         except FileNotFoundError:
             return None
-        except ValueError:
+        except (PostgresError, UnicodeError):
             # A damaged mark is still a mark.
             return NOWHERE
 
