@@ -6,13 +6,11 @@ that was created without a locale has no encoding at all, and psycopg returns by
 """
 
 import json
-from functools import partial
 from typing import Any
 
 from psycopg import AsyncConnection, BaseConnection
 from psycopg.abc import Buffer
 from psycopg.adapt import Loader
-from psycopg.types.json import set_json_loads
 
 UNREADABLE = "\N{REPLACEMENT CHARACTER}"
 """Replaces undecodable bytes in a name.  Such a name can't be used to connect."""
@@ -24,7 +22,15 @@ class _LenientTextLoader(Loader):
     """Loads text, with `UNREADABLE` in place of undecodable bytes."""
 
     def load(self, data: Buffer) -> str:
-        return _decode_text("utf-8" if self.connection is None else encoding_of(self.connection), data)
+        encoding = "utf-8" if self.connection is None else encoding_of(self.connection)
+        return bytes(data).decode(encoding, errors="replace")
+
+
+class _LenientJsonLoader(_LenientTextLoader):
+    """Loads JSON likewise.  `set_json_loads` would make classes for each connection, which psycopg never frees."""
+
+    def load(self, data: Buffer) -> Any:
+        return json.loads(super().load(data))
 
 
 def encoding_of(connection: BaseConnection[Any]) -> str:
@@ -33,17 +39,10 @@ def encoding_of(connection: BaseConnection[Any]) -> str:
     return "utf-8" if encoding == "ascii" else encoding
 
 
-def _decode_text(encoding: str, data: Buffer) -> str:
-    return bytes(data).decode(encoding, errors="replace")
-
-
-def _decode_json(encoding: str, document: str | bytes) -> Any:
-    return json.loads(document if isinstance(document, str) else _decode_text(encoding, document))
-
-
 def use_lenient_decoding(connection: AsyncConnection[tuple[Any, ...]]) -> AsyncConnection[tuple[Any, ...]]:
     """Make the connection decode any text, and return it."""
     for name in TEXT_TYPES:
         connection.adapters.register_loader(name, _LenientTextLoader)
-    set_json_loads(partial(_decode_json, encoding_of(connection)), connection)
+    for name in ("json", "jsonb"):
+        connection.adapters.register_loader(name, _LenientJsonLoader)
     return connection
