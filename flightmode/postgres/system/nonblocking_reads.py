@@ -25,8 +25,8 @@ class NonblockingReader:
 
         Raises DiskSilent after a timeout, or what `call` raises.
         """
-        before = self._asked.get(what)
-        if before is not None and not before.done():
+        # No variable holds the last read: an error's traceback would keep it, and so all failed reads before it.
+        if what in self._asked and not self._asked[what].done():
             raise DiskSilent(f"the disk has not answered yet: {what}")
         asking = asyncio.ensure_future(asyncio.to_thread(call))
         self._asked[what] = asking

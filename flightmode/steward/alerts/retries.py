@@ -1,5 +1,6 @@
 """Decides when an address that did not take a message is tried again."""
 
+from copy import copy
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -10,6 +11,8 @@ _REFUSED_S: Final = 60.0
 """The wait after the first refusal of a message.  It doubles with each further one."""
 _SLOWEST_S: Final = 600.0
 _REFUSALS: Final = 8
+_MOST_REFUSED: Final = 1000
+"""How many refused messages an address remembers.  A forgotten one is just tried again."""
 _BAD_TEXT: Final = (400, 413)
 """After `_REFUSALS` of these, a message is given up.  Other refusals end without any change to the
 message: a web server may answer 404 for as long as the ntfy behind it is down."""
@@ -26,6 +29,10 @@ class RetryBackoff:
     failure: NotDelivered
     count: int = 1
     """How many attempts have failed in a row."""
+
+    def __post_init__(self) -> None:
+        # A copy has no traceback.  The frames of one hold earlier failures, and theirs hold still earlier ones.
+        object.__setattr__(self, "failure", copy(self.failure))
 
     def is_active(self, wall_s: float) -> bool:
         """Whether the wait still lasts.  It ends if the clock was set back to before its start."""
@@ -55,9 +62,11 @@ class AddressRetries:
     def record_failure(self, subject: str, failure: NotDelivered, wall_s: float) -> None:
         """Record that the address did not take this message."""
         if failure.refused:
-            before = self._refused[subject].count if subject in self._refused else 0
+            before = self._refused.pop(subject).count if subject in self._refused else 0
             for_s = min(_REFUSED_S * 2 ** min(before, _REFUSALS), _SLOWEST_S)
             self._refused[subject] = RetryBackoff(wall_s, for_s, failure, before + 1)
+            if len(self._refused) > _MOST_REFUSED:
+                del self._refused[next(iter(self._refused))]
         # ntfy begins a new day at midnight UTC.
         wait_s = min(_QUOTA_S, DAY_S - wall_s % DAY_S + 1) if failure.daily else failure.wait_s
         self._busy = RetryBackoff(wall_s, wait_s, failure)

@@ -1,9 +1,11 @@
 """An observation never waits for a hung disk (S10).  A FIFO without a writer simulates one."""
 
 import asyncio
+import gc
 import os
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
+from weakref import WeakSet
 
 import pytest
 
@@ -57,3 +59,20 @@ async def answer(disk: NonblockingReader, what: str, call: Callable[[], str]) ->
 async def test_what_goes_wrong_is_told(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         await answer(NonblockingReader(), "a file", (tmp_path / "none").read_text)
+
+
+async def test_a_failed_read_does_not_hold_the_one_before() -> None:
+    class BrokenDisk(OSError):
+        """A built-in error takes no weak reference."""
+
+    disk, alive = NonblockingReader(), WeakSet[BrokenDisk]()
+
+    def fail() -> str:
+        alive.add(failure := BrokenDisk())
+        raise failure
+
+    for _ in range(30):
+        with pytest.raises(BrokenDisk):
+            await answer(disk, "a file", fail)
+    gc.collect()
+    assert len(alive) < 10
