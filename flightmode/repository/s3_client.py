@@ -6,7 +6,6 @@ Each request is signed as in the AWS reference, "Signature Version 4 for API req
 import hashlib
 import hmac
 import os
-import ssl
 import urllib.error
 import urllib.request
 from collections.abc import Mapping
@@ -17,6 +16,7 @@ from typing import IO, TYPE_CHECKING, Final
 from urllib.parse import quote
 
 from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, ArchiveConfig
+from flightmode.trusted_authorities import load_trusted_authorities
 
 if TYPE_CHECKING:
     from flightmode.config.backup import Backup
@@ -80,9 +80,8 @@ def send_request(
     request = _build_signed_request(bucket, method, name, query, headers, body)
     ca_file = bucket.place.ca_file
     try:
-        trusted = ssl.create_default_context(cafile=None if ca_file is None else str(ca_file))
-        # Accept the same private CAs as pgBackRest.  Python 3.13 demands more extensions of them.
-        trusted.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        # Accept the same private CAs as pgBackRest.
+        trusted = load_trusted_authorities(ca_file, is_lenient=True)
     except OSError as failure:
         return S3Response(0, failure=f"the `ca_file` {ca_file} can't be loaded: {failure.strerror}")
     try:

@@ -19,6 +19,7 @@ from flightmode.steward.duty import DutyContext
 from flightmode.steward.monitors.domain_expiry import DomainExpiryCache
 from flightmode.steward.website_probe import FAILURES, MonitoredPage, describe_request_error, probe_page
 from flightmode.timeouts import limit_time
+from flightmode.trusted_authorities import load_trusted_authorities
 
 NAME: Final = SERVICES
 EVERY_S: Final = 20.0
@@ -51,9 +52,7 @@ class DependenciesDuty:
         for known in last.services if last else ():
             self._domains.recall_expiry(known.domain, known.domain_ends_wall_s)
         timeout = aiohttp.ClientTimeout(total=_WITHIN_S)
-        # Use a new context, because the machine's trusted CAs may have changed since the last
-        # round.
-        connector = aiohttp.TCPConnector(ssl=ssl.create_default_context())
+        connector = aiohttp.TCPConnector(ssl=load_trusted_authorities())
         async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:
             looks = (self._check_service_and_domain(session, name, each) for name, each in self._services.items())
             found = await asyncio.gather(*looks)
@@ -99,7 +98,7 @@ async def _fetch_certificate_expiry(url: str) -> tuple[float, float] | None:
     parts = urlsplit(url)
     if parts.scheme != "https":
         return None
-    tls, port = ssl.create_default_context(), parts.port or _HTTPS_PORT
+    tls, port = load_trusted_authorities(), parts.port or _HTTPS_PORT
     async with limit_time(_WITHIN_S):
         _, writer = await asyncio.open_connection(parts.hostname, port, ssl=tls)
     # Don't wait for the peer's TLS shutdown.

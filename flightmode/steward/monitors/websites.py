@@ -5,7 +5,6 @@ It needs no etcd.  `health/customer_impact.py` judges what the nodes saw.
 
 import asyncio
 import math
-import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
@@ -16,6 +15,7 @@ from flightmode.model.customer_verdict import SITES_PATH, WebsiteCheck, WebsiteC
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.website_probe import MonitoredPage, probe_page
 from flightmode.store import codec
+from flightmode.trusted_authorities import load_trusted_authorities
 
 NAME: Final = "websites"
 _WELL_S: Final = 9.0
@@ -23,8 +23,6 @@ _WELL_S: Final = 9.0
 _AILING_S: Final = 4.0
 _AILING_REQUESTS: Final = 3
 """After a failure, each round makes several requests, to find out whether most fail."""
-_TRUST_S: Final = 600.0
-"""How often the machine's trusted CAs are read again.  That costs more than a request."""
 
 Tell = Callable[[str, Mapping[str, Any]], Awaitable[None]]
 
@@ -36,7 +34,6 @@ class WebsiteMonitor:
         self._pages, self._tell, self._now_s = pages, tell, now_s
         self._asked_s = dict.fromkeys(pages, -math.inf)
         self._troubles: dict[str, SiteFailureStreak | None] = dict.fromkeys(pages)
-        self._trust: tuple[float, ssl.SSLContext] | None = None
 
     def build_duty(self) -> Duty:
         async def work(_: DutyContext) -> None:
@@ -54,10 +51,8 @@ class WebsiteMonitor:
         ]
         if not due:
             return
-        if self._trust is None or now_s - self._trust[0] >= _TRUST_S:
-            self._trust = now_s, ssl.create_default_context()
         # New connections each time, because a customer has no old one either.
-        connector = aiohttp.TCPConnector(ssl=self._trust[1])
+        connector = aiohttp.TCPConnector(ssl=load_trusted_authorities())
         async with aiohttp.ClientSession(connector=connector) as session:
             await asyncio.gather(*(self._probe_site(session, name, now_s) for name in due))
         looks = (
