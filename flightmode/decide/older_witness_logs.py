@@ -1,6 +1,7 @@
 """Chooses the witness's older logs that have WAL which its newest log, or the leader, lacks (S14, S15)."""
 
 from collections.abc import Sequence
+from itertools import takewhile
 
 from flightmode.model.cluster_state import ClusterState, LeaderChange
 from flightmode.model.lsn import NOWHERE, Lsn
@@ -75,11 +76,13 @@ def _is_skip_ordered(
     """Whether the changes of leader show that a person has ordered the unrecorded skip after this log.
 
     Older releases record no skips.  A change names no timeline, so each unrecorded skip since the log needs its own.
+    An order may have failed, so the count ends at the first change with a `cause`: that release skips at starts too.
     """
     skipped = (history.find_skip_after(each) for each in {log.timeline, *history.timelines} if each >= log.timeline)
     unrecorded = {each for each in skipped if each is not None and state.find_skip(each) is None}
     unused = {each.term - 1 for each in changes if each.term_cause.kind == TermKind.RETURNED}
-    later = (each for each in changes if each.term > log.term and each.term not in unused)
+    since = sorted((each for each in changes if each.term >= log.term), key=lambda each: each.term)
+    later = (x for x in takewhile(lambda x: x.cause is None, since) if x.term > log.term and x.term not in unused)
     orders = {each.wall_s for each in later if each.term_cause.kind in (TermKind.FORCED, TermKind.RESTORED)}
     orders -= {each.wall_s for each in state.skips}
     return history.find_skip_after(log.timeline) in unrecorded and len(unrecorded) <= len(orders)

@@ -14,6 +14,7 @@ from flightmode.model.cluster_state import LeaderChange, TimelineSkip
 from flightmode.model.failover_readiness_results import NodeReadiness
 from flightmode.model.lsn import Lsn
 from flightmode.model.old_sentences import FORCED
+from flightmode.model.term_cause import TermCause, TermKind
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.witness_wal import ListedLog, WalSendReport
 from tests.unit.decide import views as v
@@ -99,3 +100,13 @@ def test_no_later_order_explains_a_skip_within_a_term() -> None:
     changes = [LeaderChange(3, "ams", "ams", RESTORED, 3.0, None)]
     (tail,) = list_log_tails([LOG, replace(LOG, timeline=3)], v.SOLO, HISTORY, changes)
     assert tail.may_be_lost
+
+
+@pytest.mark.parametrize(("term", "is_alarm"), [(2, True), (3, True), (4, False)])
+def test_no_order_is_counted_once_a_release_that_records_skips_has_led(term: int, is_alarm: bool) -> None:
+    """The restore of term 3 may have failed, and a start may have made the skip."""
+    changes = {3: LeaderChange(3, "ams", "ams", RESTORED, 3.0, None)}
+    cause = TermCause(term, TermKind.RESTORED if term == 3 else TermKind.SWITCHOVER)
+    changes[term] = replace(changes[3], term=term, cause=cause)
+    (tail,) = list_log_tails([replace(LOG, term=2)], v.SOLO, HISTORY, [*changes.values()])
+    assert tail.may_be_lost == is_alarm
