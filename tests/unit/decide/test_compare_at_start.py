@@ -122,6 +122,13 @@ def test_the_journal_and_the_api_can_read_the_copies() -> None:
     assert codec.load(View, codec.dump(before)) == before
 
 
+@pytest.mark.parametrize("server", [DETACHED, STOPPED_STANDBY])
+@pytest.mark.parametrize(("end", "step"), [(HERE, "StartPostgres"), (MORE, "reserve timeline")])
+def test_a_clean_stop_does_not_excuse_a_silent_standby_that_had_more(server: Any, end: Lsn, step: str) -> None:
+    last = seen(member(FRA, server, history=ON_3, position=end), ago_s=99)
+    assert verbs(decide(replace(booted(SYNC, last, EQUAL, 61), server=STOPPED))) == [step]
+
+
 def test_a_start_without_the_standby_skips_a_timeline() -> None:
     reserve = decide(before := booted(SYNC, DEAD, EQUAL))
     swap = reserve.actions[0]
