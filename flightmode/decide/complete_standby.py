@@ -9,7 +9,7 @@ from typing import Final
 
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.member_freshness import is_member_fresh
-from flightmode.decide.only_copy import may_have_unmatched_wal
+from flightmode.decide.only_copy import find_reason_not_to_promote
 from flightmode.decide.operator_requests import build_planned_stop
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.errors.base import ErrorCase
@@ -47,6 +47,9 @@ def await_completion(view: View, request: ClusterRequest) -> Decision:
 
 def decide_completion(view: View, request: ClusterRequest) -> Decision | None:
     """Return the next step of a detached standby.  None: it may claim."""
+    if (reason := find_reason_not_to_promote(view)) is not None:
+        why = f"{view.me.name} was not promoted. {reason}"
+        return make_decision(view, "following: incomplete", why, FinishRequest(request, False, why), wake_s=SOON_S)
     if _has_every_commit(view) or not _needs_job(view, request):
         return None
     result = view.job_result(JobKind.COMPLETE)
@@ -131,7 +134,7 @@ def _handle_failure(view: View, request: ClusterRequest, result: JobResult) -> D
 
 def _has_every_commit(view: View) -> bool:
     state = cluster_state_of(view)
-    return state.mode is CommitMode.SYNC and view.me.name in state.sync and not may_have_unmatched_wal(view)
+    return state.mode is CommitMode.SYNC and view.me.name in state.sync
 
 
 def _find_reason_not_to_ask(view: View, request: ClusterRequest) -> str | None:

@@ -19,6 +19,8 @@ from flightmode.model.view import StoreView, View
 
 _AHEAD: Final = "FM633"
 _ENDLESS: Final = Lsn(1 << 63)
+_LATER_RECORDS: Final = 3
+"""After a stall, two may be older than this standby's look: one was stored, and one was on its way."""
 
 
 def _find_abandoned_wal(history: TimelineHistory | None, end: Lsn, leader: MemberRecord) -> Piece | None:
@@ -58,7 +60,7 @@ def judge_old_data(
 def track_unmatched_wal(view: View, leader: MemberRecord | None) -> DecisionMemory:
     """Watch whether the leader's records reach what this standby has replayed on the same timeline.
 
-    A healthy standby is ahead of one record, but not of a record that was made seconds later.
+    A healthy standby is ahead of one record, but not of several more, over seconds.
     """
     memory, server = view.memory, view.server
     seen = memory.unmatched
@@ -70,8 +72,10 @@ def track_unmatched_wal(view: View, leader: MemberRecord | None) -> DecisionMemo
         seen = None
     elif seen is None or seen.end <= leader.position:
         seen = UnmatchedWal(server.replayed, leader.wall_s, view.now_s) if server.replayed > leader.position else None
-    elif min(leader.wall_s - seen.leader_wall_s, view.now_s - seen.since_s) > view.policy.member_fresh_s + 1:
-        seen = replace(seen, is_proven=True)
+    elif leader.wall_s > max(seen.leader_wall_s, seen.last_wall_s):
+        is_late = min(leader.wall_s - seen.leader_wall_s, view.now_s - seen.since_s) > view.policy.member_fresh_s + 1
+        seen = replace(seen, later_records=seen.later_records + 1, last_wall_s=leader.wall_s)
+        seen = replace(seen, is_proven=is_late and seen.later_records >= _LATER_RECORDS)
     return memory if seen == memory.unmatched else replace(memory, unmatched=seen)
 
 
@@ -108,6 +112,16 @@ def report_unmatched_wal(view: View, decision: Decision) -> Decision:
     if end is None:
         return decision
     return replace(decision, problem=". ".join(filter(None, [f"{_AHEAD}: {_describe_hold(end)}", decision.problem])))
+
+
+def find_reason_not_to_promote(view: View) -> str | None:
+    """No position tells what such a node lacks.  The backups have other WAL before its fork, and would mix the two."""
+    if find_unmatched_end(view) is None:
+        return unusable_data_reason(view, None) if view.server.is_mark_unread else None
+    return (
+        f"{_AHEAD}: it has commits that the primary had lost, and lacks all that the primary wrote since. "
+        f"Start the primary again, or restore the backups: see `flightmode explain {_AHEAD}`"
+    )
 
 
 def _describe_hold(end: Lsn) -> str:

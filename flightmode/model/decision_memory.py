@@ -77,6 +77,9 @@ class UnmatchedWal:
     since_s: float
     is_proven: bool = False
     """The leader has lost that WAL.  This is kept only until the data directory is marked."""
+    later_records: int = 0
+    last_wall_s: float = 0.0
+    """The time in the last of them."""
 
 
 @frozen

@@ -131,3 +131,14 @@ def test_a_node_that_answers_counts_as_a_copy_also_outside_flightmode_toml() -> 
 def test_a_rebuild_says_that_the_logical_slots_are_gone(old_data: str | None) -> None:
     said = outcome_of(after_job(StandbyCompletion(HERE, old_data=old_data))).why
     assert ("no logical replication slots" in said) == (old_data is not None)
+
+
+@pytest.mark.parametrize("is_read", [True, False])
+def test_no_option_promotes_a_standby_that_was_ahead(is_read: bool) -> None:
+    server = replace(DETACHED, ahead_until=HERE if is_read else None, is_mark_unread=not is_read)
+    for state in (SOLO, SYNC):
+        for request in (FORCED, replace(FORCED, drop_commits=True, without_witness=True)):
+            view = views.follower(store=replace(LATE, state=state, requests=(request,)), server=server)
+            assert verbs(decide(view)) == ["FinishRequest"]
+            assert not outcome_of(view).ok
+            assert ("FM633" if is_read else "FM605") in outcome_of(view).why

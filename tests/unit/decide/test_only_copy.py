@@ -91,12 +91,22 @@ def test_wal_behind_a_skipped_number_is_not_rewound(timeline: int, action: str) 
 @pytest.mark.parametrize(("later", "is_ahead"), [(HERE, False), (HERE - 8, True)])
 def test_a_standby_that_stays_ahead_on_one_timeline_stops_following(later: int, is_ahead: bool) -> None:
     memory = follower().memory
-    for after_s, position in ((0, HERE - 80), (1, HERE - 80), (5, later), (9, FAR)):
+    for after_s, position in ((0, HERE - 80), (1, HERE - 80), (3, HERE - 80), (5, later), (9, FAR)):
         leader = seen(member(AMS, PRIMARY, position=Lsn(position), wall_s=WALL_S + after_s), ago_s=-after_s)
         decision = decide(follower(store=store(SOLO, members=(leader,)), memory=memory, now_s=NOW_S + after_s))
         memory = decision.memory
     assert verbs(decision) == ["Detach"] * is_ahead
     assert bool(describe_only_copy(store(), member(FRA, STANDBY, problem=decision.problem))) == is_ahead
+
+
+def test_a_stall_of_both_machines_marks_nothing() -> None:
+    """The leader read its position before the stall, and its clock after it."""
+    memory = follower().memory
+    for after_s, position in ((0, HERE - 80), *[(6, HERE - 8)] * 4, (7, HERE)):
+        leader = seen(member(AMS, PRIMARY, position=Lsn(position), wall_s=WALL_S + after_s), ago_s=-after_s)
+        decision = decide(follower(store=store(SOLO, members=(leader,)), memory=memory, now_s=NOW_S + after_s))
+        memory = decision.memory
+        assert (verbs(decision), decision.problem) == ([], None)
 
 
 MARKED = replace(STANDBY, ahead_until=HERE, following=None, receiver=None, starved=True)
