@@ -107,7 +107,7 @@ def hold_unmatched_wal(view: View) -> Decision | None:
 
 
 def report_unmatched_wal(view: View, decision: Decision) -> Decision:
-    """Put FM633 before any other problem, whatever PostgreSQL does: `reinit` and `node replace` go by it."""
+    """Put FM633 before any other problem, whatever PostgreSQL does: `reinit` and `node replace` use it."""
     end = find_unmatched_end(view if decision.memory is view.memory else replace(view, memory=decision.memory))
     if end is None:
         return decision

@@ -110,7 +110,7 @@ class MemberRecord:
     has_replayed_all: bool = False
     """This standby has found no WAL after `replayed`.  Otherwise its positions may be lower bounds."""
     ahead_until: Lsn | None = None
-    """It has WAL up to here that the primary has written anew.  So its positions can't be compared (FM633)."""
+    """It has WAL up to here that the primary has lost.  So its positions can't be compared (FM633)."""
 
     @property
     def kept_ahead(self) -> tuple[str, ...]:

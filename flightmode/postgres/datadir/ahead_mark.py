@@ -49,7 +49,7 @@ class AheadMark:
             return NOWHERE
 
     async def write(self, until: Lsn) -> None:
-        """Raises OSError."""
+        """Store the mark durably.  Raises OSError."""
         await run_in_thread(durable_file_operations.write_durably, self._config, self._path, str(until))
         self._is_read = False
 
