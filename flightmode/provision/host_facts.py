@@ -42,6 +42,7 @@ from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.install_postgres_packages import AptSimulation
 from flightmode.provision.probe_process_releases import HostProcesses
 from flightmode.provision.probe_units import render_unit_probe
+from flightmode.provision.rename_together import FINISH_RENAMES
 from flightmode.provision.symlink_safe_commands import render_probe_functions
 from flightmode.provision.ufw_and_firewalld import HostFirewalls
 
@@ -252,13 +253,14 @@ done"""
 
 
 def render_facts_script(wanted: DesiredHost) -> str:
-    """A shell script that prints a line for each fact, and changes nothing.
+    """A shell script that prints a line for each fact.  Its only change is to finish interrupted renames.
 
     It leaves nothing behind: the file by which fsync is measured is removed.
     """
     of_parts = "\n".join(part.render_facts(wanted) for part in load_host_hooks() if part.render_facts)
     return f"""
 {render_probe_functions(wanted.postgres_user or "postgres")}
+{FINISH_RENAMES}
 . /etc/os-release
 echo "os ${{ID:-?}} ${{VERSION_ID:-?}}"
 echo "machine $(uname -m)"

@@ -18,6 +18,8 @@ _WANTS: Final = f"{UNITS}/sysinit.target.wants"
 RENAMES_UNIT: Final = f"{UNITS}/{_NAME}"
 RENAMES_FILES: Final = (RENAMES_UNIT, f"{RENAMES_UNIT}~", f"{_WANTS}/{_NAME}")
 """What a cut may leave."""
+FINISH_RENAMES: Final = f"""[ ! -e {RENAMES_UNIT} ] || sh -c "$(sed -n 's/^# //p' {RENAMES_UNIT})" """.strip()
+"""Does what the next boot would, after a shell was killed.  The unit's comment has the script without escapes."""
 _REMOVE_UNIT: Final = f"rm -f {join(RENAMES_FILES)} && {render_flush_directories(f'{UNITS} {_WANTS}')}"
 
 
@@ -50,7 +52,8 @@ def render_renames_unit(paths: Sequence[str]) -> str:
     later = join(("find", *paths, *map(locate_draft, paths), "-maxdepth", "0", "-newer", RENAMES_UNIT))
     moves = "".join(f"[ ! -e {quote(locate_draft(path))} ] || {_render_moves([path])} || exit 1; " for path in paths)
     script = f"if ! {later} 2>/dev/null | grep -q .; then {moves}fi; {_REMOVE_UNIT}"
-    return f"""[Unit]
+    return f"""# {script}
+[Unit]
 Description=Flightmode: finishes an interrupted change of files
 DefaultDependencies=no
 After=local-fs.target systemd-remount-fs.service

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.provision.desired_state import UNITS
-from flightmode.provision.rename_together import locate_draft, render_renames
+from flightmode.provision.rename_together import FINISH_RENAMES, locate_draft, render_renames
 
 STEPS = ("mkdir", "ln", "mv", "rm", "sync")
 
@@ -118,3 +118,11 @@ def test_systemd_puts_the_unit_before_all_ordinary_services(tmp_path: Path) -> N
     assert "Installed new job flightmode-renames.service/start" in done.stderr
     assert "After: flightmode-renames.service" in done.stdout
     assert "ordering cycle" not in done.stderr
+
+
+def test_the_next_command_finishes_the_renames_without_a_boot(tmp_path: Path) -> None:
+    host = cut_after_first_rename(tmp_path)
+    for _ in range(2):
+        host.run(FINISH_RENAMES.replace(UNITS, str(host.units)), 0)
+        assert set(host.read()) == {"new"}
+        assert [*tmp_path.rglob("*flightmode*")] == []
