@@ -31,7 +31,7 @@ from flightmode.model.term_cause import TermCause
 from flightmode.notify.build_channels import HEARTBEAT_SECRET
 from flightmode.notify.token_expiry import list_expiring_tokens
 from flightmode.operations.alert_recipients import addresses_of, find_broken_bot_buttons
-from flightmode.operations.checks.left_secrets import advise_on_left_secrets
+from flightmode.operations.checks.left_secrets import judge_left_secrets
 from flightmode.operations.checks.not_green_reasons import list_process_findings
 from flightmode.operations.clients.api import ClusterClient, decode_status, fetch_statuses
 from flightmode.operations.clients.choose_best_status import choose_best_status, fetch_alerts, fetch_or_none
@@ -84,7 +84,7 @@ async def run_preflight_checks(
     facts = replace(facts, lacks=[*facts.lacks, *list_process_findings(status)])
     has_token = config.api.asks_for_token or (config.api.token and _has_secret(cluster_dir, API_TOKEN))
     api = advise_on_api_exposure(has_token=has_token, is_public=config.api.public_status)
-    users, secrets = advise_on_secret_access(facts), advise_on_left_secrets(cluster_dir.path)
+    users, secrets = advise_on_secret_access(facts), judge_left_secrets(cluster_dir.path)
     return (*run_flight_checks(facts), *show_findings(users=users, secrets=secrets, api=api))
 
 

@@ -13,7 +13,7 @@ APPS: Final = "apps.crt"
 """The file beside `ca.crt` with the applications' CA, which etcd doesn't trust."""
 
 CLIENTS: Final = "clients.crt"
-"""The file on database nodes with our CA and the CA of an adopted server's clients."""
+"""The file on database nodes with the CAs of PostgreSQL's clients."""
 
 
 def write_private(path: Path, content: bytes | str) -> None:

@@ -92,7 +92,7 @@ class PostgresConfig:
     also_at: tuple[str, ...] = ()
     """Additional listen addresses and socket directories."""
     clients_ca: Path | None = None
-    """The CAs for client certificates, including ours.  None: only ours."""
+    """The CAs for client certificates.  None: the user has named none."""
     archive_every_s: int | None = None
     """The longest time between two archived segments.  None: Flightmode takes no backups."""
     copy_mb_per_s: int = 100
@@ -178,7 +178,7 @@ def _managed_settings(config: PostgresConfig, slot_keep_mb: int) -> dict[str, st
         if tls is None
         else {
             "ssl": "on",
-            "ssl_ca_file": str(config.clients_ca or tls / "ca.crt"),
+            "ssl_ca_file": _choose_client_cas(config, tls),
             "ssl_cert_file": str(tls / "node.crt"),
             "ssl_key_file": str(tls / "node.key"),
         }
@@ -356,6 +356,12 @@ def parse_user_parameters(conf_text: str, pg_major: int) -> tuple[tuple[str, str
     if memory_settings.parse_buffers_marker(conf_text) is not None:
         found[BUFFERS] = FITTED
     return tuple(found.items())
+
+
+def _choose_client_cas(config: PostgresConfig, tls: Path) -> str:
+    """With our CA, a `cert` rule would admit each node's certificate as the role with that name."""
+    has_cert_rule = any(line.endswith(" cert") for line in config.hba)
+    return str(config.clients_ca or ("" if has_cert_rule else tls / "ca.crt"))
 
 
 def _unquote_conf_value(value: str) -> str:

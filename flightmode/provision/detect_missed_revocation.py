@@ -47,5 +47,5 @@ def refuse_missed_renewal(host: DesiredHost, certificate: bytes) -> None:
             f"this copy of the cluster's directory has missed a renewal: it does not know the certificate "
             f"on {host.name}, and could not revoke it.\n"
             "Replace this directory with the copy that ran `upgrade` or `certs renew`. If that copy is lost, "
-            f"run `flightmode secrets renew`. If a node is lost too, run `flightmode regain` as root on {host.name}."
+            "run `flightmode secrets renew`. If a node is lost too, run `flightmode regain` as root on a database node."
         )

@@ -25,13 +25,14 @@ from flightmode.pki import (
 from flightmode.pki.deputy_certificate_allowlist import ADMISSIONS, read_admissions
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY, read_secret
 from flightmode.pki.postgres_and_proxy_certificates import read_service_certificates
-from flightmode.pki.private_files import APPS, CLIENTS
+from flightmode.pki.private_files import APPS
 from flightmode.pki.renewal_hint import add_renewal_hint
 from flightmode.pki.revocation import read_issued_certificates, update_revocation_list
 from flightmode.pki.revoked_serials import REVOKED, read_serials, render_serials
 from flightmode.pki.signing_keys import read_or_create_order_keys
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.provision.app_login_passwords import login_password_files
+from flightmode.provision.client_authorities import list_client_ca_problems, read_client_cas
 from flightmode.provision.desired_state import HostBundle
 from flightmode.provision.distribute_node_secrets import (
     OF_THE_ENTRY,
@@ -63,7 +64,9 @@ def load_host_bundle(config: Config, toml: Path, name: str) -> HostBundle:
     else:
         own = _load_node_bundle(config, toml, name, list_named_secrets(home, named))
     if name in config.nodes and config.nodes[name].kind is NodeKind.DATABASE:
-        own = replace(own, parts=read_service_certificates(home, name))
+        ours = own.files["tls/ca.crt"] + own.files.get(f"tls/{APPS}", b"")
+        conflicts = (*own.conflicts, *list_client_ca_problems(config, home, ours, named))
+        own = replace(own, parts=read_service_certificates(home, name), conflicts=conflicts)
     for part in load_host_hooks(config):
         own = part.add_to_bundle(config, home, name, own)
     page_key = _read_status_page_key(config, home / "secrets") if name in config.nodes else {}
@@ -93,7 +96,7 @@ def _load_node_bundle(config: Config, toml: Path, name: str, named: Collection[s
     for secret in (*(path.name for path in copies if path.name not in edited), *needed):
         files |= _read_node_secret(mine / "secrets" / secret, home / "secrets" / secret)
     if is_database:
-        files |= _read_backup_secrets(config, home / "secrets") | _add_client_cas(home, files["tls/ca.crt"])
+        files |= _read_backup_secrets(config, home / "secrets") | read_client_cas(config, home, files["tls/ca.crt"])
         files |= login_password_files(config, home) | _read_api_token(config, home / "secrets")
         files[f"secrets/{ORDER_KEY}"] = read_or_create_order_keys(home).render_file().encode()
     files |= _read_alert_addresses(config, home / "secrets")
@@ -107,8 +110,7 @@ def _load_node_bundle(config: Config, toml: Path, name: str, named: Collection[s
         update_revocation_list(home),
         withheld=(*private, *map(addresses_secret_name, removed)),
         conflicts=tuple(list_copy_conflicts(home, name, named)),
-        # A witness may be all that is left, and `regain` does not work there.
-        issued=read_issued_certificates(home, name) if is_database else None,
+        issued=read_issued_certificates(home, name),
     )
 
 
@@ -128,15 +130,6 @@ def _read_api_token(config: Config, secrets: Path) -> dict[str, bytes]:
     if not (config.api.token and (secrets / API_TOKEN).exists()):
         return {}
     return {f"secrets/{API_TOKEN}": (secrets / API_TOKEN).read_bytes()}
-
-
-def _add_client_cas(home: Path, ours: bytes) -> dict[str, bytes]:
-    """Add the adopted server's client CAs.
-
-    PostgreSQL rejects an unknown certificate, whatever the password.
-    """
-    theirs = home / CLIENTS
-    return {f"tls/{CLIENTS}": ours + theirs.read_bytes()} if theirs.exists() else {}
 
 
 def _read_backup_secrets(config: Config, secrets: Path) -> dict[str, bytes]:

@@ -189,6 +189,13 @@ class SshHost:
         await self._link.wait_closed()
 
 
+def list_known_hosts(known_hosts: Path) -> list[str]:
+    """Return the addresses whose keys a first contact has pinned."""
+    lines = known_hosts.read_text().splitlines() if known_hosts.exists() else []
+    names = (line.partition(" ")[0].removeprefix("[").partition("]")[0] for line in lines)
+    return [name for name in names if name and name[0] not in "#|@"]
+
+
 def forget_host_key(known_hosts: Path, host: str, port: int) -> bool:
     """Let the next contact pin a new key: the machine is another one.  Whether one was known."""
     if not known_hosts.exists():

@@ -14,7 +14,7 @@ from flightmode.config import parse_config
 from flightmode.config.derived_values import client_hba_lines
 from flightmode.model import cache
 from flightmode.parts.cache.provision.credentials import account_password
-from flightmode.pki import read_secret, write_private
+from flightmode.pki import CertificateAuthority, read_secret, write_private, write_public
 from flightmode.postgres.settings import MONITOR
 from tests.integration.cache_server import run_cache_server
 from tests.integration.entry_bed import bed_of
@@ -67,3 +67,26 @@ async def test_postgres_needs_a_listed_address_and_a_password_whatever_the_certi
         for user in (MONITOR, "app", "postgres"):
             with pytest.raises(psycopg.OperationalError, match="pg_hba"):
                 psycopg.connect(login, port=other.config.port, user=user, password=password)
+
+
+@pytest.mark.parametrize("has_own_ca", [False, True])
+async def test_a_cert_rule_admits_no_node(tmp_path: Path, has_own_ca: bool) -> None:
+    async with Machine("15") as machine:
+        tls, theirs, path = (
+            machine.base / "lhr" / "tls",
+            CertificateAuthority.create("theirs"),
+            machine.base / "own.crt",
+        )
+        write_private(tmp_path / "key", (tls / "node.key").read_bytes())
+        write_public(path, theirs.pem)
+        theirs.issue_client("postgres").save(tmp_path, "client")
+        node = await machine.primary("ams", hba=("hostssl all all all cert",), clients_ca=path if has_own_ca else None)
+        login = f"host={HOST} port={node.config.port} dbname=postgres sslmode=verify-full sslrootcert={tls}/ca.crt"
+        # An accepted certificate would get as far as the missing role.
+        with pytest.raises(
+            psycopg.OperationalError, match=r"SSL|closed the conn" if has_own_ca else "root certificate"
+        ):
+            psycopg.connect(f"{login} user=lhr sslcert={tls}/node.crt sslkey={tmp_path}/key")
+        psycopg.connect(login, user=MONITOR, password=read_secret(machine.base / "secrets", "monitor")).close()
+        if has_own_ca:
+            psycopg.connect(f"{login} user=postgres sslcert={tmp_path}/client.crt sslkey={tmp_path}/client.key").close()

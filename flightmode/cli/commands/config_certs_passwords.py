@@ -19,7 +19,7 @@ from flightmode.operations.credentials.rotate_app_password import PasswordChange
 from flightmode.operations.credentials.rotate_internal_passwords import renew_passwords
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.draft_directory import open_draft
-from flightmode.operations.rollout.apply_config import apply_settings, config_only_rollout
+from flightmode.operations.rollout.apply_config import apply_settings, config_only_rollout, plan_settings
 from flightmode.operations.rollout.create_databases import plan_databases
 from flightmode.operations.rollout.machine_access_interface import NETWORK
 
@@ -177,7 +177,7 @@ async def _apply_config(cluster_dir: ClusterDir, *, wait_s: float, only_plan: bo
     if only_plan:
         with open_draft(cluster_dir, report) as (draft, say):
             rolling = config_only_rollout(draft, wait_s=wait_s, report=say)
-            plans = await rolling.plan_machines(rolling.order_machines(await rolling.find_healthy_primary()))
+            plans = await plan_settings(draft, rolling, say)
             plans = [*await plan_databases(draft, say), *plans]
         show_rolling_plan(plans, switches_over=None, json=json)
         return

@@ -69,7 +69,7 @@ async def renew_certificates(
         return None
     await check_no_node_moved(cluster_dir)
     issue_certificates(cluster_dir)
-    # Only a database node shows that this directory is outdated, and the witness has its turn before them.
+    # Any node may show that this directory is outdated, so all are asked before the first one changes.
     await rolling.plan_machines([*cluster_dir.config.nodes])
     steps = await rolling.update_all(primary_last=False)
     await reload_all_postgres(rolling)

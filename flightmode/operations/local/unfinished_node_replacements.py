@@ -13,6 +13,7 @@ from pathlib import Path
 
 from flightmode.errors import RequestWrong, shell_quote
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.pki import BEFORE, write_private
 from flightmode.process import durable_write
 from flightmode.provision.secret_catalog import RENEWAL_RECORD
@@ -62,6 +63,15 @@ def left_secrets_record_path(path: Path, name: str) -> Path:
 def record_left_secrets(path: Path, name: str) -> None:
     """Record that nobody has seen this machine's secrets deleted."""
     write_record(left_secrets_record_path(path, name), f"{time.time()}\n")
+
+
+def warn_of_left_secrets(name: str, report: Report) -> None:
+    """Say that a machine has left the cluster without giving its secrets back."""
+    text = (
+        f"The old disk of {name} has secrets of this cluster, which still work. "
+        "Unless that disk was erased, run `flightmode secrets renew`, and revoke what it lists."
+    )
+    report(Caution(text))
 
 
 def refuse_name_of_old_disk(path: Path, name: str) -> None:

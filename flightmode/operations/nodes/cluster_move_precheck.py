@@ -8,6 +8,7 @@ from flightmode.model.api_and_ssh_address import canonical_host
 from flightmode.operations.checks.missing_locales import check_locales
 from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.draft_directory import open_draft
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.local.unfinished_node_replacements import refuse_name_of_old_disk
 from flightmode.operations.nodes.reinstall import check_etcd_version, load_desired_host, probe_nodes
@@ -37,7 +38,9 @@ async def check_move_target(
     then = ClusterDir(target, cluster_dir.path)
     for name in coming:
         issue_node_credentials(then, name)
-    hosts = _build_desired_hosts(then, text, [x for x in then.machines if x in coming or x not in new])
+    # `provision` takes a blank application machine that has a certificate for the successor of an old disk.
+    with open_draft(then, report) as (draft, _):
+        hosts = _build_desired_hosts(draft, text, [x for x in then.machines if x in coming or x not in new])
     async with access.connect_to_hosts(then, hosts) as remotes:
         await plan_all_hosts(target, hosts, remotes, NOTHING_NEW)
         await check_ports(target, hosts, remotes, report)

@@ -9,9 +9,8 @@ from flightmode.config.entry_edit import entry_addresses_in, update_entry_machin
 from flightmode.errors import RequestWrong
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
-from flightmode.operations.local.unfinished_node_replacements import record_left_secrets
+from flightmode.operations.local.unfinished_node_replacements import record_left_secrets, warn_of_left_secrets
 from flightmode.operations.nodes.cluster_move_precheck import check_move_target
-from flightmode.operations.nodes.reinstall import warn_of_left_secrets
 from flightmode.operations.nodes.replace import NodeReplacer
 from flightmode.operations.rollout.hooks import drain_leaving, end_drains
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess

@@ -32,6 +32,7 @@ from flightmode.operations.local.unfinished_node_replacements import (
     mark_replaced,
     record_left_secrets,
     reinstall_record_path,
+    warn_of_left_secrets,
     write_record,
 )
 from flightmode.operations.nodes.only_copy_check import check_data_dispensable
@@ -171,15 +172,6 @@ def require_ca_key(cluster_dir: ClusterDir, name: str) -> None:
 def replace_old_certificate(cluster_dir: ClusterDir, name: str) -> None:
     """Revoke the certificate on this node's old disk, and issue another.  The next `provision` installs both."""
     revoke_node_certificates(cluster_dir.home, name, new_host=cluster_dir.config.nodes[name].host)
-
-
-def warn_of_left_secrets(name: str, report: Report) -> None:
-    """Say that a machine has left the cluster without giving its secrets back."""
-    text = (
-        f"The old disk of {name} has secrets of this cluster, which still work. "
-        "Unless that disk was erased, run `flightmode secrets renew`, and revoke what it lists."
-    )
-    report(Caution(text))
 
 
 def report_lost_nodes(cluster_dir: ClusterDir, lost: Collection[str], report: Report) -> None:

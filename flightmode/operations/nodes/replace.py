@@ -44,6 +44,7 @@ from flightmode.operations.local.unfinished_node_replacements import (
     reinstall_record_path,
     replace_record_path,
     require_nothing_pending,
+    warn_of_left_secrets,
     write_record,
 )
 from flightmode.operations.nodes.only_copy_check import check_data_dispensable, is_witness_store_unseen
@@ -58,7 +59,6 @@ from flightmode.operations.nodes.reinstall import (
     replace_old_certificate,
     report_lost_nodes,
     require_ca_key,
-    warn_of_left_secrets,
 )
 from flightmode.operations.nodes.replacement_plan import config_text_after_exchange, warn_if_entry_is_lost
 from flightmode.operations.rollout.hooks import RolloutHooks, drain_leaving, end_drains
@@ -201,8 +201,7 @@ class NodeReplacer:
         )
 
     async def _resume_after_reinstall(self, name: str) -> None:
-        """Resume a replacement whose incoming machine was reinstalled,
-        and accept its new host key."""
+        """Resume a replacement whose incoming machine was reinstalled, and accept its new host key."""
         require_ca_key(self.cluster_dir, name)
         login = ssh_login_of(self.cluster_dir)
         forget_host_key(login.known_hosts, self.cluster_dir.config.nodes[name].host, login.port)
@@ -464,6 +463,7 @@ class NodeReplacer:
         try:
             async with self._access.connect_to_hosts(old, [host]) as remotes:
                 await run_plans([plan], remotes, NOTHING_NEW, self._report)
+            self._report(f"{name} has deleted its secrets. If a snapshot has them, run `flightmode secrets renew`")
         except (HostUnreachable, HostRefused, HostKeyChanged, StepFailed) as away:
             # The machine is dead, has a read-only disk, or was replaced.  It can't disturb the
             # cluster: etcd has removed it, and the other firewalls are closed to it.

@@ -14,8 +14,12 @@ from flightmode.model.app_paths import ROOT
 from flightmode.model.entry_controller_settings import DIRECTORY
 from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress_events import Report
-from flightmode.operations.local.unfinished_node_replacements import list_reinstall_records, list_replace_records
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.operations.local.unfinished_node_replacements import (
+    list_reinstall_records,
+    list_replace_records,
+    record_left_secrets,
+)
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.process import durable_write
 from flightmode.provision.apply import run_plans
@@ -79,7 +83,12 @@ async def destroy_cluster(
             await _check_hosts_trust_our_ca(cluster_dir, hosts, remotes)
         plans = await asyncio.gather(*(plan_host_removal(each, remotes[each.name]) for each in hosts))
         await run_plans(plans, remotes, FlightmodeRelease(""), heard)
-    for record in (*list_replace_records(toml), *list_reinstall_records(toml)):
+    unfinished = (*list_replace_records(toml), *list_reinstall_records(toml))
+    for name in sorted({*without, *(each.stem for each in unfinished)}):
+        record_left_secrets(toml, name)
+        text = f"{name} keeps its secrets. If this directory gets a new cluster, run `flightmode secrets renew` there"
+        report(Caution(text))
+    for record in unfinished:
         # The cluster is gone, so the replacement can never be finished.
         report(f"{record.stem} was being replaced: if its old machine still runs, it was left untouched")
         durable_write.remove_file(record)

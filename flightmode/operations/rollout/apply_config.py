@@ -13,9 +13,12 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.rollout.create_databases import DatabaseCreator
 from flightmode.operations.rollout.hooks import check_restart, raise_if_unfinished
+from flightmode.operations.rollout.revoke_departed_apps import revoke_departed_apps
 from flightmode.operations.rollout.rolling_update import RollingUpdate
+from flightmode.pki.revocation import list_certified_apps
 from flightmode.postgres.sql.login import PINNED
 from flightmode.provision.apply import plan_all_hosts
+from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.rollout.postgres_restart_order import (
     DIRECTIONS,
@@ -45,6 +48,14 @@ def config_only_rollout(
     )
 
 
+async def plan_settings(cluster_dir: ClusterDir, rolling: RollingUpdate, report: Report) -> list[HostPlan]:
+    """Plan all machines, and revoke the application machines that the file no longer has."""
+    names = rolling.order_machines(await rolling.find_healthy_primary())
+    plans = await rolling.plan_machines(names)
+    has_revoked = await revoke_departed_apps(cluster_dir, list_certified_apps(cluster_dir.home), plans, {}, report)
+    return await rolling.plan_machines(names) if has_revoked else plans
+
+
 async def apply_settings(cluster_dir: ClusterDir, *, wait_s: float, report: Report) -> AppliedConfig:
     """Install the file on all machines, then reload and restart.
 
@@ -54,7 +65,7 @@ async def apply_settings(cluster_dir: ClusterDir, *, wait_s: float, report: Repo
     """
     rolling = config_only_rollout(cluster_dir, wait_s=wait_s, report=report, with_app=True)
     # Have every node's PostgreSQL check the settings before the first node gets them.
-    for plan in await rolling.plan_machines(rolling.order_machines(await rolling.find_healthy_primary())):
+    for plan in await plan_settings(cluster_dir, rolling, report):
         if any(step.needs_all_nodes for step in plan.steps):
             host = rolling.desired_host(plan.name)
             async with connect_to_hosts(cluster_dir, [host]) as remotes:

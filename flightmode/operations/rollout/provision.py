@@ -42,7 +42,7 @@ from flightmode.operations.rollout.create_databases import DatabaseCreator, plan
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, finish_rollout, raise_if_unfinished
 from flightmode.operations.rollout.initial_os_updates import Agrees, update_fresh_nodes
 from flightmode.operations.rollout.revoke_departed_apps import revoke_departed_apps
-from flightmode.operations.rollout.revoke_lost_nodes import revoke_lost_nodes
+from flightmode.operations.rollout.revoke_lost_nodes import revoke_lost_nodes, spare_running_cluster
 from flightmode.operations.rollout.rolling_restarts import install_on_standbys_first, restart_hosts_in_turn
 from flightmode.operations.rollout.signing_key_rotation import require_signed_orders
 from flightmode.operations.rollout.take_over_old_witness import (
@@ -282,10 +282,11 @@ async def _plan_with_os_updates(
     """
     certified = list_certified_apps(cluster_dir.home)
     async with planning() as planned:
-        has_revoked = await revoke_departed_apps(
+        may_revoke = not (is_restored and await spare_running_cluster(cluster_dir, report))
+        has_revoked = may_revoke and await revoke_departed_apps(
             cluster_dir, certified, planned.plans, planned.remotes, report, is_restored=is_restored
         )
-        if is_restored:
+        if is_restored and may_revoke:
             has_revoked |= await revoke_lost_nodes(cluster_dir, planned.plans, planned.remotes, report)
         has_updated = updates is not None and await update_fresh_nodes(cluster_dir, planned.hosts, updates, report)
         if not (has_revoked or has_updated):

@@ -5,6 +5,7 @@ from collections.abc import Collection, Mapping, Sequence
 from flightmode.errors import BundleMissing, HostUnfit, StepFailed, shell_quote
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.operations.local.unfinished_node_replacements import record_left_secrets, warn_of_left_secrets
 from flightmode.pki.app_certificates import find_missing_ca_key
 from flightmode.pki.revocation import revoke_app_certificates
 from flightmode.provision.desired_state import AUTHORITY
@@ -32,19 +33,22 @@ async def revoke_departed_apps(
         return False
     staying = [name for name in certified if name in config.provision.apps]
     blank = [name for name in staying if name in remotes and await is_blank_host(name, remotes[name])]
-    if (key := find_missing_ca_key(home)) is not None:
-        if not blank:
-            return False  # A later run revokes a removed one.  Until then, the API refuses its name.
-        if is_new:  # A restore must not wait for that key.
-            text = f"{key} is missing, so the old certificates of {', '.join(blank)} stay valid. "
-            report(Caution(f"{text}Put that file back afterwards, and run `flightmode secrets renew`"))
-            return False
+    key = find_missing_ca_key(home)
+    if key is not None and blank and not is_new:  # A restore must not wait for that key.
         text = f"nothing was changed: {blank[0]} is a new machine, and its new certificate needs {key}. "
         raise BundleMissing(f"{text}Put that file back for this one run", hint="flightmode provision")
     departed = [name for name in certified if name in blank or name not in staying]
     for name in departed:
+        record_left_secrets(cluster_dir.path, name)
+        warn_of_left_secrets(name, report)
+    if key is not None:
+        if blank:
+            text = f"{key} is missing, so the old certificates of {', '.join(blank)} stay valid. "
+            report(Caution(f"{text}Put that file back afterwards, and run `flightmode secrets renew`"))
+        return False  # A later run revokes a removed one.  Until then, the API refuses its name.
+    for name in departed:
         revoke_app_certificates(home, name, is_now_node=name in config.nodes)
-        text = f"`provision` revokes the earlier certificates of {name}. Update your copies of {home} afterwards"
+        text = f"this command revokes the earlier certificates of {name}. Update your copies of {home} afterwards"
         rest = f". They still work at {', '.join(skipped)}, until `flightmode provision` has run there"
         report(Caution(text + rest if skipped else text))
     return bool(departed)

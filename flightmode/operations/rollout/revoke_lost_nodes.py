@@ -2,7 +2,8 @@
 
 from collections.abc import Mapping, Sequence
 
-from flightmode.model.member import NodeKind
+from flightmode.config.derived_values import bootstrap_node_name
+from flightmode.operations.checks.earlier_nodes import find_earlier_nodes
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.local.unfinished_node_replacements import record_left_secrets
@@ -11,6 +12,20 @@ from flightmode.pki.app_certificates import find_missing_ca_key
 from flightmode.pki.revocation import list_certified_nodes, revoke_node_certificates
 from flightmode.provision.plan import HostPlan
 from flightmode.remote.port import RemoteHost
+
+
+async def spare_running_cluster(cluster_dir: ClusterDir, report: Report) -> bool:
+    """Return whether the old cluster still runs.  The restore may then be an exercise, and must revoke nothing."""
+    running = await find_earlier_nodes(cluster_dir)
+    if running:
+        for name in cluster_dir.config.nodes:
+            record_left_secrets(cluster_dir.path, name)
+        text = (
+            f"the old cluster still answers at {', '.join(running)}, so no certificate is revoked. Both clusters have "
+            "the same secrets. Afterwards, run `flightmode secrets renew` for the one that you keep"
+        )
+        report(Caution(text))
+    return bool(running)
 
 
 async def revoke_lost_nodes(
@@ -25,13 +40,13 @@ async def revoke_lost_nodes(
     lost = {name for name in seen if await is_blank_host(name, remotes[name])}
     if not lost:
         return False
-    if not any(each.has_database for each in plans if each.name in nodes):
+    # Only the node that restores shows that the new cluster has not begun.
+    is_first_run = bootstrap_node_name(cluster_dir.config) in lost
+    if is_first_run and not any(each.has_database for each in plans if each.name in nodes):
         # No later run would revoke a node that was renamed, or that `--only` leaves out.
         lost |= list_certified_nodes(home, cluster_dir.config.provision.apps) - seen
     for name in lost:
-        # A witness that has survived is blank by now, too.
-        if name not in nodes or nodes[name].kind is NodeKind.DATABASE:
-            record_left_secrets(cluster_dir.path, name)
+        record_left_secrets(cluster_dir.path, name)
     names = ", ".join(sorted(lost))
     if (key := find_missing_ca_key(home)) is not None:  # A restore must not wait for that key.
         text = f"{key} is missing, so the old certificates of {names} stay valid. "

@@ -145,3 +145,22 @@ def test_whoever_gets_a_passphrase_is_told_once_to_keep_a_copy(toml: Path) -> No
     assert str(toml.parent / "secrets" / "backup-passphrase") in told
     load_host_bundle(config_of(toml), toml, "ams")
     assert new_passphrase_warning(config_of(toml), toml) is None
+
+
+def test_a_login_by_certificate_needs_a_ca_that_is_not_ours(toml: Path) -> None:
+    toml.write_text(f'{toml.read_text()}\n[[postgres.hba]]\naddress = "all"\nmethod = "cert"\n')
+    theirs, ours = CertificateAuthority.create("theirs").pem, (toml.parent / "ca/ca.crt").read_bytes()
+    for content in (b"", theirs + ours, theirs):
+        assert "needs a CA of your own" in str(load_host_bundle(config_of(toml), toml, "ams").conflicts)
+        (toml.parent / "clients.crt").write_bytes(content)
+    bundle = load_host_bundle(config_of(toml), toml, "ams")
+    assert (bundle.conflicts, bundle.files["tls/clients.crt"]) == ((), theirs)
+
+
+@pytest.mark.parametrize("path", ["ca/ca.crt", "/etc/flightmode/tls/ca.crt", "theirs/ca.crt"])
+def test_the_proxy_takes_no_ca_of_ours_for_logins(toml: Path, path: str) -> None:
+    CertificateAuthority.create("theirs").save(toml.parent / "theirs")
+    proxy = f'\n[proxy]\ntls_cert = "a"\ntls_key = "b"\ntls_client_ca = "{path}"\n'
+    rule = '[[proxy.hba]]\ntype = "hostssl"\nmethod = "cert"\n'
+    toml.write_text(toml.read_text().replace("\n[proxy]\n", "\n") + proxy + rule)
+    assert bool(load_host_bundle(config_of(toml), toml, "ams").conflicts) == (path != "theirs/ca.crt")

@@ -10,10 +10,11 @@ import pytest
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import CertificateInvalid, HostUnfit, HostUnreachable, RequestRefused, RequestWrong, StepFailed
 from flightmode.health.finding import Finding
+from flightmode.health.preflight import show_finding
 from flightmode.model.member import NodeKind
 from flightmode.model.status import Status
 from flightmode.operations.checks import cluster_health
-from flightmode.operations.checks.left_secrets import advise_on_left_secrets
+from flightmode.operations.checks.left_secrets import judge_left_secrets
 from flightmode.operations.checks.missing_locales import plan_locales
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
 from flightmode.operations.local.progress_events import Caution, News, ignore_progress
@@ -412,8 +413,9 @@ async def test_a_machine_that_keeps_its_secrets_is_named(toml: Path, broken: set
     news = list[News]()
     await NodeReplacer(toml, wait_s=0.5, report=news.append, access=World(broken=broken)).replace_node(by("10.0.0.4"))
     assert ("The old disk of ams" in str(news)) == ("secrets renew" in str(news[-1])) == bool(broken)
-    assert ["old disk of ams" in each.what for each in advise_on_left_secrets(toml)] == [True] * len(broken)
-    assert all(each.level == "note" for each in advise_on_left_secrets(toml)), "preflight still exits with 0"
+    assert ["old disk of ams" in each.what for each in judge_left_secrets(toml)] == [True] * len(broken)
+    assert all(show_finding("secrets", each).must_be_fixed for each in judge_left_secrets(toml))
+    assert "secrets renew" in str(news)
 
 
 async def test_no_new_node_gets_the_name_in_a_certificate_that_has_left(toml: Path) -> None:
@@ -428,7 +430,7 @@ async def test_the_old_disk_of_a_machine_that_comes_anew_is_named(toml: Path) ->
     news, world = list[News](), World(alive={"ams", "wit"})
     await begin_reinstall(load_cluster_dir(toml), "fra", world, force=False, wait_s=0.5, report=news.append)
     assert "The old disk of fra" in str(news)
-    assert "old disk of fra" in next(advise_on_left_secrets(toml)).what
+    assert "old disk of fra" in next(judge_left_secrets(toml)).what
 
 
 async def test_a_fresh_machine_that_is_uninstalled_does_not_hide_the_old_disk(toml: Path) -> None:
@@ -445,7 +447,7 @@ async def test_the_old_disk_of_an_incoming_machine_that_comes_anew_is_named(toml
         await exchanging(toml, world).replace_node(by("10.0.0.4"))
     await NodeReplacer(toml, wait_s=0.5, report=news.append, access=world).reinstall("par", force=False)
     assert "The old disk of par" in str(news[-1])
-    assert "old disk of par" in next(advise_on_left_secrets(toml)).what
+    assert "old disk of par" in next(judge_left_secrets(toml)).what
 
 
 async def test_another_machine_comes_in_the_place_of_one_that_was_to_come_anew(toml: Path) -> None:

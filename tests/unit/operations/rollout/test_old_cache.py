@@ -20,7 +20,7 @@ from flightmode.remote.port import RemoteCommandResult
 from tests.unit.provision.test_cache import TABLE, want
 from tests.unit.provision.test_plan import BARE, TEXT
 
-HERE = Mock(config=parse_config(TEXT + TABLE), path=Path("flightmode.toml"))
+HERE = Mock(config=parse_config(TEXT + TABLE), path=Path("flightmode.toml"), home=Path("/nonexistent"))
 
 
 @pytest.fixture(autouse=True)

@@ -1,5 +1,6 @@
 """A restore gives no machine a lost key, and `--plan` leaves the cluster's directory as it is."""
 
+import asyncio
 import base64
 import json
 import re
@@ -9,16 +10,17 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from flightmode.errors import BundleMissing, FileUnsafe
+from flightmode.errors import BundleMissing, DirectoryOutdated, FileUnsafe
 from flightmode.operations import upgrade_release_or_os
 from flightmode.operations.credentials.renew_certificates import issue_certificates
-from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
 from flightmode.operations.local.draft_directory import open_draft
 from flightmode.operations.local.progress_events import Caution
 from flightmode.operations.local.unfinished_node_replacements import list_left_secrets_records
 from flightmode.operations.nodes.reinstall import load_desired_host
-from flightmode.operations.rollout import provision, rolling_update
-from flightmode.pki import write_private
+from flightmode.operations.nodes.uninstall_cluster import destroy_cluster
+from flightmode.operations.rollout import apply_config, provision, rolling_update
+from flightmode.pki import CertificateAuthority, server_context, write_private
 from flightmode.pki.certificate_checks import read_certificate
 from flightmode.pki.revocation import revoke_node_certificates
 from flightmode.process import durable_write
@@ -118,7 +120,7 @@ async def test_new_machines_get_no_key_of_the_lost_ones(toml: Path, hosts: Hosts
     assert old <= (revoked := read_revoked(toml, "wit"))
     assert not revoked & {read_certificate(each).serial_number for each in toml.parent.glob("*/*/tls/*.crt")}
     assert of_entry in json.loads(list_files(toml, "web")["/etc/flightmode/entry/settings.json"].content)["revoked"]
-    assert [each.stem for each in list_left_secrets_records(toml)] == ["ams", "fra"]
+    assert [each.stem for each in list_left_secrets_records(toml)] == ["ams", "fra", "web", "wit"]
     hosts.installed, keys = {"ams"}, list_keys(hosts.planned[:1])
     await restore(toml)
     assert list_keys(hosts.planned[:1]) == keys
@@ -213,3 +215,62 @@ async def test_a_copy_without_the_ca_does_not_open_etcd_to_revoked_certificates(
     shutil.rmtree(toml.parent / "ca")
     with pytest.raises(BundleMissing, match="would accept revoked"):
         await plan()
+
+
+async def test_a_later_run_for_the_standby_leaves_the_restored_node_its_certificate(toml: Path, hosts: Hosts) -> None:
+    await restore(toml, "ams")
+    hosts.installed, kept = {"ams"}, read_serial(toml, "ams")
+    await restore(toml, "fra")
+    assert kept not in read_revoked(toml, "fra")
+
+
+@pytest.mark.usefixtures("hosts")
+@pytest.mark.parametrize("answers", ["production", "revoked", "stranger"])
+async def test_a_restore_revokes_nothing_while_production_answers(toml: Path, tmp_path: Path, answers: str) -> None:
+    load_hosts(toml)
+    tls = shutil.copytree(toml.parent / "nodes/fra/tls", tmp_path / "running")
+    if answers == "stranger":
+        CertificateAuthority.create("other").issue_node("fra", ()).save(tls, "node")
+    if answers == "revoked":
+        revoke_node_certificates(toml.parent, "fra", new_host="10.0.0.2")
+    context, old = server_context(tls, client_required=False), read_serial(toml, "ams")
+    async with await asyncio.start_server(lambda _, link: link.close(), "127.0.0.1", 0, ssl=context) as api:
+        port = api.sockets[0].getsockname()[1]
+        write_private(toml, re.sub(r"(?m)^\[nodes\.\w+\]$", rf"\g<0>\napi_port = {port}", read_config_text(toml)))
+        assert {each.api_port for each in load_cluster_dir(toml).config.nodes.values()} == {port}
+        (toml.parent / "known_hosts").write_text("[127.0.0.1]:2222 ssh-ed25519 AAAA\n\n")
+        assert "secrets renew" in await restore(toml)
+    revoked = read_revoked(toml, "ams")
+    assert (not revoked) if answers == "production" else old in revoked
+    assert list_left_secrets_records(toml)
+
+
+async def test_a_machine_that_destroy_leaves_out_is_recorded(toml: Path) -> None:
+    report = Mock()
+    await destroy_cluster(load_cluster_dir(toml), World(), without=["fra"], report=report)
+    assert [each.stem for each in list_left_secrets_records(toml)] == ["fra"]
+    assert "secrets renew" in str(report.mock_calls)
+
+
+async def test_an_application_that_config_apply_removes_is_recorded(
+    toml: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    without = read_config_text(toml)
+    write_private(toml, f'{without}\n[provision.apps.web]\nhost = "10.0.0.9"\n')
+    load_hosts(toml)
+    write_private(toml, without)
+    monkeypatch.setattr(apply_config, "config_only_rollout", Mock(return_value=AsyncMock(order_machines=Mock())))
+    monkeypatch.setattr(apply_config, "DatabaseCreator", Mock(side_effect=Cut))
+    with pytest.raises(Cut):
+        await apply_config.apply_settings(load_cluster_dir(toml), wait_s=1, report=print)
+    assert [each.stem for each in list_left_secrets_records(toml)] == ["web"]
+    assert read_revoked(toml, "ams")
+
+
+async def test_the_witness_alone_shows_a_missed_renewal(toml: Path) -> None:
+    later = CertificateAuthority.load(toml.parent / "ca").issue_node("wit", ()).certificate
+    here, world = load_cluster_dir(toml), World()
+    world.facts["wit"] = f"certificate {base64.b64encode(later).decode()}\n"
+    host = load_desired_host(here, "wit")
+    with pytest.raises(DirectoryOutdated, match="missed a renewal"):
+        await plan_all_hosts(here.config, [host], {"wit": Machine(world, host)}, None)
