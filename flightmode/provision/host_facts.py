@@ -253,10 +253,7 @@ done"""
 
 
 def render_facts_script(wanted: DesiredHost) -> str:
-    """A shell script that prints a line for each fact.  Its only change is to finish interrupted renames.
-
-    It leaves nothing behind: the file by which fsync is measured is removed.
-    """
+    """A shell script that prints a line for each fact.  Its only lasting change is to finish interrupted renames."""
     of_parts = "\n".join(part.render_facts(wanted) for part in load_host_hooks() if part.render_facts)
     return f"""
 {render_probe_functions(wanted.postgres_user or "postgres")}
