@@ -19,7 +19,6 @@ from flightmode.operations.checks.missing_locales import plan_locales
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
 from flightmode.operations.local.progress_events import Caution, News, ignore_progress
 from flightmode.operations.local.unfinished_node_replacements import (
-    record_left_secrets,
     reinstall_record_path,
     replace_record_path,
     require_nothing_pending,
@@ -416,14 +415,6 @@ async def test_a_machine_that_keeps_its_secrets_is_named(toml: Path, broken: set
     assert ["old disk of ams" in each.what for each in judge_left_secrets(toml)] == [True] * len(broken)
     assert all(show_finding("secrets", each).must_be_fixed for each in judge_left_secrets(toml))
     assert "secrets renew" in str(news)
-
-
-async def test_no_new_node_gets_the_name_in_a_certificate_that_has_left(toml: Path) -> None:
-    record_left_secrets(toml, "par")
-    world, before = World(), read_config_text(toml)
-    with pytest.raises(RequestWrong, match="the old disk of par has a certificate with this name"):
-        await exchanging(toml, world).replace_node(by("10.0.0.4"))
-    assert (world.told, read_config_text(toml)) == ([], before)
 
 
 async def test_the_old_disk_of_a_machine_that_comes_anew_is_named(toml: Path) -> None:

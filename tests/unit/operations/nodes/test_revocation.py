@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from flightmode.errors import BundleMissing, DirectoryOutdated, FileMissing
+from flightmode.errors import BundleMissing, DirectoryOutdated, FileMissing, RequestWrong
 from flightmode.operations.credentials.renew_certificates import issue_certificates
-from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
 from flightmode.operations.local.progress_events import News
-from flightmode.operations.local.unfinished_node_replacements import reinstall_record_path
+from flightmode.operations.local.unfinished_node_replacements import record_left_secrets, reinstall_record_path
 from flightmode.operations.nodes.reinstall import begin_reinstall, load_desired_host
 from flightmode.operations.nodes.replace import NodeReplacer
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
@@ -160,3 +160,11 @@ def test_a_damaged_list_reaches_no_node(toml: Path) -> None:
     (toml.parent / "secrets" / "revoked-certificates").write_text("<<<<<<< HEAD\n")
     with pytest.raises(FileMissing, match="revoked-certificates is damaged"):
         list_files(toml, "ams")
+
+
+async def test_no_new_node_gets_the_name_in_a_certificate_that_has_left(toml: Path) -> None:
+    record_left_secrets(toml, "par")
+    world, before = World(), read_config_text(toml)
+    with pytest.raises(RequestWrong, match="the old disk of par has a certificate with this name"):
+        await exchanging(toml, world).replace_node(by("10.0.0.4"))
+    assert (world.told, read_config_text(toml)) == ([], before)
