@@ -19,6 +19,7 @@ from cattrs.strategies import configure_tagged_union
 from flightmode.errors import PostgresError, RecordUnreadable
 from flightmode.model.action import Action
 from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import TimelineHistory
 
 if TYPE_CHECKING:
     from flightmode.store.port import StoreSnapshot
@@ -177,6 +178,12 @@ def _make_tuple_hook(kind: Any, converter: BaseConverter) -> Hook:
     return structure
 
 
+@lru_cache(maxsize=8)
+def _share_history(history: TimelineHistory) -> TimelineHistory:
+    """Return one object for equal histories.  An agent holds hundreds of records, and each failover lengthens all."""
+    return history
+
+
 @cache
 def _build_converter(*, omits_defaults: bool = False) -> BaseConverter:
     converter = Converter(detailed_validation=False, omit_if_default=omits_defaults)
@@ -191,6 +198,8 @@ def _build_converter(*, omits_defaults: bool = False) -> BaseConverter:
     for kind, hook in {**hooks, Lsn: _parse_lsn}.items():
         converter.register_structure_hook(kind, hook)
     converter.register_structure_hook_factory(_is_tuple)(_make_tuple_hook)
+    read_history = converter.get_structure_hook(TimelineHistory)
+    converter.register_structure_hook(TimelineHistory, lambda data, kind: _share_history(read_history(data, kind)))
     converter.register_unstructure_hook(Lsn, str)
     converter.register_unstructure_hook(StrEnum, operator.attrgetter("value"))
     configure_tagged_union(Action, converter, tag_generator=operator.attrgetter("__name__"), tag_name=TAG)

@@ -15,8 +15,10 @@ from flightmode.model.decision import Decision
 from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.lsn import Lsn
 from flightmode.model.member import MemberRecord
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.view import View
 from flightmode.store.codec import VERSION, dump, dump_without_defaults, from_data, load, to_data
+from tests.unit.decide import views
 
 lsns = st.integers(0, 2**64 - 1).map(Lsn)
 st.register_type_strategy(Lsn, lsns)
@@ -139,3 +141,11 @@ def test_any_dataclass_may_be_a_record() -> None:
         right: tuple[str, ...] = ()
 
     assert load(Pair, dump(Pair(1, ("a",)))) == Pair(1, ("a",))
+
+
+def test_records_share_an_equal_history_and_no_other() -> None:
+    histories = [TimelineHistory(2, (TimelineSwitch(1, Lsn(end)),)) for end in (100, 100, 200)]
+    records = [views.member(views.FRA, views.STOPPED, history=each) for each in histories]
+    read = [load(MemberRecord, dump(each)).history for each in records]
+    assert read == histories
+    assert read[0] is read[1]
