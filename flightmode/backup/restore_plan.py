@@ -85,6 +85,9 @@ def plan_restore(catalog: BackupCatalog, wall_s: float | None, before: Lsn | Non
     backups = _backups_before_target(catalog, branch, wall_s, end if before is None else Lsn(min(end, before)))
     if not backups:
         raise MomentUnreachable("there is no backup from before that moment")
+    if wall_s is not None and wall_s < branch.began_wall_s:
+        # The lineage in etcd lacks the oldest branches.  A later one would end at its fork, with older data.
+        raise MomentUnreachable("no record says which history the cluster followed at that moment")
     later = (b.began_wall_s for a, b in pairwise(catalog.lineage.branches) if a is branch)
     return RestorePlan(
         target=RecoveryTarget(branch.history.timeline, wall_s, before),

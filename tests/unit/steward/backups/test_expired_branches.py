@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.backup.restore_plan import plan_restore
+from flightmode.errors import MomentUnreachable
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.repository.catalog import read_catalog
 from simulator.memory.repository import MemoryArchive, MemoryRepository
@@ -23,6 +25,13 @@ async def test_the_report_begins_at_the_oldest_backup_and_the_storage_keeps_ever
     archive = MemoryArchive(repository, "1", tmp_path, lambda: world.now, server.position)
     stage = Stage(world, server, repository, leader(world, server, archive))
     await stage.stored(4)
+    await stage.backs_up()
+    server.write(2)
+    await stage.stored(3)
+    early_s = world.now
+    server.write(1)
+    await stage.stored(3)
+    older = await read_catalog(archive)
     for timeline in (3, 5, 7):
         switch = TimelineSwitch(server.history.timeline, server.position())
         server.history = TimelineHistory(timeline, (*server.history.ancestors, switch))
@@ -36,3 +45,7 @@ async def test_the_report_begins_at_the_oldest_backup_and_the_storage_keeps_ever
     assert [each.history.timeline for each in told.branches] == [5, 7]
     for whole in (repository.lineages[7], (await read_catalog(archive, known=(told,))).lineage):
         assert [each.history.timeline for each in whole.branches] == [1, 3, 5, 7]
+    # The second storage may keep older backups, and a restore may have only the report's lineage.
+    assert plan_restore(replace(older, lineage=whole), early_s).target.timeline == 1
+    with pytest.raises(MomentUnreachable, match="which history"):
+        plan_restore(replace(older, lineage=told), early_s)
