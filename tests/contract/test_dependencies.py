@@ -287,3 +287,15 @@ async def test_a_new_steward_whose_lookups_fail_keeps_the_last_known_dates() -> 
     assert last.domains[0].has_failed
     found = check_tokens(ReportedFacts(wall_s=1.0, tokens=last.tokens))
     assert [each.hurts_at_wall_s for each in found if each.is_concern] == [5.0]
+
+
+async def test_a_registry_without_dates_stops_no_flight_when_a_later_lookup_fails() -> None:
+    reports = AsyncMock()
+    reports.read_report.return_value = None
+    async with Registry({}).serve() as works:
+        with closed_port() as nobody:
+            for where, has_failed in ((nobody, True), (nobody, True), (works, False), (nobody, False), (nobody, False)):
+                duty = build_dates_duty(AsyncMock(return_value=[]), ["shop.de"], DomainExpiryCache(where))
+                await duty.work(DutyContext("ams", 1.0, LED, (), reports))
+                found = reports.read_report.return_value = reports.publish.call_args.args[0]
+                assert [each.has_failed for each in found.domains] == [has_failed]

@@ -38,6 +38,12 @@ def build_dates_duty(
         domains = tuple(
             ExpiringToken(f"the domain {x.domain}", x.wall_s, x.problem, x.domain, x.has_failed) for x in found
         )
+        # A registry that has no dates would have had none this time either.
+        dateless = [each for each in last.domains if each.ends_wall_s is None and not each.has_failed]
+        domains = tuple(
+            next((old for old in dateless if new.has_failed and f".{new.source}".endswith(f".{old.source}")), new)
+            for new in domains
+        )
         tokens = tuple(_keep_known_date(each, last.tokens) for each in await list_tokens())
         await context.reports.publish(DatesReport(context.wall_s, tokens, domains))
 
