@@ -60,7 +60,8 @@ class ApiContext:
         self.first_aid = FirstAidRoutes(agent, alert_sources)
         self.parts: list[ApiPart] = []
         self.pace: BackupPace | None = None
-        self.calls_people = False
+        self.ask_nodes: Callable[[ClusterStatus], Awaitable[list[Finding]]] | None = None
+        """Returns what `flightmode status` learns by asking each node, for the metrics."""
 
     def build_status(self, view: View) -> ClusterStatus:
         """Return the answer of /status, with the parts' sections."""

@@ -11,6 +11,7 @@ import ctypes
 import os
 import signal
 import socket
+import ssl
 import sys
 import time
 from functools import partial
@@ -25,6 +26,7 @@ from flightmode.api.app import list_all_routes, make_app
 from flightmode.api.fetch_missing_proxy_reports import poll_proxy_reports
 from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode
 from flightmode.api.routes.alerts import AlertSources
+from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.api.routes.process_releases import ProcessRoutes
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.connection_admission import ConnectionGate
@@ -36,7 +38,7 @@ from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import locations_of
 from flightmode.config.app_machine_selection import app_machines
 from flightmode.config.derive_entry_site import entry_machines, normalize_domain, site_of
-from flightmode.config.derived_values import api_url, list_database_nodes
+from flightmode.config.derived_values import api_url, contacts_of, list_database_nodes
 from flightmode.config.detect_shared_proxy_user import describe_shared_user
 from flightmode.config.needs_replication_origins import needs_replication_origins
 from flightmode.daemon.api_supervisor import ApiSetup
@@ -51,6 +53,7 @@ from flightmode.machine.processes import provisioned_wall_s
 from flightmode.model.api_and_ssh_address import canonical_host
 from flightmode.model.deputy_certificate_names import deputy_common_name
 from flightmode.model.entry import entry_common_name, is_covered_by_certificate
+from flightmode.model.finding import Finding
 from flightmode.model.member import OPERATOR
 from flightmode.pki import read_secret
 from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, read_admissions
@@ -111,11 +114,12 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         expected = expected_reporters(config, provisioned_wall_s())
         inbox = ReportInbox(mirror.now_s, expected)
         api = ApiContext(mirror, AlertSources(store, name, steward_files), inbox)
-        api.pace, api.calls_people = read_expectations(config, has_heartbeat=False).pace, bool(config.people)
+        api.pace = read_expectations(config, has_heartbeat=False).pace
         peers, to_peers = (
             [api_url(config, each) for each in config.nodes if each != node],
             fast_client_context(places.tls_dir),
         )
+        api.ask_nodes = partial(ask_nodes, config, to_peers)
         start_parts(api, ApiNode(config, node, peers, to_peers, lambda: postgres_config(config, node)))
         routes = list_all_routes(api, access, etcd.make_proxy_relay(name), processes, places.secrets_dir)
         app = make_app(routes, mirror, access)
@@ -141,6 +145,16 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
             await serving
             await store.close()
             writer.close()
+
+
+async def ask_nodes(config: "Config", tls: ssl.SSLContext, status: ClusterStatus) -> list[Finding]:
+    """Ask each node with the code of `flightmode status`, so that the metrics agree with it."""
+    # Imported here, because only a node whose metrics are read needs them.
+    from flightmode.operations.clients.api import ClusterClient
+    from flightmode.operations.status import fetch_node_concerns
+
+    async with ClusterClient(contacts_of(config), tls) as cluster:
+        return await fetch_node_concerns(cluster, status.model_dump(mode="json"), calls_people=bool(config.people))
 
 
 def start_parts(api: ApiContext, node: ApiNode) -> None:

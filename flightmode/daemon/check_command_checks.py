@@ -19,7 +19,7 @@ from flightmode.errors import ConfigInvalid, FlightmodeError, shell_quote
 from flightmode.health.expiry_checks import judge_certificate
 from flightmode.health.finding import Finding, Level, advise, alarm, confirm
 from flightmode.health.flight_advice import judge_key_risk
-from flightmode.health.node_checks import SCARCE
+from flightmode.health.node_checks import judge_free_space
 from flightmode.model.backup_archive import StorageTrial
 from flightmode.model.member import NodeKind
 from flightmode.model.plural import format_count
@@ -173,9 +173,10 @@ def check_data_directory(place: ClusterDir, node: str) -> Iterator[Finding]:
         yield alarm(f"{parent} does not exist", f"mkdir -p {shell_quote(parent)}")
         return
     free = shutil.disk_usage(parent)
-    part = free.free / free.total
-    level = Level.OK if part >= SCARCE else Level.WARNING
-    yield Finding("", level, f"{parent}: {part:.0%} of the disk is free", f"df -h {shell_quote(parent)}")
+    found = judge_free_space(node, free.free / free.total)
+    # A node with a nearly full disk can still start, so the command does not fail.
+    level = Level.WARNING if found.is_concern else Level.OK
+    yield replace(found, level=level, what=f"{parent}: {found.what}", remedy=f"df -h {shell_quote(parent)}")
     data_dir = place.node_locations(node).data_dir
     if data_dir.is_dir() and data_dir.stat().st_mode & 0o077:
         text = f"{data_dir} is accessible to other users: PostgreSQL would not start"

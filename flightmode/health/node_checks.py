@@ -1,21 +1,22 @@
 """What the next failover needs of each machine."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
-from flightmode.errors import StewardSilent, hint_for_message
+from flightmode.errors import hint_for_message
 from flightmode.errors.base import read_code
 from flightmode.errors.node_reports import HeartbeatsMissing, StandbyWasAhead
 from flightmode.health import finding_codes as lacks
 from flightmode.health.expiry_checks import judge_certificate
 from flightmode.health.facts import HealthFacts
-from flightmode.health.finding import Finding, Level, warn
+from flightmode.health.finding import Finding, Level, confirm, warn
 from flightmode.health.secret_checks import is_renewing_secrets
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.member import NO_FENCE, MemberRecord, NodeKind
 from flightmode.model.old_data import DISK_ALARM_FREE
 from flightmode.model.postgres_state import PostgresRunState
 
-SCARCE = 0.2
+_SCARCE = 0.2
 _CLOCK_S = 5.0
 
 
@@ -83,10 +84,6 @@ def _finding_from_warning(member: MemberRecord, level: Level, text: str, said: s
     return Finding(code, level, f"{who}: {words}", remedy, member.name)
 
 
-def build_mute_finding(node: str) -> Finding:
-    return warn(StewardSilent, f"the steward of {node} could not alert anyone", node=node)
-
-
 def check_fences_answer(facts: HealthFacts) -> Iterator[Finding]:
     """Check that every fence answers.  Without it, a node can't promote."""
     for member in facts.reporting_databases():
@@ -102,14 +99,18 @@ def check_disk_space(facts: HealthFacts) -> Iterator[Finding]:
     for node, member in facts.reporting_nodes():
         own = 1.0 if member.readiness is None else member.readiness.room
         free = own if node.kind is NodeKind.WITNESS else min(own, member.disk_free)
-        if free >= SCARCE:
+        if not (found := judge_free_space(member.name, free)).is_concern:
             continue
-        kind = lacks.DiskFills if free >= DISK_ALARM_FREE else lacks.DiskNearlyFull
-        text = f"only {free:.0%} of the disk of {member.name} is free"
         if names := ", ".join(each for each in member.replaced if each not in member.kept_ahead):
-            text += f"; old data that a new copy replaced is kept in {names}: remove it if you"
-            text += " don't need it"
-        yield kind.build_finding(text, member.name)
+            text = f"old data that a new copy replaced is kept in {names}: remove it if you don't need it"
+            found = replace(found, what=f"{found.what}; {text}")
+        yield found
+
+
+def judge_free_space(node: str, free: float) -> Finding:
+    text = f"{free:.0%} of the disk of {node} is free"
+    kind = lacks.DiskFills if free >= DISK_ALARM_FREE else lacks.DiskNearlyFull
+    return confirm(text) if free >= _SCARCE else kind.build_finding(f"only {text}", node)
 
 
 def check_certificate_expiry(facts: HealthFacts) -> Iterator[Finding]:

@@ -1,7 +1,7 @@
 """`flightmode status`: combines what the agents see with what the stewards report."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
@@ -16,7 +16,7 @@ from flightmode.hooks import load_table_hooks
 from flightmode.model.finding import PUBLIC_KEYS
 from flightmode.model.status import FullStatus, Status
 from flightmode.operations.backups.list_and_request import fetch_backups
-from flightmode.operations.checks.not_green_reasons import are_customers_affected, list_concerns
+from flightmode.operations.checks.not_green_reasons import are_customers_affected, list_concerns, list_process_findings
 from flightmode.operations.checks.outdated_processes import fetch_process_releases
 from flightmode.operations.checks.shortage_findings import fetch_limit_findings
 from flightmode.operations.checks.unfinished_password_changes import fetch_password_findings
@@ -77,16 +77,31 @@ async def fetch_process_status(
 ) -> dict[str, Any]:
     """Return the status with what only a command sees, by asking each of `nodes`.  `preflight` shows it too."""
     status = best.status
-    seen = dict(best.body) | await fetch_process_releases(cluster, nodes, status.nodes)
+    seen = await _ask_each_node(cluster, best.body, status, nodes, calls_people=cluster_dir.calls_people)
     if status.findings is not None:
-        added = [
-            *await fetch_password_findings(cluster, nodes),
-            *list_upgrade_findings(cluster_dir.path.parent, status),
-        ]
+        added = list_upgrade_findings(cluster_dir.path.parent, status)
         for part in load_table_hooks(StatusHooks, cluster_dir.tables):
             added += await part.fetch_findings(cluster, status, cluster_dir)
         seen["findings"] = [*seen["findings"], *_dump_concerns(added)]
-    if cluster_dir.calls_people:
+    return seen
+
+
+async def fetch_node_concerns(cluster: ClusterClient, body: Mapping[str, Any], *, calls_people: bool) -> list[Finding]:
+    """Return what `status` adds to this answer of /status by asking each node.  The metrics show it too."""
+    status = decode_status(Status, body)
+    nodes = [each.name for each in status.nodes if each.heard]
+    seen = await _ask_each_node(cluster, {**body, "findings": []}, status, nodes, calls_people=calls_people)
+    full = decode_status(FullStatus, seen)
+    return [*(full.findings or ()), *list_process_findings(full), *await fetch_limit_findings(cluster, status)]
+
+
+async def _ask_each_node(
+    cluster: ClusterClient, body: Mapping[str, Any], status: Status, nodes: Sequence[str], *, calls_people: bool
+) -> dict[str, Any]:
+    seen = dict(body) | await fetch_process_releases(cluster, nodes, status.nodes)
+    if status.findings is not None:
+        seen["findings"] = [*seen["findings"], *_dump_concerns(await fetch_password_findings(cluster, nodes))]
+    if calls_people:
         found = await asyncio.gather(*(_cannot_send_alerts(cluster, node) for node in nodes))
         seen["mute"] = [node for node, mute in zip(nodes, found, strict=True) if mute]
     return seen

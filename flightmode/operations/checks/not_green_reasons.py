@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
+from flightmode.errors import StewardSilent
 from flightmode.health.finding import Finding, warn
 from flightmode.health.finding_codes import Unseen
-from flightmode.health.node_checks import build_mute_finding
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.status import FullStatus, Status
 from flightmode.operations.checks.outdated_processes import REPLACED, describe_outdated
@@ -37,7 +37,7 @@ def list_process_findings(status: FullStatus) -> Iterator[Finding]:
     """Yield the concerns that have keys of their own in the JSON, beside `findings`."""
     if status.backups_unknown is not None:
         yield Unseen.build_finding("the state of the backups is unknown")
-    yield from map(build_mute_finding, status.mute)
+    yield from (warn(StewardSilent, f"the steward of {x} could not alert anyone", node=x) for x in status.mute)
     yield from (
         warn(Unseen, text, remedy=remedy) for state, text, remedy in describe_outdated(status) if state != REPLACED
     )

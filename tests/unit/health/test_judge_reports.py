@@ -128,7 +128,7 @@ class Cluster:
         return store
 
     async def build_api(self) -> Mock:
-        api = Mock(store=await self.fill_store(), cluster="main", pace=self.pace, parts=[])
+        api = Mock(store=await self.fill_store(), cluster="main", pace=self.pace, parts=[], ask_nodes=None)
         api.build_status.return_value = codec.from_data(Status, STATUS)
         api.agent.wall_s.return_value, api.agent.now_s.return_value = NOW, 0
         return api
@@ -333,11 +333,10 @@ async def test_the_metrics_get_the_concerns_of_status_once_a_minute() -> None:
     assert api.store.read.await_count == 2
 
 
-@pytest.mark.parametrize(("is_used", "codes"), [(True, {JobsUnknown.code, "FM972"}), (False, set())])
-async def test_the_metrics_get_the_jobs_and_a_steward_that_cannot_alert(is_used: bool, codes: set[str]) -> None:
+@pytest.mark.parametrize(("is_used", "codes"), [(True, {JobsUnknown.code}), (False, set())])
+async def test_the_metrics_get_the_jobs(is_used: bool, codes: set[str]) -> None:
     api = await Cluster().build_api()
-    api.parts, api.calls_people = [HOOKS.start(api, Mock(config=Mock(jobs=["mail"] * is_used)))], is_used
-    api.alert_sources.steward_files.can_send_alerts.return_value = False
+    api.parts = [HOOKS.start(api, Mock(config=Mock(jobs=["mail"] * is_used)))]
     assert {each.code for each in await ReportedFindings().list_concerns(api)} == codes
 
 

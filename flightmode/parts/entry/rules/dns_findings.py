@@ -7,7 +7,7 @@ from typing import Final
 from flightmode.health import entry_finding_codes as lacks
 from flightmode.health.client_findings import sanitize_remote_text
 from flightmode.health.facts import HealthFacts
-from flightmode.health.finding import Finding, Level
+from flightmode.health.finding import Finding, Level, confirm
 from flightmode.model.entry import DnsRecordSet, dns_record_type
 from flightmode.model.format_duration import humanize_duration
 from flightmode.parts.entry.rules.address_health import VOTES
@@ -80,6 +80,13 @@ def check_dns_follows_health(facts: HealthFacts) -> Iterator[Finding]:
             yield lacks.RecordsWrong.build_finding(text)
 
 
+def judge_ttl(what: str, ttl_s: int) -> Finding:
+    text = f"{what} {ttl_s} s: customers may use a dead address for that long"
+    if ttl_s <= LONGEST_TTL_S:
+        return confirm(text)
+    return lacks.RecordsWrong.build_finding(f"{text}. The limit is {LONGEST_TTL_S} s")
+
+
 def _check_record_set(entry: SiteFacts, records: DnsRecordSet) -> Iterator[Finding]:
     seen, name = entry.seen, records.name
     if is_pointed_elsewhere(seen.site, seen.dns, records):
@@ -97,12 +104,9 @@ def _check_record_set(entry: SiteFacts, records: DnsRecordSet) -> Iterator[Findi
             "checks what customers get there"
         )
         yield lacks.RecordsWrong.build_finding(text)
-    if records.values and (records.ttl_s or 0) > LONGEST_TTL_S:
-        text = (
-            f"the {records.kind} records of {name} have a TTL of {records.ttl_s} s: customers "
-            "would use a dead address for that long"
-        )
-        yield lacks.RecordsWrong.build_finding(text)
+    found = judge_ttl(f"the {records.kind} records of {name} have a TTL of", records.ttl_s or 0)
+    if records.values and found.is_concern:
+        yield found
     waiting = {each.address for each in seen.dns.ejections if each.is_out}
     # `preflight` must not fail by its own trial, which a node may still see under way.
     tried = {e.address for e in seen.dns.trials if e.name == name and not e.has_ended} - waiting

@@ -164,9 +164,15 @@ def list_readiness_waits(seen: EntryOverview) -> list[PendingCondition]:
     return list({each.text: each for each in waits}.values())
 
 
+def describe_invalid_cert(report: EntryReport, wall_s: float) -> str:
+    """Return an empty string if the entry serves a certificate that has not expired."""
+    is_valid = report.fingerprint and (report.ends_wall_s or inf) > wall_s
+    return "" if is_valid else f"{report.machine} has no valid certificate"
+
+
 def _describe_missing_cert(seen: EntryOverview, name: str, report: EntryReport) -> str:
-    if not report.fingerprint or (report.ends_wall_s or inf) <= seen.wall_s:
-        return f"{name} has no valid certificate"
+    if invalid := describe_invalid_cert(report, seen.wall_s):
+        return invalid
     if seen.site.has_own_certificate or not has_fresh_records(seen):
         return ""
     if missing := [e for e in seen.site.domains if not is_covered_by_certificate(e, seen.certificate.domains)]:

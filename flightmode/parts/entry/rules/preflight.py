@@ -19,8 +19,8 @@ from flightmode.model.entry_overview import EntryOverview
 from flightmode.model.format_duration import humanize_duration
 from flightmode.parts.entry.rules.certificate_findings import check_renewal
 from flightmode.parts.entry.rules.dns_failover_trial import list_results
-from flightmode.parts.entry.rules.dns_findings import LONGEST_TTL_S
-from flightmode.parts.entry.rules.drain_progress import list_readiness_waits
+from flightmode.parts.entry.rules.dns_findings import judge_ttl
+from flightmode.parts.entry.rules.drain_progress import describe_invalid_cert, list_readiness_waits
 from flightmode.parts.entry.rules.overview_queries import (
     classify_entries,
     has_fresh_records,
@@ -83,8 +83,8 @@ def _check_dns(facts: EntryPreflightFacts, seen: EntryOverview, nodes: Sequence[
     what = "entry.dns.ttl_s is" if ttl_s == site.ttl_s else "your provider serves a TTL of"
     if ttl_s != site.ttl_s and ttl_s == ceil(old_ttl_left_s(seen)):
         what = "an earlier, longer TTL lasts another"
-    text = f"{what} {ttl_s} s: customers may use a dead address for that long"
-    yield doubt(f"{text}. The limit is {LONGEST_TTL_S} s", _PAGE) if ttl_s > LONGEST_TTL_S else confirm(text)
+    found = judge_ttl(what, ttl_s)
+    yield replace(found, remedy=found.remedy and _PAGE)
     if facts.trial_ids is None:
         return
     if not facts.trial_ids:
@@ -128,15 +128,14 @@ def _check_certificates(seen: EntryOverview, until_wall_s: float) -> Iterator[Fi
     living = classify_entries(seen).living
     if seen.certificate.problem and not seen.site.has_own_certificate:
         yield from check_renewal(SiteFacts(seen))
-    ends = {name: (e.ends_wall_s or 0.0) if e.fingerprint else 0.0 for name, e in living.items()}
-    first = min(ends, key=ends.__getitem__, default=None)
-    if first is None:
+    first_s = min((each.ends_wall_s or 0.0 for each in living.values()), default=None)
+    if first_s is None:
         yield doubt("no entry reports its certificate", _LOOK)
-    elif ends[first] <= seen.wall_s:
-        yield doubt(f"{first} has no valid certificate for your site", _LOOK)
+    elif invalid := [text for each in living.values() if (text := describe_invalid_cert(each, seen.wall_s))]:
+        yield doubt(f"{invalid[0]} for your site", _LOOK)
     else:
         times = ReportedFacts(wall_s=seen.wall_s, until_wall_s=until_wall_s)
-        found = judge_date(SiteExpires, "the site's certificate", ends[first], None, times)
+        found = judge_date(SiteExpires, "the site's certificate", first_s, None, times)
         yield replace(found, remedy=found.remedy and _PAGE)
     for name, each in living.items():
         if each.peer_ends_wall_s is not None:
