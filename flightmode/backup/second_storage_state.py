@@ -7,7 +7,8 @@ from typing import Final
 
 from flightmode.errors import RequestWrong
 from flightmode.model.format_duration import humanize_duration
-from flightmode.model.second_storage import COPY_STOPPED, BackupsAnswer
+from flightmode.model.old_sentences import says_second_takes_wal
+from flightmode.model.second_storage import BackupsAnswer
 
 _LATE_S: Final = 600.0
 """Ten times the default interval at which changes are archived."""
@@ -35,7 +36,7 @@ def is_working_second_storage(found: BackupsAnswer, place: str) -> bool:
     second = found.get("second") or {}
     if second.get("place") != place or found["wall_s"] - second["heard_wall_s"] > _LATE_S:
         return False
-    return second["problem"] is None or str(second["problem"]).startswith(COPY_STOPPED)
+    return says_second_takes_wal(second["problem"], second.get("takes_wal"))
 
 
 def check_storage_change(found: BackupsAnswer, place: str) -> str | None:

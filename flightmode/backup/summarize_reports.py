@@ -72,6 +72,7 @@ def _summarize_second(report: SecondStorageReport, tried: RehearsalReport | None
         "newest_wall_s": report.newest_wall_s,
         "complete_wall_s": report.complete_wall_s,
         "problem": report.problem,
+        "takes_wal": report.takes_wal,
         "stale": describe_second_storage_lag(report, wall_s),
         "place": report.place,
         "rehearsed_wall_s": None if last is None else last.wall_s,

@@ -14,8 +14,6 @@ from flightmode.operations.local.progress_events import News, Provisioned, Repor
 
 _BAR_CELLS: Final = 16
 _PHASES: Final = {
-    "compile": "compiling Flightmode",
-    "compiling,": "compiling Flightmode",
     "start": "starting services",
     "restart": "restarting services",
     "reboot": "rebooting",
@@ -25,6 +23,8 @@ _PHASES: Final = {
 
 def phase_of_step(step: ProvisionProgress) -> str:
     """Return the part of the work that a step belongs to."""
+    if step.compiles:
+        return "compiling Flightmode"
     if step.debian:
         return "installing Debian's packages"
     return _PHASES.get(step.title.partition(" ")[0], "installing files and settings")
@@ -100,7 +100,7 @@ class MachineProgress:
 
 def _is_last_step(step: ProvisionProgress) -> bool:
     """A machine that has compiled for the others has not begun its own steps."""
-    return step.ended and step.number == step.of and not step.title.startswith("compile")
+    return step.ended and step.number == step.of and not step.compiles
 
 
 def _indent(text: str) -> str:

@@ -17,7 +17,8 @@ from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import postgres_config
 from flightmode.daemon.restore_factories import build_restore_into
 from flightmode.errors import FlightmodeError, RequestOpen
-from flightmode.model.upgrade_disk_state import UpgradeObstacle
+from flightmode.model.old_sentences import LEFT
+from flightmode.model.upgrade_disk_state import UpgradeObstacle, UpgradeWarning
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import News
 from flightmode.postgres.major_upgrade.rehearsal import upgrade_copy
@@ -45,7 +46,7 @@ async def rehearse_upgrade(cluster_dir: ClusterDir, node: str, major: int) -> di
     own = postgres_config(cluster_dir.config, node)
     copy = ScratchServer(own, own.data_dir.with_name(f"{own.data_dir.name}.upgrade-trial"))
     await _lock_scratch_dir(copy)
-    warnings: list[str] = []
+    warnings: list[UpgradeWarning] = []
     try:
         restoring = build_restore_into(copy, cluster_dir, node, _print_progress)
         if restoring.mark is not None:
@@ -56,7 +57,12 @@ async def rehearse_upgrade(cluster_dir: ClusterDir, node: str, major: int) -> di
         took_s = await copy.run_with_disk_guard(upgrading)
     finally:
         await copy.remove()
-    return {"took_s": took_s, "database_bytes": restored.backup.database_bytes, "warnings": warnings}
+    return {
+        "took_s": took_s,
+        "database_bytes": restored.backup.database_bytes,
+        "warnings": [LEFT * each.is_left + each.text for each in warnings],
+        "left": [each.text for each in warnings if each.is_left],
+    }
 
 
 def _bin_dir_resolver(cluster_dir: ClusterDir) -> Callable[[int], Path]:

@@ -14,6 +14,8 @@ FORCED: Final = " accepted a loss of data"
 LONGEST: Final = " has the longest history"
 DISK_FULL: Final = "whose disk is full"
 WAITED_LONGER: Final = "; they waited longer than usual, because "
+COPY_STOPPED: Final = "the copy from the first storage has stopped"
+LEFT: Final = "left to you: "
 ACTION_FAILED: Final = ": failed"
 WOULD_LOSE: Final = "It would lose commits"
 
@@ -82,3 +84,13 @@ def parse_failed_action(did: tuple[str, ...]) -> str:
 def list_failed_actions(did: list[str], recorded: list[str] | None) -> list[str]:
     """Return the failed actions of a decision in /why.  `recorded` is its key `failed`."""
     return [each for each in did if ": FAILED: " in each] if recorded is None else recorded
+
+
+def says_second_takes_wal(problem: str | None, recorded: bool | None) -> bool:
+    """Whether the second storage works in spite of its `problem`.  `recorded` is its key `takes_wal`."""
+    return problem is None or (problem.startswith(COPY_STOPPED) if recorded is None else recorded)
+
+
+def list_left_work(warnings: list[str], recorded: list[str] | None) -> list[str]:
+    """Return what an upgrade's rehearsal leaves to the owner.  `recorded` is its key `left`."""
+    return [each.removeprefix(LEFT) for each in warnings if each.startswith(LEFT)] if recorded is None else recorded

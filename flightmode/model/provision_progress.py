@@ -23,6 +23,7 @@ class ProvisionProgress:
     """When it ended, by CLOCK_MONOTONIC."""
     case: str = ""
     """`ProvisionStep.case`."""
+    compiles: bool = False
 
 
 @frozen

@@ -8,8 +8,6 @@ from flightmode.model.restorable_wal import RestorableWal
 
 SECOND_DUTY: Final = "second-storage"
 """The duty that publishes a `SecondStorageReport`."""
-COPY_STOPPED: Final = "the copy from the first storage has stopped"
-"""A `problem` begins with this only while the second storage still takes new WAL."""
 
 BackupsAnswer = Mapping[str, Any]
 """The JSON of GET /backups.  An older release lacks `second` and `place`."""
@@ -39,3 +37,5 @@ class SecondStorageReport:
     """How long a change may wait for its segment to end."""
     restorable: RestorableWal | None = None
     """How far it restores alone.  None: it does not answer."""
+    takes_wal: bool | None = None
+    """Whether the last round could store WAL there.  None: an older release reported."""

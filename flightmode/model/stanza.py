@@ -43,6 +43,8 @@ class ClusterOrigin:
     """The stanza is being filled for a new passphrase, and the cluster still uses the parent's."""
     parent_identifier: str | None = None
     """The parent's system identifier, if it has another.  Older releases did not record it."""
+    used_second: bool = False
+    """Whether its data came from the second storage."""
 
 
 Ancestry = tuple[ClusterOrigin, ...]

@@ -1,12 +1,8 @@
 """What a node's disk shows of a major upgrade, and what prevents one."""
 
 from enum import StrEnum
-from typing import Final
 
 from flightmode.model.frozen import frozen
-
-LEFT: Final = "left to you: "
-"""Begins a rehearsal's warning that queries may get other answers.  The upgrade then exits 3."""
 
 
 class UpgradeStage(StrEnum):
@@ -49,3 +45,12 @@ class UpgradeObstacle:
     problem: str
     remedy: str
     """What to do about it; a command, if there is one."""
+
+
+@frozen
+class UpgradeWarning:
+    """What a rehearsal tells the owner."""
+
+    text: str
+    is_left: bool = False
+    """Whether queries may get other answers.  The upgrade then exits 3."""

@@ -1,6 +1,7 @@
 """Inspects all hosts, plans the steps, and runs them on all hosts at once."""
 
 import asyncio
+import os
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
@@ -43,6 +44,7 @@ from flightmode.provision.release.prepare import prepare_release_wheels
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.rename_together import locate_draft, render_renames
 from flightmode.provision.restart_commands import NOT_YET
+from flightmode.provision.step import RUN_AGAIN
 from flightmode.remote.port import RemoteHost
 
 LOOK_WITHIN_S = 120.0
@@ -271,8 +273,9 @@ async def _run_step(
         done = await remote.run(command, stdin=stdin, within_s=within_s)
     if done.status != 0:
         said = (done.err.strip() or done.out.strip())[-(_TOLD_TAIL if step.tells else _TAIL) :]
-        text = f"{plan.name}: {step.title}: status {done.status}: {said}; run the command again to continue"
-        raise StepFailed(text, case=step.case)
+        text = f"{plan.name}: {step.title}: status {done.status}: {said}{RUN_AGAIN}"
+        # A command that refuses its options has not tried its work.
+        raise StepFailed(text, case="" if done.status == os.EX_USAGE else step.case)
     return done.out
 
 

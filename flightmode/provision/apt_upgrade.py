@@ -134,7 +134,7 @@ def _unit_restart_step(config: Config, wanted: DesiredHost, name: str) -> Provis
     if name == AGENT:
         return agent_restart_step()
     commands = (part.restart_commands[name] for part in load_host_hooks(config) if name in part.restart_commands)
-    return ProvisionStep(f"restart {name}", next(commands, f"systemctl restart {name}"))
+    return ProvisionStep(f"restart {name}", next(commands, f"systemctl restart {name}"), restarts=name)
 
 
 async def plan_os_upgrades(

@@ -339,7 +339,7 @@ def _plan_systemd_units(config: Config, wanted: DesiredHost, facts: HostFacts, r
     restarted = [n for n in _list_units_to_restart(wanted, facts, changed, release) if n not in stopped]
     for name in stopped:
         if old is None or name not in (FENCE, AGENT):
-            steps.append(ProvisionStep(f"start {name}", _start_unit_command(name), meets=True))
+            steps.append(ProvisionStep(f"start {name}", _start_unit_command(name), meets=True, starts=name))
     steps += [] if old is None else cutover_steps(config, wanted, old)
     steps += [_unit_restart_step(config, wanted, facts, n) for n in restarted if n not in cache.UNITS]
     steps += (step for part in parts for step in part.plan_after_start(config, wanted, facts, restarted))
@@ -361,7 +361,9 @@ def _unit_restart_step(config: Config, wanted: DesiredHost, facts: HostFacts, na
         return ProvisionStep(f"reload {name}", f"systemctl reload {name}")
     if name == AGENT:
         return agent_restart_step()
-    return ProvisionStep(f"restart {name}", f"systemctl restart {name}", in_turn=name == ETCD, meets=True)
+    return ProvisionStep(
+        f"restart {name}", f"systemctl restart {name}", in_turn=name == ETCD, meets=True, restarts=name
+    )
 
 
 def _is_proxy_listening(config: Config, facts: HostFacts) -> bool:

@@ -76,14 +76,12 @@ def add_restore_to_plans(config: Config, plans: list[HostPlan], backup: BackupSt
 
 def insert_before_first_start(plan: HostPlan, *steps: ProvisionStep) -> HostPlan:
     """Add steps just before PostgreSQL's first start.  Raises RequestWrong if it already runs."""
-    starts = [step.title for step in plan.steps]
-    if f"start {FENCE}" not in starts:
+    if (place := plan.find_start(FENCE)) is None:
         text = (
             f"{plan.name} is already running: only a new cluster can start from a backup. If this "
             "command was interrupted, its restore is complete: run it again without --from-backup"
         )
         raise RequestWrong(text, hint="flightmode restore --help")
-    place = starts.index(f"start {FENCE}")
     return replace(plan, steps=(*plan.steps[:place], *steps, *plan.steps[place:]))
 
 

@@ -6,6 +6,8 @@ from enum import StrEnum
 
 from flightmode.provision.desired_state import DesiredFile, HostRole
 
+RUN_AGAIN = "; run the command again to continue"
+"""Ends the message of a failed step.  A drill omits it, because it starts from the beginning."""
 LOSES_ENTRY = "remove the web entry, and the proxy of a node, in the end"
 
 
@@ -58,6 +60,10 @@ class ProvisionStep:
     """Whether its command may change a file.  The flush after it also waits for PostgreSQL's unwritten pages."""
     case: str = ""
     """The `ErrorCase` by which a caller knows its progress and its failure."""
+    starts: str = ""
+    """The stopped unit that it starts."""
+    restarts: str = ""
+    """The unit that it restarts plainly, without a handover."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +91,10 @@ class HostPlan:
     """What the operator should change, though the run goes on.  Each sentence continues after the name."""
     role: HostRole | None = field(default=None, compare=False)
     """Decides whose binaries the host may get.  A plan that installs a release must have it."""
+
+    def find_start(self, unit: str) -> int | None:
+        """Return the index of the step that starts this unit."""
+        return next((at for at, step in enumerate(self.steps) if step.starts == unit), None)
 
     @property
     def step_titles(self) -> list[str]:

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
+from flightmode.model.old_sentences import LEFT
 from flightmode.model.postgres_state import PostgresRole
 from flightmode.postgres.major_upgrade.rehearsal import upgrade_copy
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
@@ -73,7 +74,7 @@ async def rehearse(node: Node, major: int, warnings: list[str]) -> None:
     try:
         await run_as_postgres(own, ("cp", "-aT", str(own.data_dir), str(copy.data_dir)))
         await copy.start()
-        await upgrade_copy(copy, own, major, programs, warnings.append)
+        await upgrade_copy(copy, own, major, programs, lambda each: warnings.append(LEFT * each.is_left + each.text))
     finally:
         await copy.remove()
         await node.start(PostgresRole.PRIMARY)

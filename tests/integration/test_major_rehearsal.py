@@ -36,7 +36,7 @@ async def test_the_copy_serves_the_new_version_and_leaves_nothing() -> None:
             await ams.start(PostgresRole.PRIMARY)
             pid = ams.pid
             await copy.start()
-            assert await upgrade_copy(copy, own, 18, programs, pytest.fail) > 0
+            assert await upgrade_copy(copy, own, 18, programs, lambda each: pytest.fail(each.text)) > 0
             new = replace(own, data_dir=copy.data_dir, socket_dir=copy.room)
             assert await query_catalogs(new, "postgres", SEEN) == [(18, "off", True, 100)]
         finally:

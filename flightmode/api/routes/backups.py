@@ -103,6 +103,7 @@ class SecondStorageStatus(ApiAnswer):
         description="When it last had all that the first storage had, with the older history; null: never yet."
     )
     problem: str | None = Field(description="Why the last attempt to copy failed.")
+    takes_wal: bool | None = Field(default=None, description="Whether new WAL can be stored there; null: unknown.")
     stale: str | None = Field(default=None, description="Says what it lacks (FM920); null: it is up to date.")
     place: str | None = Field(default=None, description="Names this storage.")
     rehearsed_wall_s: float | None = Field(default=None, description="When it was last rehearsed; null: never.")

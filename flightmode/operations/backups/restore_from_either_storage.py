@@ -32,8 +32,6 @@ from flightmode.repository.port import BackupArchive
 from flightmode.repository.storage_pair import PairedStanza, join_storage_errors
 from flightmode.steward.backups.restore_and_replay import CompletedRestore
 
-READS_SECOND: Final = "reading the second storage"
-"""Begins the line that says so."""
 _POLL_S: Final = 2.0
 _LAST_LOOK_S: Final = 10.0
 _GRACE_S: Final = 2.0
@@ -126,7 +124,12 @@ class PairedRestore(NodeRestore):
         restored = await one.start_scratch_server(wall_s, before)
         if is_newest:
             notes += await self._warn_if_stale(role, choice, restored)
-        return replace(restored, storage_notes=tuple(notes), is_first_unusable=StorageRole.FIRST in obstacles)
+        return replace(
+            restored,
+            storage_notes=tuple(notes),
+            is_first_unusable=StorageRole.FIRST in obstacles,
+            used_second=role is StorageRole.SECOND,
+        )
 
     async def archive_latest_wal(self, within_s: float) -> None:
         """Either storage will do: the one that has it can restore it."""
@@ -197,7 +200,7 @@ class PairedRestore(NodeRestore):
 def _explain_choice(role: StorageRole, obstacles: Mapping[StorageRole, ArchiveError]) -> list[str]:
     """Return the line about a restore that does not simply read the first storage."""
     if (obstacle := obstacles.get(role.other)) is None:
-        return [f"{READS_SECOND}: the first is behind it"] if role is StorageRole.SECOND else []
+        return ["reading the second storage: the first is behind it"] if role is StorageRole.SECOND else []
     if role is StorageRole.FIRST and isinstance(obstacle, MomentUnreachable):
         return []
     return [f"reading the {role} storage. The {role.other} can't serve: {' '.join(obstacle.message.split())}"]

@@ -111,7 +111,10 @@ async def restore_into_empty_node(
             # The data knows nothing of the stanzas that new passphrases have begun.
             parent = recorded
         birth = new_cluster_ancestry(parent, time.time(), restored.wall_s, wall_s)[-1]
-        ancestry = (*parent, replace(birth, parent_identifier=chosen.system_identifier))
+        ancestry = (
+            *parent,
+            replace(birth, parent_identifier=chosen.system_identifier, used_second=restored.used_second),
+        )
         await scratch.move_into_data_dir(partial(_assign_new_identity, ancestry))
         return replace(made, stanza=ancestry[-1].stanza)
     finally:

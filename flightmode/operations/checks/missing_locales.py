@@ -65,7 +65,7 @@ async def plan_locales(
             for name, recipe in recipes.items()
             if recipe is not None and f"generate the locale {name}" not in plan.step_titles
         ]
-        at = plan.step_titles.index(f"start {FENCE}") if f"start {FENCE}" in plan.step_titles else 0
+        at = plan.find_start(FENCE) or 0
         result.append(replace(plan, steps=(*plan.steps[:at], *steps, *plan.steps[at:])))
     return result
 

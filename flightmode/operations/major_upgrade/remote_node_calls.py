@@ -11,7 +11,8 @@ from flightmode.config.derived_values import list_database_nodes
 from flightmode.errors import MajorRehearsalFailed, RequestWrong
 from flightmode.model.host_process_releases import CURRENT
 from flightmode.model.major_upgrade import PATH, MajorUpgradeRecord, UpgradePhase
-from flightmode.model.upgrade_disk_state import LEFT, UpgradeObstacle
+from flightmode.model.old_sentences import list_left_work
+from flightmode.model.upgrade_disk_state import UpgradeObstacle
 from flightmode.operations.backups.list_and_request import fetch_backups, request_backup
 from flightmode.operations.checks.cluster_health import wait_until_stable
 from flightmode.operations.clients.api import ClusterClient
@@ -136,9 +137,9 @@ class MajorUpgradeNodes:
             name = next(each for each in remotes if each != primary)
             self.report(f"rehearsing on {name}, with a copy from the backups")
             said = await self._run_trial_on_node(remotes[name], "rehearse", name, major)
-        for warning in (warnings := said.get("warnings", ())):
+        for warning in (warnings := said.get("warnings", [])):
             self.report(Caution(warning))
-        left = tuple(each.removeprefix(LEFT) for each in warnings if each.startswith(LEFT))
+        left = tuple(list_left_work(warnings, said.get("left")))
         return said["database_bytes"], said["took_s"], left
 
     async def request_upgrade(self, major: int, within_s: float) -> str:

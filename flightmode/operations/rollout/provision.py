@@ -180,7 +180,7 @@ async def _generate_restored_locales(
 
     This also covers a run that continues after a restore, when no server answered at first.
     """
-    if not any(step.title == f"start {FENCE_UNIT}" for each in done for step in each.steps):
+    if not any(step.starts == FENCE_UNIT for each in done for step in each.steps):
         return 0
     hosts = [each for each in planned.hosts if _has_postgres(cluster_dir, each.name)]
     async with connect_to_hosts(cluster_dir, hosts) as remotes:

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from flightmode.model.upgrade_disk_state import LEFT, UpgradeObstacle
+from flightmode.model.upgrade_disk_state import UpgradeObstacle
 
 SET_PATH: Final = (
     "if it calls a function that names objects without their schema, run "
@@ -86,9 +86,9 @@ def compare_probe_results(
     """Return an obstacle, a doubt, or None if all is well.  An index has no `before`."""
     act = f"{_ACTS[probe.kind]} {probe.name}"
     if before is not None and before.error and not probe.is_skipped:
-        return f"{LEFT}{act} was not checked, because it fails today: {before.error[:_SHOWN]}"
+        return f"{act} was not checked, because it fails today: {before.error[:_SHOWN]}"
     if after.is_unknown:
-        return f"{LEFT}{act} was not checked: {after.error[:_SHOWN]}"
+        return f"{act} was not checked: {after.error[:_SHOWN]}"
     if after.error:
         remedy = f"{SET_PATH}; otherwise REINDEX it" if probe.kind is UpgradeProbeKind.INDEX else SET_PATH
         problem = f"{act} fails in PostgreSQL {major} ({after.error[:_SHOWN]})"
@@ -96,13 +96,13 @@ def compare_probe_results(
     if before is None or before.rows == after.rows:
         if probe.kind is UpgradeProbeKind.LEXEMES and after.rows and (count := after.rows[-1][-1]):
             return (
-                f"{LEFT}no text in the database yields {count} of the words in {probe.name}, so "
+                f"no text in the database yields {count} of the words in {probe.name}, so "
                 "searches may miss them. Compute that column again after the upgrade"
             )
         return None
     if probe.kind is UpgradeProbeKind.LETTERS:
         return (
-            f"{LEFT}in PostgreSQL {major}, unaccent, lower or upper give other results for letters "
+            f"in PostgreSQL {major}, unaccent, lower or upper give other results for letters "
             f"in {probe.name}. If you store such results, compute them again after the upgrade"
         )
     problem, remedy = _DIFFERS[probe.kind]

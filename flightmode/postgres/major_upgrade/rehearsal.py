@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.errors import UpgradeBlocked
-from flightmode.model.upgrade_disk_state import UpgradeObstacle
+from flightmode.model.upgrade_disk_state import UpgradeObstacle, UpgradeWarning
 from flightmode.postgres.major_upgrade import (
     compatibility_probes,
     rebuild_text_search_indexes,
@@ -19,7 +19,11 @@ from flightmode.postgres.settings import PostgresConfig
 
 
 async def upgrade_copy(
-    copy: ScratchServer, own: PostgresConfig, major: int, programs: Callable[[int], Path], warn: Callable[[str], None]
+    copy: ScratchServer,
+    own: PostgresConfig,
+    major: int,
+    programs: Callable[[int], Path],
+    warn: Callable[[UpgradeWarning], None],
 ) -> float:
     """Upgrade the running copy, and start it again.  `own` is this node's server.
 
@@ -48,8 +52,8 @@ async def upgrade_copy(
     answers = await compatibility_probes.run_probes(new, (*asked, *checks))
     tried = zip((*asked, *checks), (*before, *(None for _ in checks)), answers, strict=True)
     verdicts = [compare_probe_results(*each, major) for each in tried]
-    for warning in (each for each in verdicts if isinstance(each, str)):
-        warn(warning)
+    for doubt in (each for each in verdicts if isinstance(each, str)):
+        warn(UpgradeWarning(doubt, is_left=True))
     found = [each for each in verdicts if isinstance(each, UpgradeObstacle)]
     _raise_if_obstacles(found + await _rebuild_indexes(new, warn), major)
     return took_s
@@ -63,13 +67,14 @@ def _raise_if_obstacles(found: Sequence[UpgradeObstacle], major: int) -> None:
         raise UpgradeBlocked("\n  ".join((first, *lines)), hint=hint)
 
 
-async def _rebuild_indexes(new: PostgresConfig, warn: Callable[[str], None]) -> list[UpgradeObstacle]:
+async def _rebuild_indexes(new: PostgresConfig, warn: Callable[[UpgradeWarning], None]) -> list[UpgradeObstacle]:
     marked, began_s = await rebuild_text_search_indexes.list_marked_indexes(new), time.monotonic()
     failed = await rebuild_text_search_indexes.rebuild_marked_indexes(new)
     if marked and not failed:
-        warn(
+        text = (
             f"the upgrade rebuilds these indexes while clients are served, which took "
             f"{time.monotonic() - began_s:.0f} s on the copy. Until then, queries are right, but "
             f"read the whole table: {release_note_incompatibilities.join_names(marked)}"
         )
+        warn(UpgradeWarning(text))
     return [UpgradeObstacle("index", " ".join(each.split()), SET_PATH) for each in failed]

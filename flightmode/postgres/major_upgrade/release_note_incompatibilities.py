@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.model.plural import join_first_names
-from flightmode.model.upgrade_disk_state import LEFT
+from flightmode.model.upgrade_disk_state import UpgradeWarning
 from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade.compatibility_probes import PATHLESS
 from flightmode.postgres.major_upgrade.gather_facts import PATIENT
@@ -136,7 +136,7 @@ _OF_EACH_VERSION: Final = (
 )
 
 
-async def list_warnings(old: PostgresConfig, major: int) -> list[str]:
+async def list_warnings(old: PostgresConfig, major: int) -> list[UpgradeWarning]:
     """Return one sentence for each note that concerns this server.  Raises PostgresError."""
     notes = (*(each for each in _NOTES if old.pg_major < each.major <= major), *_OF_EACH_VERSION)
     found = {each: set[str]() for each in notes}
@@ -146,8 +146,9 @@ async def list_warnings(old: PostgresConfig, major: int) -> list[str]:
             for note in (each for each in notes if at == 0 or not each.is_shared):
                 found[note].update(name for (name,) in await run_statement(link, note.query))
     return [
-        f"{LEFT if note.changes_answers else ''}"
-        f"in PostgreSQL {note.major or major}, {note.text}: {join_names(sorted(names))}"
+        UpgradeWarning(
+            f"in PostgreSQL {note.major or major}, {note.text}: {join_names(sorted(names))}", note.changes_answers
+        )
         for note, names in found.items()
         if names
     ]

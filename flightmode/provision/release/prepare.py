@@ -89,7 +89,9 @@ async def _compile_in_checkout(release: FlightmodeRelease, kind: HostPlatform, s
     checkout, sources = release.source.checkout, release.source.rust_files
     if checkout is None or not can_compile_locally_for(kind):
         return
-    with _report_step(ProvisionProgress("here", 1, 1, f"compile Flightmode for {kind}", ended=False), say):
+    with _report_step(
+        ProvisionProgress("here", 1, 1, f"compile Flightmode for {kind}", ended=False, compiles=True), say
+    ):
         binaries = await asyncio.to_thread(compile_locally, checkout, sources, release.profile)
     release.cache_binaries(binaries, kind, OPERATOR)
 
@@ -101,7 +103,7 @@ async def _compile_on_builder(
     title = "install the Rust compiler"
     with _report_step(ProvisionProgress(builder.name, 1, 2, title, ended=False, said=why, debian=True), say):
         await install_compiler(builder, remote)
-    step = ProvisionProgress(builder.name, 2, 2, f"compile Flightmode for {builder.kind}", ended=False)
+    step = ProvisionProgress(builder.name, 2, 2, f"compile Flightmode for {builder.kind}", ended=False, compiles=True)
     with _report_step(step, say):
         binaries = await compile_on_host(
             builder, remote, release, lambda words: say(replace(step, title=f"compiling, {words}"))

@@ -14,6 +14,7 @@ from flightmode.model.member import NodeKind
 from flightmode.model.status import Status
 from flightmode.provision.desired_state import ETCD
 from flightmode.provision.plan import TAKEOVER, HostPlan, ProvisionStep
+from flightmode.provision.step import RUN_AGAIN
 from flightmode.provision.user_separation import CLOSING
 
 
@@ -53,7 +54,7 @@ def split_off_proxy_takeover(plan: HostPlan) -> tuple[HostPlan, HostPlan]:
 
 
 def _is_etcd_restart(step: ProvisionStep) -> bool:
-    return step.title == f"restart {ETCD}"
+    return step.restarts == ETCD
 
 
 def _split_plan(plan: HostPlan, comes_first: Callable[[ProvisionStep], bool]) -> tuple[HostPlan, HostPlan]:
@@ -156,4 +157,4 @@ async def run_host_by_host(
             await back(turn)
         except RequestUnfinished as failure:
             text = f"{turn} was restarted, and {failure.message}{spared}"
-            raise RequestUnfinished(f"{text}; run the command again to continue", hint=failure.hint_text) from None
+            raise RequestUnfinished(f"{text}{RUN_AGAIN}", hint=failure.hint_text) from None

@@ -107,15 +107,15 @@ class SecondWalDuty:
             "older backups are being copied from the first storage" if has_lost_history else None
         )
         lack = "; ".join(filter(None, (lack, progress.backup_problem))) or None
-        await context.reports.publish(replace(report, problem=lack and escape_unprintable(lack)))
+        await context.reports.publish(replace(report, problem=lack and escape_unprintable(lack), takes_wal=True))
 
 
 async def _continue_report(context: DutyContext, place: str) -> SecondStorageReport:
     """Return the last report on this storage as ours, or else an empty one."""
     report = await context.reports.read_report(SecondStorageReport, SECOND_DUTY)
     if report is None or report.place != place:
-        return SecondStorageReport(context.me, context.wall_s, place, context.wall_s)
-    return replace(report, node=context.me, wall_s=context.wall_s, restorable=None)
+        return SecondStorageReport(context.me, context.wall_s, place, context.wall_s, takes_wal=False)
+    return replace(report, node=context.me, wall_s=context.wall_s, restorable=None, takes_wal=False)
 
 
 async def report_unusable_storage(place: str, problem: str, context: DutyContext) -> None:

@@ -28,7 +28,7 @@ from flightmode.model.backup_archive import (
     StoredFile,
     WalReport,
 )
-from flightmode.model.second_storage import COPY_STOPPED
+from flightmode.model.old_sentences import COPY_STOPPED
 from flightmode.model.stanza import Ancestry
 from flightmode.model.stored_files import ExtendedFiles
 from flightmode.repository.port import BackupArchive

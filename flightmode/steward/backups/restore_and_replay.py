@@ -77,6 +77,7 @@ class CompletedRestore:
     used_witness: bool = False
     witness_note: str | None = None
     """What the witness has added, or why it has added nothing.  None: it was not asked."""
+    used_second: bool = False
 
     @property
     def wall_s(self) -> float:

@@ -107,21 +107,23 @@ class Site:
             raise HostUnreachable(f"{away} can't be reached")
         yield {each.name: self.spares[each.host] for each in hosts}
 
+    uses_second = False
+
     async def provision_copy(self, copy: ClusterDir, amend: Amend, _: float, report: Report) -> None:
         assert {each.mark for each in self.spares.values()} == {copy.config.cluster.name}
         for each in self.spares.values():
             each.has_data = True
         if self.failure is not None:
             raise self.failure
-        (plan,) = amend([HostPlan("spare1", (), (ProvisionStep(f"start {FENCE}"),))])
+        (plan,) = amend([HostPlan("spare1", (), (ProvisionStep(f"start {FENCE}", starts=FENCE),))])
         step = plan.steps[plan.step_titles.index(RESTORE)]
         self.sent = step.stdin
         births = (
             ClusterOrigin("main"),
             ClusterOrigin("main--1"),
-            ClusterOrigin("main--2", 1100.0, 1000.0, parent_identifier="71"),
+            ClusterOrigin("main--2", 1100.0, 1000.0, parent_identifier="71", used_second=self.uses_second),
         )
-        said = f"1042.0\n{stanza_ancestry_file.dump(births)}" if self.restores else ""
+        said = f"1042.0\n{stanza_ancestry_file.dump(births)}\nthe log\n" if self.restores else ""
         report(
             ProvisionProgress("spare1", 1, 1, "any title", True, 0.0, said, ended_s=time.monotonic(), case=step.case)
         )
@@ -252,7 +254,7 @@ def test_a_copy_with_a_flaw_fails_the_drill_and_is_removed(site: Site, flaw: str
 
 @pytest.mark.parametrize(
     "failure",
-    [HostUnfit("too small"), StepFailed("apt"), StepFailed("FM909: which one?", case=ErrorCase.RESTORE)],
+    [HostUnfit("too small"), StepFailed("apt")],
 )
 def test_other_trouble_raises_no_alarm_in_production(site: Site, failure: HostUnfit) -> None:
     site.failure = failure
@@ -320,3 +322,10 @@ def test_the_backups_in_a_storage_that_production_has_left_do_not_pass(site: Sit
     site.own = machine_access_interface.ProductionBackups("main--1", 1000.0 + 86400)
     assert "older than production's newest backup" in str(site.drills().exception)
     assert ([each.verdict for each in site.stored], site.with_data) == ([DrillVerdict.FAILED], [])
+
+
+@pytest.mark.parametrize("uses_second", [False, True])
+def test_a_drill_that_read_the_second_storage_says_why(site: Site, uses_second: bool) -> None:
+    site.uses_second = uses_second
+    ran = site.drills()
+    assert (ran.exit_code, "proves nothing" in ran.stderr, "the log" in ran.stderr) == (0, uses_second, uses_second)

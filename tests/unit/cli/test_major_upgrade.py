@@ -25,8 +25,8 @@ from flightmode.errors import (
     WrongAnswer,
 )
 from flightmode.model.major_upgrade import SWAPPED, MajorUpgradeRecord, UpgradePhase
+from flightmode.model.old_sentences import LEFT
 from flightmode.model.status import Status
-from flightmode.model.upgrade_disk_state import LEFT
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
@@ -335,10 +335,13 @@ def test_the_plan_warns_of_an_archive_command_of_the_user(
     assert ("archive_command of your own" in capsys.readouterr().err) is archives
 
 
+@pytest.mark.parametrize(
+    "told", [{"warnings": ["it rebuilds words", f"{LEFT}compute [b]it again"]}, {"left": ["compute [b]it again"]}]
+)
 def test_a_doubt_of_the_rehearsal_ends_each_run_with_3_until_its_list_is_deleted(
-    world: World, capsys: pytest.CaptureFixture[str]
+    told: dict[str, Any], world: World, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    world.fails["warnings"] = {"warnings": ["it rebuilds words", f"{LEFT}compute [b]it again"]}
+    world.fails["warnings"] = told
     for _ in range(2):
         with pytest.raises(typer.Exit) as ended:
             types(world, json=True)

@@ -10,7 +10,7 @@ import pytest
 
 from flightmode.daemon import major_trial
 from flightmode.errors import UpgradeFailed
-from flightmode.model.upgrade_disk_state import UpgradeObstacle
+from flightmode.model.upgrade_disk_state import UpgradeObstacle, UpgradeWarning
 from tests.unit.provision.test_plan import TEXT
 
 
@@ -36,7 +36,8 @@ class Node:
         return await work
 
     async def upgrade(self, _: object, __: object, major: int, programs: Any, warn: Any) -> float:
-        warn("slow")
+        warn(UpgradeWarning("slow"))
+        warn(UpgradeWarning("words", is_left=True))
         self.events.append(f"upgrade {programs(major)}")
         if self.fails:
             raise UpgradeFailed("no way")
@@ -74,7 +75,7 @@ def test_the_copy_is_current_and_is_removed_in_any_case(
     major_trial.main()
     said, upgrade = json.loads(capsys.readouterr().out), "upgrade /usr/lib/postgresql/18/bin"
     assert node.events == ["claim", "archive", "restore None", upgrade, "remove"]
-    passed = {"took_s": 2.5, "database_bytes": 7, "warnings": ["slow"]}
+    passed = {"took_s": 2.5, "database_bytes": 7, "warnings": ["slow", "left to you: words"], "left": ["words"]}
     assert "no way" in said["error"] if fails else said == passed
 
 

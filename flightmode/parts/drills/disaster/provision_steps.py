@@ -5,6 +5,7 @@ has no [backup], so it can't write to the storage after a reboot or a failover e
 """
 
 import io
+import os
 import shlex
 import tarfile
 from collections.abc import Mapping
@@ -21,7 +22,6 @@ from flightmode.model.config_referenced_file import NamedFile
 from flightmode.model.durable_shell import render_durable_write, render_flush
 from flightmode.model.member import NodeKind
 from flightmode.model.node_users import NODE_GROUP
-from flightmode.operations.backups.restore_from_either_storage import READS_SECOND
 from flightmode.parts.drills.disaster.copy_config import SECOND_STORAGE_CA, SILENCED, STORAGE_CA, render_restore_toml
 from flightmode.parts.drills.disaster.spare_checks import MARK
 from flightmode.postgres.settings import quote_conf_value
@@ -175,10 +175,12 @@ tar -xmf - -C {ROOM}
 date +%s.%N
 systemctl start --quiet {_UNIT} 2>/dev/null || {{
     if [ -s {_LOG} ]; then cat {_LOG}; else journalctl --no-pager -n 4 -u {_UNIT}; fi >&2
+    [ "$(systemctl show --value -p ExecMainStatus {_UNIT})" != {os.EX_USAGE} ] || exit {os.EX_USAGE}
     exit 1
 }}
-grep '^{READS_SECOND}' {_LOG} || true
 {render_as_user(copy.postgres.user, shlex.join(["cat", str(data_dir / stanza_ancestry_file.NAME)]))}
+echo
+cat {_LOG}
 """
     return ProvisionStep(RESTORE, command, _pack_files(files), tells=True, lasts=True, case=ErrorCase.RESTORE)
 

@@ -15,7 +15,6 @@ from typing import Final
 from flightmode.config import Config, parse_config
 from flightmode.config.derived_values import bootstrap_node_name
 from flightmode.errors import (
-    ClusterUnclear,
     ConfigInvalid,
     DisasterDrillFailed,
     DrillCopyNotRemoved,
@@ -31,7 +30,6 @@ from flightmode.model.drill import DrillKind, DrillMeasurements, DrillResultReco
 from flightmode.model.format_duration import humanize_duration
 from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.operations.backups.list_and_request import require_backups_configured
-from flightmode.operations.backups.restore_from_either_storage import READS_SECOND
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News, Provisioned, Report
 from flightmode.parts.drills.disaster import claim_and_release_spares, copy_dir
@@ -43,13 +41,12 @@ from flightmode.parts.drills.disaster.verify_copy import CopyVerification, verif
 from flightmode.pki import read_private_text
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
 from flightmode.provision.read_config_referenced_files import read_named_files
+from flightmode.provision.step import RUN_AGAIN
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.pgbackrest_settings import PASSPHRASE, all_secret_names, second_secret_names
 
 _REASON_MAX: Final = 300
 _CLOCKS_S: Final = 60.0
-_AGAIN: Final = "; run the command again to continue"
-"""Ends the message of a failed step.  A drill starts from the beginning instead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +142,7 @@ class DisasterDrill:
         try:
             self.outcome = await self._build_and_verify_copy(copy, began_s, own)
         except FlightmodeError as failure:
-            failure.message = failure.message.replace(_AGAIN, "")
+            failure.message = failure.message.replace(RUN_AGAIN, "")
             # An unsuitable spare says nothing about production, and must not raise its alarm.
             if isinstance(failure, DisasterDrillFailed):
                 await self._store_result(began_wall_s, DrillVerdict.FAILED, failure.message)
@@ -187,19 +184,18 @@ class DisasterDrill:
         try:
             await self.access.provision_copy(copy, amend, self.wait_s, self._forward_progress)
         except (StepFailed, RequestUnfinished) as failure:
-            is_of_data = failure.case == ErrorCase.RESTORE or isinstance(failure, RequestUnfinished)
-            if is_of_data and ClusterUnclear.code not in failure.message:
+            if failure.case == ErrorCase.RESTORE or isinstance(failure, RequestUnfinished):
                 raise DisasterDrillFailed(failure.message) from None
             raise
         whole_s, restore = time.monotonic(), self._restore
         began, _, listed = ("" if restore is None else restore.said).partition("\n")
-        if listed.startswith(READS_SECOND):
-            said, _, listed = listed.partition("\n")
-            self.report(Caution(f"This drill proves nothing about the first storage. Its restore said: {said}"))
+        listed, _, log = listed.partition("\n\n")
         ancestry = stanza_ancestry_file.load(listed) or ()
         restored_wall_s = ancestry[-1].restored_wall_s if len(ancestry) > 1 else None
         if restore is None or restored_wall_s is None:
             raise DisasterDrillFailed("the copy runs, but nothing shows that it has the backups")
+        if ancestry[-1].used_second:
+            self.report(Caution(f"This drill proves nothing about the first storage. Its restore said:\n{log.strip()}"))
         _check_restored_backup(own, stanza := ancestry[-2].stanza, ancestry[-1].parent_identifier, restored_wall_s)
         verified = await verify_copy(copy, production.databases, self.access)
         phases_s = {

@@ -12,7 +12,7 @@ from flightmode.parts.entry.provision.operator_files import entry_tls_dir
 def _list_next_steps(rollout: Rollout) -> list[str]:
     """Say what the user must do before customers are served through the entries that have just started."""
     cluster_dir, entry = rollout.cluster_dir, rollout.cluster_dir.config.entry
-    names = " and ".join(plan.name for _, plan in rollout.planned if f"start {HAPROXY}" in plan.step_titles)
+    names = " and ".join(plan.name for _, plan in rollout.planned if plan.find_start(HAPROXY) is not None)
     if not names:
         return []
     start = (

@@ -140,7 +140,7 @@ async def test_each_database_node_gets_a_missing_locale_before_it_starts(toml: P
         World(locales={"fra": "C\nfo_FO.UTF-8\nx; reboot\n"}),
         load_cluster_dir(toml),
     )
-    fresh, news = (ProvisionStep("install"), ProvisionStep(f"start {FENCE}")), list[News]()
+    fresh, news = (ProvisionStep("install"), ProvisionStep(f"start {FENCE}", starts=FENCE)), list[News]()
     plans = [
         HostPlan("fra", (), (), has_database=True),
         HostPlan("ams", (), fresh),

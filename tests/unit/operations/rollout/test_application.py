@@ -197,7 +197,9 @@ async def test_the_deploy_is_advised_before_the_entry_if_it_is_needed(
     world: World, caught_up: list[str], verbs: list[str]
 ) -> None:
     ((host, plan),), world.catches_up = world.update(ams=RELEASE).planned, caught_up
-    rollout = Rollout(HERE, [(host, replace(plan, steps=(ProvisionStep(f"start {HAPROXY}"),)))], 0, world.news.append)
+    rollout = Rollout(
+        HERE, [(host, replace(plan, steps=(ProvisionStep("any title", starts=HAPROXY),)))], 0, world.news.append
+    )
     await finish_rollout(rollout)
     provision._report_next_steps(rollout, ())
     assert [str(each).split()[-3] for each in world.news] == verbs

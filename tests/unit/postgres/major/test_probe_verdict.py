@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.model.upgrade_disk_state import LEFT, UpgradeObstacle
+from flightmode.model.upgrade_disk_state import UpgradeObstacle
 from flightmode.postgres.major_upgrade.probe_verdict import (
     UpgradeProbe,
     UpgradeProbeKind,
@@ -55,7 +55,6 @@ def test_only_a_change_refuses_and_what_was_not_seen_is_left_to_the_owner(
 ) -> None:
     found = compare_probe_results(UpgradeProbe(kind, "shop", 1, "shop.public.it", ()), before, after, 18)
     assert isinstance(found, verdict)
-    assert not isinstance(found, str) or found.startswith(LEFT)
     assert found is None or "shop.public.it" in str(found)
 
 

@@ -1,14 +1,19 @@
 """The steps that keep the copy silent, and those that delete it."""
 
+import asyncio
 import io
 import shlex
 import subprocess
 import tarfile
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
 
 from flightmode.config import parse_config
 from flightmode.config.backup import Backup, BackupStorage
 from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.errors import ArchiveError, ClusterUnclear, StepFailed
 from flightmode.model.config_referenced_file import FileReader, NamedFile
 from flightmode.parts.drills.disaster.provision_steps import (
     RESTORE,
@@ -17,6 +22,7 @@ from flightmode.parts.drills.disaster.provision_steps import (
     plan_copy_removal,
     render_firewall_rules,
 )
+from flightmode.provision.apply import _run_step
 from flightmode.provision.desired_state import FENCE, HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
@@ -24,7 +30,7 @@ from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.provision.symlink_safe_commands import render_in_data_parent
 from tests.unit.provision.disaster.production import COPY, HOSTS, PRODUCTION
 
-USUAL = (ProvisionStep("install"), ProvisionStep("enable at boot"), ProvisionStep(f"start {FENCE}"))
+USUAL = (ProvisionStep("install"), ProvisionStep("enable at boot"), ProvisionStep(f"start {FENCE}", starts=FENCE))
 PLANS = add_drill_steps(
     PRODUCTION,
     COPY,
@@ -131,3 +137,16 @@ def test_the_removal_stops_everything_then_deletes_the_data_and_the_mark_last() 
 def test_a_witness_has_no_data_directory_to_delete() -> None:
     plan = plan_copy_removal(build_desired_host(COPY, "spare3", HostBundle({})))
     assert plan.steps[plan.step_titles.index("delete the data")].command.endswith("restore.service")
+
+
+@pytest.mark.parametrize(
+    ("status", "case"), [(ClusterUnclear.exit_status, ""), (ArchiveError.exit_status, "restore"), (0, "restore")]
+)
+async def test_an_unclear_choice_of_backups_is_no_failure_of_the_data(status: int, case: str) -> None:
+    programs = f'set -e; journalctl() {{ :; }}; systemctl() {{ [ "$1" = show ] && echo {status}; }}\n'
+    script = programs + STEP.command[STEP.command.index("systemctl start") :]
+    shell = await asyncio.create_subprocess_shell(script)
+    remote = Mock(run=AsyncMock(return_value=Mock(status=await shell.wait(), err="why")))
+    with pytest.raises(StepFailed) as failed:
+        await _run_step(HostPlan("spare1", (), ()), STEP, remote, Mock(), print)
+    assert failed.value.case == case
