@@ -282,7 +282,9 @@ async def test_a_new_steward_whose_lookups_fail_keeps_the_last_known_dates() -> 
         await publish_dates(where, replace(failed, ends_wall_s=5.0, problem=""))
     with closed_port() as nobody:
         await publish_dates(nobody, failed)
-        last = await publish_dates(nobody, failed)
+        await publish_dates(nobody, failed)
+    async with Registry().serve() as has_no_record:
+        last = await publish_dates(has_no_record, failed)
     assert [(each.what, each.ends_wall_s) for each in last.domains] == [("the domain shop.uk", ENDS_S)]
     assert last.domains[0].has_failed
     found = check_tokens(ReportedFacts(wall_s=1.0, tokens=last.tokens))

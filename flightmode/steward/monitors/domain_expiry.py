@@ -64,14 +64,16 @@ class DomainExpiryCache:
         until_s, known = self._known.get(host, (0.0, DomainExpiry()))
         if known.domain and self._now_s() < until_s:
             return known
+        # The last known date stays, so that a failed lookup does not end its alert.
+        reported = (x for x in self._reported.values() if x.wall_s and f".{host}".endswith(f".{x.domain}"))
+        known = next(reported, known)
         try:
             found = await self._query_registry(session, host)
+            if found.wall_s is None and known.wall_s is not None:
+                raise LookupError(found.problem)  # A registry deletes the record of a lapsed domain.
         except (*FAILURES, LookupError, TypeError, AttributeError) as failure:
             # The last three mean that the answer has another shape than RDAP's.
             reason = str(failure)[:200] or type(failure).__name__
-            # The last known date stays, so that a failed lookup does not end its alert.
-            reported = (x for x in self._reported.values() if x.wall_s and f".{host}".endswith(f".{x.domain}"))
-            known = next(reported, known)
             found = DomainExpiry(known.domain or host, known.wall_s, f"the registry lookup failed: {reason}", True)
             lasts_s = self._again_s.get(host, _AGAIN_S)
             self._again_s[host] = min(2 * lasts_s, _KNOWN_S)
