@@ -268,7 +268,11 @@ class SimPostgres:
             self._running()
 
     async def mark_ahead(self, until: Lsn) -> None:
-        await self._write(lambda data: setattr(data, "ahead_until", until))
+        server = self._server
+        if server.data is not None and not server.stalled:
+            server.data.ahead_until = until
+        else:
+            await self._write(lambda data: setattr(data, "ahead_until", until))
 
     async def follow(self, member: str) -> None:
         await self._point_to("follow", member)

@@ -153,8 +153,8 @@ class ActionExecutor:
                 await self._fence.kill_postgres()
             case verbs.Promote():
                 await self._promote(action)
-            case verbs.Detach():
-                await self._detach(action)
+            case verbs.Detach() | verbs.MarkAhead():
+                await self._mark_or_detach(action)
             case verbs.Follow():
                 self._require_term(action.term)
                 await self._postgres.follow(action.leader)
@@ -222,6 +222,7 @@ class ActionExecutor:
                 | verbs.FencePostgres()
                 | verbs.KillRemnants()
                 | verbs.Promote()
+                | verbs.MarkAhead()
                 | verbs.Detach()
                 | verbs.Follow()
                 | verbs.Admit()
@@ -354,8 +355,11 @@ class ActionExecutor:
         dismiss = None if self._hands.wal_orders is None else self._hands.wal_orders.withdraw_order
         return stop_postgres(action, postgres, fence, clock, self._member_wal_position, told, last, dismiss)
 
-    async def _detach(self, action: verbs.Detach) -> None:
+    async def _mark_or_detach(self, action: verbs.Detach | verbs.MarkAhead) -> None:
         self._require_term(action.term)
+        if isinstance(action, verbs.MarkAhead):
+            await self._postgres.mark_ahead(action.until)
+            return
         try:
             if action.ahead_until is not None:
                 await self._postgres.mark_ahead(action.ahead_until)

@@ -242,8 +242,9 @@ def _list_unknown(view: View, listed: JobResult, heard: list[Copy], silent: list
         return []
     # A new timeline would empty the unlogged tables, which a clean stop has kept.  But a snapshot may be clean too.
     last_seen = [build_node_copy(each.name, each.history, each.position) for each in silent if each.history is not None]
-    is_behind = bool(_list_lacking(_build_own_copy(view, listed.copies), last_seen))
-    if data is not None and data.is_cleanly_shut_down and not is_behind and any(isinstance(x, Copy) for x in others):
+    is_any_away = not all(is_member_fresh(view, each.name) for each in silent)
+    may_lack = is_any_away or bool(_list_lacking(_build_own_copy(view, listed.copies), last_seen))
+    if data is not None and data.is_cleanly_shut_down and not may_lack and any(isinstance(x, Copy) for x in others):
         return []
     failed = [] if listed.error is None else ["the witness or a storage"]
     return [*(each.name for each in silent), *(each.name for each in others if isinstance(each, SilentCopy)), *failed]

@@ -63,6 +63,7 @@ _OfPostgres = (
     verbs.StartPostgres
     | verbs.StopPostgres
     | verbs.KillRemnants
+    | verbs.MarkAhead
     | verbs.Detach
     | verbs.Follow
     | verbs.Promote
@@ -87,6 +88,8 @@ def _describe_postgres_action(action: _OfPostgres) -> str:
             return "stop PostgreSQL" if action.fast else "stop PostgreSQL without waiting"
         case verbs.KillRemnants():
             return "kill the leftover processes of a dead PostgreSQL"
+        case verbs.MarkAhead():
+            return "mark the data as ahead of the primary"
         case verbs.Detach():
             return "stop receiving from the old leader"
         case verbs.Follow():

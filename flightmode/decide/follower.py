@@ -9,6 +9,7 @@ from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.needs_wal_from_backup import has_refill_failed, lacks_only_wal
 from flightmode.decide.only_copy import (
     hold_unmatched_wal,
+    mark_listed_data,
     may_have_only_copy,
     may_have_unmatched_wal,
     track_unmatched_wal,
@@ -48,7 +49,7 @@ def decide_as_follower(view: View) -> Decision:
     """Decide for a database node that is not the leader."""
     if _is_running_as_primary(view):
         return _step_down(view)
-    if (step := decide_follower_upgrade(view) or await_forced_completion(view)) is not None:
+    if (step := mark_listed_data(view) or decide_follower_upgrade(view) or await_forced_completion(view)) is not None:
         return step
     if view.store.in_doubt is not None and view.server.run is PostgresRunState.STANDBY:
         return decide_election(view) or _await_claim_outcome(view)
@@ -408,6 +409,8 @@ def _clone_from_leader(view: View, leader: MemberRecord | None) -> Decision:
         return make_decision(view, "rejoin: wait", why)
     if _is_in_sync_set(view):
         return _await_sync_set_removal(view)
+    if state.find_ahead_end(view.me.name) is not None:
+        return make_decision(view, "rejoin: wait", f"waiting until {leader.name} no longer lists this node as ahead")
     if not any(slot.name == view.me.name for slot in leader.slots):
         why = f"waiting until {leader.name} has created the roles and the slot that a copy needs"
         return make_decision(view, "rejoin: wait", why, wake_s=0.2)

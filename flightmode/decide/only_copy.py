@@ -5,7 +5,7 @@ from typing import Final
 
 from flightmode.decide.builders import make_decision
 from flightmode.decide.unusable_data import unusable_data_reason
-from flightmode.model.action import Detach, StartPostgres
+from flightmode.model.action import Detach, MarkAhead, StartPostgres
 from flightmode.model.cluster_state import ClusterState
 from flightmode.model.decision import Decision
 from flightmode.model.decision_memory import DecisionMemory, UnmatchedWal
@@ -87,7 +87,21 @@ def find_unmatched_end(view: View) -> Lsn | None:
 
 def may_have_unmatched_wal(view: View) -> bool:
     """Whether this node must neither follow, nor replace its data unasked."""
-    return view.server.is_mark_unread or find_unmatched_end(view) is not None
+    return view.server.is_mark_unread or find_unmatched_end(view) is not None or _find_listed_end(view) is not None
+
+
+def _find_listed_end(view: View) -> Lsn | None:
+    state = view.store.state
+    return None if state is None or view.server.run is PostgresRunState.ABSENT else state.find_ahead_end(view.me.name)
+
+
+def mark_listed_data(view: View) -> Decision | None:
+    """Mark the data that a leader has found to be ahead, before this node starts, follows or claims."""
+    server, term, end = view.server, view.memory.term, _find_listed_end(view)
+    if end is None or server.ahead_until is not None or view.job is not None or server.run is PostgresRunState.DYING:
+        return None
+    step = Detach(term, end) if server.run is PostgresRunState.STANDBY else MarkAhead(term, end)
+    return make_decision(view, "following: mark", _describe_hold(end), step)
 
 
 def hold_unmatched_wal(view: View) -> Decision | None:
@@ -109,7 +123,7 @@ def hold_unmatched_wal(view: View) -> Decision | None:
 def report_unmatched_wal(view: View, decision: Decision) -> Decision:
     """Put FM633 before any other problem, whatever PostgreSQL does: `reinit` and `node replace` use it."""
     end = find_unmatched_end(view if decision.memory is view.memory else replace(view, memory=decision.memory))
-    if end is None:
+    if end is None and (end := _find_listed_end(view)) is None:
         return decision
     return replace(decision, problem=". ".join(filter(None, [f"{_AHEAD}: {_describe_hold(end)}", decision.problem])))
 
@@ -134,7 +148,8 @@ def describe_only_copy(store: StoreView, member: MemberRecord) -> str | None:
     leader = None if state is None else store.find_member(state.leader)
     if member.run is PostgresRunState.ABSENT:
         return ""
-    if member.ahead_until is not None or (member.problem or "").startswith(_AHEAD):
+    is_listed = state is not None and state.find_ahead_end(member.name) is not None
+    if is_listed or member.ahead_until is not None or (member.problem or "").startswith(_AHEAD):
         return f"WAL up to {member.ahead_until or member.position}, which the primary has lost"
     if leader is None or leader.history is None or member.system_identifier != leader.system_identifier:
         return None

@@ -164,6 +164,14 @@ class KillRemnants:
 
 
 @frozen
+class MarkAhead:
+    """Mark the data directory while PostgreSQL can't be detached (FM633)."""
+
+    term: int
+    until: Lsn
+
+
+@frozen
 class Detach:
     """Clear primary_conninfo and reload, so that this standby confirms no more commits.
 
@@ -343,6 +351,7 @@ Action = (
     | StartPostgres
     | StopPostgres
     | KillRemnants
+    | MarkAhead
     | Detach
     | Follow
     | Promote

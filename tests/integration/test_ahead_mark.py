@@ -22,6 +22,9 @@ async def test_it_outlives_the_agent_and_ends_with_a_clone_or_a_promotion(machin
     await fra.server.close()
     fra.server = PostgresServer(fra.config)
     assert (await fra.observe()).ahead_until == END
+    mark.unlink()
+    await fra.server.mark_ahead(END)
+    assert (await fra.observe()).ahead_until == END, "a stopped server is marked too"
     mark.write_bytes(b"\0" * 8)
     assert (await fra.observe()).ahead_until == NOWHERE
     await fra.server.clone("ams")

@@ -38,3 +38,31 @@ def test_it_follows_again_only_after_a_reinit(faults: tuple[Fault, ...]) -> None
     assert steps[-1].startswith("following: ahead"), story(result)
     assert states(result)[-1][1].sync == ("fra",)
     assert result.violations == []
+
+
+@pytest.mark.parametrize("faults", [(), (Fault(55, "kill agent", "ams", 1),), (Fault(55, "power", "ams", 1),)], ids=str)
+def test_it_is_marked_although_the_leader_has_passed_it(faults: tuple[Fault, ...]) -> None:
+    loss = (Fault(26, "forget", "ams", other="kill postgres", amount=10), Fault(30, "power", "fra", 40), LOSS[-1])
+    reinit = Fault(REINIT_S, "ask", "fra", other="reinit")
+    result = run(Plan(7, fair(), (*loss, *faults, reinit), REINIT_S + 10, witness=True))
+    steps = [what for at_s, who, what in result.history.story if who == "fra" and 70 < at_s < REINIT_S]
+    assert not any("standby of ams" in each for each in steps), story(result)
+    assert steps[-1].startswith("following: ahead"), story(result)
+    assert (states(result)[-1][1].sync, states(result)[-1][1].ahead) == (("fra",), ())
+    assert result.violations == []
+
+
+def test_a_leader_that_was_reset_to_a_clean_stop_leaves_its_timeline() -> None:
+    """Only the standby's PostgreSQL gets the later WAL, so no record and no other copy shows it."""
+    before = (
+        Fault(18, "kill agent", "fra", 40),
+        Fault(18, "hang witness", lasts_s=12),
+        Fault(18, "cut storage", lasts_s=12),
+        Fault(20, "ask", "ams", other="restart"),
+    )
+    told = run(Plan(7, fair(), before, 25, witness=True)).history.story
+    stopped_s = next(at_s for at_s, _, what in told if at_s > 20 and what.startswith("leading: start"))
+    reset = (Fault(stopped_s, "forget", "ams", 5, amount=6), Fault(stopped_s + 6, "power", "fra", 35))
+    result = run(Plan(7, fair(), (*before, *reset), 80, witness=True))
+    assert "the WAL of fra is unknown" in story(result), story(result)
+    assert result.violations == []

@@ -78,7 +78,8 @@ def booted(
         (booted(SYNC, fra(), SILENT), "StartPostgres"),
         (booted(SOLO, fra(), EQUAL), "StartPostgres"),
         (booted(SOLO, fra(), build_node_copy("abandoned", ON_3.truncate_at(2), MORE)), "StartPostgres"),
-        (replace(booted(SYNC, DEAD, EQUAL), server=STOPPED), "StartPostgres"),
+        (replace(booted(SYNC, DEAD, EQUAL), server=STOPPED), "reserve timeline"),
+        (replace(booted(SOLO, fra(), SILENT), server=STOPPED), "StartPostgres"),
         (booted(SYNC, fra(MORE), EQUAL), "switch over"),
         (booted(SOLO, fra(MORE), AHEAD), "switch over"),
         (booted(RESERVED, fra(), EQUAL, starting_since_s=NOW_S, was_promotable=("fra",)), "switch over"),
@@ -124,8 +125,8 @@ def test_the_journal_and_the_api_can_read_the_copies() -> None:
 
 @pytest.mark.parametrize("server", [DETACHED, STOPPED_STANDBY])
 @pytest.mark.parametrize(("end", "step"), [(HERE, "StartPostgres"), (MORE, "reserve timeline")])
-def test_a_clean_stop_does_not_excuse_a_silent_standby_that_had_more(server: Any, end: Lsn, step: str) -> None:
-    last = seen(member(FRA, server, history=ON_3, position=end), ago_s=99)
+def test_a_clean_stop_does_not_excuse_a_live_standby_that_had_more(server: Any, end: Lsn, step: str) -> None:
+    last = seen(member(FRA, server, history=ON_3, position=end))
     assert verbs(decide(replace(booted(SYNC, last, EQUAL, 61), server=STOPPED))) == [step]
 
 

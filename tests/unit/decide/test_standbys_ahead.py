@@ -1,0 +1,67 @@
+"""A leader lists the standby that has replayed what its primary lost, and no other (S15)."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from flightmode.decide import decide
+from flightmode.decide.only_copy import describe_only_copy
+from flightmode.decide.primary_permission import build_renewal
+from flightmode.model.action import Detach, MarkAhead
+from flightmode.model.cluster_state import StandbyAhead
+from flightmode.model.lsn import Lsn
+from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.view import JobKind, View
+from tests.unit.decide import views
+from tests.unit.decide.views import FRA, HERE, ON_3, PRIMARY, SOLO, STANDBY, member, seen, store, verbs
+
+MORE = Lsn(HERE + 8)
+LISTED = replace(SOLO, ahead=(StandbyAhead("fra", MORE),))
+
+
+def leading(ago_s: float = 99, passed_over: tuple[str, ...] = (), **changes: Any) -> View:
+    record = seen(member(FRA, STANDBY, **{"replayed": MORE, **changes}), ago_s=ago_s)
+    return views.solo_leader(store=store(replace(SOLO, passed_over=passed_over), members=(record,)))
+
+
+def test_the_finding_outlasts_a_failed_swap() -> None:
+    passed = replace(leading(), server=replace(PRIMARY, position=Lsn(MORE + 8)), memory=decide(leading()).memory)
+    assert build_renewal(passed).state.ahead == LISTED.ahead
+
+
+@pytest.mark.parametrize(
+    "view",
+    [
+        pytest.param(replace(leading(9), looked_s=views.NOW_S - 10), id="a stall after the look"),
+        pytest.param(replace(leading(), renewed=None), id="the first read"),
+        pytest.param(replace(leading(), server=views.CRASHED), id="no primary"),
+        pytest.param(leading(replayed=HERE, position=MORE), id="half a record"),
+        pytest.param(leading(replayed=Lsn((HERE | 0xFFFFFF) + 1)), id="a WAL switch"),
+        pytest.param(leading(history=ON_3.truncate_at(2)), id="a failover"),
+        pytest.param(leading(passed_over=("fra",)), id="a restore"),
+        pytest.param(leading(system_identifier="1"), id="a major upgrade"),
+        pytest.param(leading(run=PostgresRunState.STOPPED), id="a rewind"),
+    ],
+)
+def test_a_healthy_standby_is_not_listed(view: View) -> None:
+    assert build_renewal(view).state.ahead == ()
+
+
+@pytest.mark.parametrize("told", [{}, {"ahead_until": MORE}, {"run": PostgresRunState.ABSENT}, {"job": JobKind.CLONE}])
+def test_the_entry_ends_with_the_mark_or_the_data(told: dict[str, Any]) -> None:
+    view = views.solo_leader(store=store(LISTED, members=(seen(member(FRA, STANDBY, **told)),)))
+    assert build_renewal(view).state.ahead == (() if told else LISTED.ahead)
+
+
+@pytest.mark.parametrize(("server", "step"), [(STANDBY, Detach), (views.STOPPED_STANDBY, MarkAhead)])
+def test_a_listed_node_marks_its_data_first(server: Any, step: Any) -> None:
+    decision = decide(views.follower(store=store(LISTED), server=server))
+    assert decision.actions[0] == step(3, MORE)
+    assert (decision.problem or "").startswith("FM633")
+    assert describe_only_copy(store(LISTED), member(FRA, server))
+
+
+def test_a_new_copy_waits_until_the_entry_is_gone() -> None:
+    steps = [verbs(decide(views.follower(store=store(x), server=views.ABSENT))) for x in (LISTED, SOLO)]
+    assert steps == [[], ["Clone"]]
