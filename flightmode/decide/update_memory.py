@@ -70,6 +70,9 @@ def _track_own_wal(view: View, memory: DecisionMemory) -> DecisionMemory:
     server, state = view.server, view.store.state
     if server.starved and memory.starved_at != server.replayed:
         memory = replace(memory, starved_at=server.replayed)
+    if memory.unmatched is not None and not memory.unmatched.is_proven and server.run is PostgresRunState.STOPPED:
+        # It may start with other data, as in a major upgrade.
+        memory = replace(memory, unmatched=None)
     if not memory.is_wal_unproven:
         return memory
     follows = state is not None and server.following == state.leader
