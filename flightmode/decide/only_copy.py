@@ -61,6 +61,7 @@ def track_unmatched_wal(view: View, leader: MemberRecord | None) -> DecisionMemo
     """Watch whether the leader's records reach what this standby has replayed on the same timeline.
 
     A healthy standby is ahead of one record, but not of several more, over seconds.
+    The padding of a WAL switch counts only as far as it has arrived: the primary's disk may stall in it.
     """
     memory, server = view.memory, view.server
     seen = memory.unmatched
@@ -71,7 +72,8 @@ def track_unmatched_wal(view: View, leader: MemberRecord | None) -> DecisionMemo
     if leader is None or leader.wall_s is None or leader.history != server.history:
         seen = None
     elif seen is None or seen.end <= leader.position:
-        seen = UnmatchedWal(server.replayed, leader.wall_s, view.now_s) if server.replayed > leader.position else None
+        end = server.padded_until or server.replayed
+        seen = UnmatchedWal(end, leader.wall_s, view.now_s) if end > leader.position else None
     elif leader.wall_s > max(seen.leader_wall_s, seen.last_wall_s):
         is_late = min(leader.wall_s - seen.leader_wall_s, view.now_s - seen.since_s) > view.policy.member_fresh_s + 1
         seen = replace(seen, later_records=seen.later_records + 1, last_wall_s=leader.wall_s)

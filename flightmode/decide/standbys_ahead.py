@@ -4,16 +4,11 @@ A primary sends only flushed WAL, so it is never behind a record that is older t
 That evidence ends when it writes past the standby.  So the state lists the standby until its data is marked.
 """
 
-from typing import Final
-
 from flightmode.model.cluster_state import ClusterState, StandbyAhead
 from flightmode.model.lsn import Lsn
 from flightmode.model.member import MemberRecord, ObservedMember
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import JobKind, View
-
-_SMALLEST_SEGMENT: Final = 1 << 20
-_LARGEST_SEGMENT: Final = 1 << 30
 
 
 def list_standbys_ahead(view: View, state: ClusterState) -> tuple[StandbyAhead, ...]:
@@ -31,15 +26,15 @@ def _is_ahead(view: View, state: ClusterState, seen: ObservedMember) -> bool:
     # The records of an agent's first read have no date.  A renewal shows that this look came after that read.
     if view.renewed is None or seen.changed_s >= view.looked_s or member.name in (view.me.name, *state.passed_over):
         return False
-    if server.data is None or server.history is None or _find_least_flushed(member.replayed) <= server.position:
+    flushed = _find_least_flushed(member.replayed, server.retention.segment_bytes)
+    if server.data is None or server.history is None or flushed <= server.position:
         return False
     return (member.system_identifier, member.history) == (server.data.system_identifier, server.history)
 
 
-def _find_least_flushed(replayed: Lsn) -> int:
+def _find_least_flushed(replayed: Lsn, segment_bytes: int) -> int:
     """The replay of a WAL switch jumps to the segment's end, while the primary may still flush the padding."""
-    alignment = replayed & -replayed
-    return replayed if alignment < _SMALLEST_SEGMENT else replayed - min(alignment, _LARGEST_SEGMENT)
+    return replayed if replayed % segment_bytes else replayed - segment_bytes + 1
 
 
 def _needs_mark(member: MemberRecord | None) -> bool:

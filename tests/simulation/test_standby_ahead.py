@@ -40,6 +40,12 @@ def test_it_follows_again_only_after_a_reinit(faults: tuple[Fault, ...]) -> None
     assert result.violations == []
 
 
+def test_it_marks_itself_under_a_leader_that_lists_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A leader of an older release lists nobody."""
+    monkeypatch.setattr("flightmode.decide.standbys_ahead._is_ahead", lambda *_: False)
+    test_it_follows_again_only_after_a_reinit((Fault(70, "power", "fra", 1),))
+
+
 @pytest.mark.parametrize("faults", [(), (Fault(55, "kill agent", "ams", 1),), (Fault(55, "power", "ams", 1),)], ids=str)
 def test_it_is_marked_although_the_leader_has_passed_it(faults: tuple[Fault, ...]) -> None:
     loss = (Fault(26, "forget", "ams", other="kill postgres", amount=10), Fault(30, "power", "fra", 40), LOSS[-1])

@@ -89,7 +89,13 @@ def parse_server_state(answer: str, config: PostgresConfig, histories: Histories
         pending_restart=tuple(told["pending_restart"] or ()),
         retention=_parse_retention(told["slots"] or [], int(told["segment"])),
         usable_walsenders=told["walsenders"] - sum(not member_of_slot(row["name"]) for row in told["replicas"] or ()),
+        padded_until=_parse_padding(told),
     )
+
+
+def _parse_padding(told: dict[str, Any]) -> Lsn | None:
+    received, replayed, size = _parse_lsn(told["received"]), _parse_lsn(told["replayed"]), int(told["segment"])
+    return received if replayed % size == 0 and replayed - size < received < replayed else None
 
 
 def _parse_retention(slots: list[dict[str, Any]], segment_bytes: int) -> WalRetention:

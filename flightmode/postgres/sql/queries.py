@@ -16,6 +16,7 @@ SELECT json_build_object(
      ELSE pg_current_wal_flush_lsn()::text END,
   'replayed', CASE WHEN r.recovery THEN pg_last_wal_replay_lsn()::text
      ELSE pg_current_wal_flush_lsn()::text END,
+  'received', CASE WHEN r.recovery THEN pg_last_wal_receive_lsn()::text END,
   'timeline', CASE WHEN r.recovery
      THEN greatest((SELECT timeline_id FROM pg_control_checkpoint()),
                    (SELECT min_recovery_end_timeline FROM pg_control_recovery()))

@@ -109,6 +109,17 @@ def test_a_stall_of_both_machines_marks_nothing() -> None:
         assert (verbs(decision), decision.problem) == ([], None)
 
 
+@pytest.mark.parametrize(("padded", "is_ahead"), [(HERE, False), (FAR, True), (None, True)])
+def test_a_wal_switch_counts_as_far_as_it_has_arrived(padded: Lsn | None, is_ahead: bool) -> None:
+    end = Lsn((HERE | 0xFFFFFF) + 1)
+    view = follower(server=replace(STANDBY, position=end, replayed=end, padded_until=padded))
+    for after_s in range(9):
+        leader = seen(member(AMS, PRIMARY, wall_s=WALL_S + after_s), ago_s=-after_s)
+        decision = decide(replace(view, store=store(SOLO, members=(leader,)), now_s=NOW_S + after_s))
+        view = replace(view, memory=decision.memory)
+    assert verbs(decision) == ["Detach"] * is_ahead
+
+
 MARKED = replace(STANDBY, ahead_until=HERE, following=None, receiver=None, starved=True)
 
 
