@@ -105,6 +105,19 @@ def give_term_if_start_fails(view: View) -> Decision | None:
     return _give_term(view, str(name), f"PostgreSQL on {view.me.name} does not start") if is_safe else None
 
 
+def is_claimant_stuck(view: View) -> bool:
+    """Whether this node can't get the WAL that it lacks, and all copies show that its term had no primary."""
+    result, seen = _find_result(view, JobKind.COMPLETE), _list_seen_copies(view)
+    if view.job is not None or result is None or result.error_preview is None or result.error_preview.silent:
+        return False
+    listed = _find_result(view, JobKind.COPIES)
+    if listed is None or listed.copies != seen:
+        return False
+    return not _may_have_served(
+        view, _build_own_copy(view, seen), [*seen, *_build_node_copies(_list_other_nodes(view))]
+    )
+
+
 def _must_compare(view: View) -> bool:
     state, memory = cluster_state_of(view), view.memory
     if state.upgrade is not None and state.upgrade.phase in HOLDING:

@@ -19,6 +19,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.member import ObservedMember
 from flightmode.model.old_sentences import FORCED, LONGEST
 from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.term_cause import TermCause, TermKind
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.view import JobKind, JobResult, View
 from flightmode.model.witness_wal import StandbyWal
@@ -356,3 +357,40 @@ def test_a_request_without_an_answer_gets_the_question(options: dict[str, bool])
 def test_a_storage_that_answers_only_the_job_adds_no_unknown_timeline() -> None:
     plan = plan_of(booted(RESERVED, fra(), AHEAD, new_timeline=5), AHEAD, stored_on_5(MORE, is_guessed=False))
     assert (plan.history, plan.end, len(plan.left_out)) == (ON_3, MORE, 1)
+
+
+CLAIMED = replace(SOLO, passed_over=("fra",))
+BACK = seen(member(FRA, CRASHED))
+HOLE = replace(FAILED, error_preview=LossPreview(HERE, ()))
+SERVED = build_node_copy("the witness", TimelineHistory(4, (*ON_3.ancestors, TimelineSwitch(3, HERE))), MORE)
+
+
+def stuck(
+    state: ClusterState = CLAIMED, previous: ObservedMember = BACK, witness: Copy = AHEAD, ended: JobResult = HOLE
+) -> View:
+    before = booted(state, previous, witness)
+    return replace(before, server=DETACHED, results=(*before.results, ended))
+
+
+def test_a_claimant_that_cannot_get_the_wal_stops_and_hands_the_lead_back() -> None:
+    stop = decide(stuck())
+    assert verbs(stop) == ["StopPostgres"]
+    swap = decide(replace(stuck(), server=STOPPED_STANDBY, memory=stop.memory)).actions[0]
+    assert isinstance(swap, SwapState)
+    assert (swap.state.leader, swap.state.passed_over) == ("fra", ())
+
+
+@pytest.mark.parametrize(
+    "before",
+    [
+        stuck(previous=DEAD),
+        stuck(witness=SERVED),
+        stuck(ended=FAILED),
+        stuck(ended=replace(HOLE, error_preview=LossPreview(HERE, ("the storage",)))),
+        stuck(replace(CLAIMED, reason=FORCED)),
+        stuck(replace(CLAIMED, cause=TermCause(3, TermKind.RETURNED))),
+        replace(stuck(), store=replace(stuck().store, requests=(request(RequestKind.FAILOVER, "ams"),))),
+    ],
+)
+def test_a_claimant_keeps_the_lead_unless_handing_back_is_safe_and_helps(before: View) -> None:
+    assert not {"StopPostgres", "hand back", "Promote"} & {*verbs(decide(before))}
