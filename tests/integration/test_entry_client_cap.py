@@ -59,6 +59,11 @@ class Clients:
         return int(line.split()[1]) if line else None
 
 
+def is_cut(reader: asyncio.StreamReader) -> bool:
+    """Whether the connection was closed without a word."""
+    return reader.at_eof() or reader.exception() is not None
+
+
 def name_client(address: str) -> str:
     return f"X-Forwarded-For: {address}\r\n"
 
@@ -81,8 +86,12 @@ async def test_one_client_gets_only_its_share_also_behind_a_proxy(tmp_path: Path
         assert await clients.ask(GREEDY, claims) is None
         assert await clients.ask(OTHER, name_client(GREEDY)) == 200
         # Port 80 takes a fifth of the connections.
-        await clients.connect(GREEDY, is_plain=True)
-        await until(lambda: clients.ask(GREEDY, is_plain=True), holds=lambda got: got is None)
+        first, _ = await clients.connect(GREEDY, is_plain=True)
+        # Another thread of HAProxy may count the second connection first, and then refuses this one.
+        # The wait ends before HAProxy would close an idle connection.
+        await until(
+            lambda: clients.ask(GREEDY, is_plain=True), "a refusal", 10, holds=lambda got: got is None or is_cut(first)
+        )
         assert await clients.ask(OTHER, is_plain=True) == 301
 
         await clients.hold(CDN, CAP, name_client("192.0.2.1"))
