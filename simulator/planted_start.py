@@ -8,6 +8,7 @@ from simulator.planted import Mutant
 _START, _ONLY = "decide/compare_at_start.py", "decide/only_copy.py"
 _SYNC, _SOLO = "a-leader-forgets-in-a-power-cut", "a-lone-leader-forgets"
 _LATE = "a-standby-that-was-ahead-returns-late"
+_Edit = tuple[str, str, str]
 
 OVERLOOKS_SKIP = (_ONLY, "_ENDLESS, leader) is not None", "Lsn(0), leader) is not None")
 """A skipped timeline number also keeps the data of a node that was passed over, so those bugs need this too."""
@@ -15,7 +16,7 @@ OVERLOOKS_SKIP = (_ONLY, "_ENDLESS, leader) is not None", "Lsn(0), leader) is no
 COMPARES_NOTHING = (_START, "if not _must_compare(view):", "if True:")
 """The comparison also holds back a leader that a restored etcd names, so those bugs need this too."""
 
-_BUGS = (
+_BUGS: tuple[tuple[str, str, str, *tuple[_Edit, ...]], ...] = (
     ("a leader trusts its own disk", _SYNC, "S14", COMPARES_NOTHING),
     ("a leader asks only its standby", _SOLO, "S14", (_START, "own, [*heard, *stores])", "own, heard)")),
     (
@@ -30,9 +31,11 @@ _BUGS = (
         _LATE,
         "I10",
         (_START, "if (lacking or unknown) and", "if lacking and"),
+        # The running primary's own rule would otherwise save that standby.
+        ("decide/standbys_ahead.py", "if _is_ahead(view, state, x))", "if False)"),
     ),
 )
 
-START = tuple(Mutant(name, (edit,), breaks=(rule,)) for name, _, rule, edit in _BUGS)
-BY_PLAN_OF_START: Mapping[str, str] = MappingProxyType({name: plan for name, plan, _, _ in _BUGS})
+START = tuple(Mutant(name, tuple(edits), breaks=(rule,)) for name, _, rule, *edits in _BUGS)
+BY_PLAN_OF_START: Mapping[str, str] = MappingProxyType({name: plan for name, plan, *_ in _BUGS})
 """The kept plan that finds it."""
