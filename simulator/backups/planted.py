@@ -55,11 +55,13 @@ MUTANTS: Final = (
         "history, start)) < end:",
         "history, start)) < 0:",
     ),
-    _bug(
+    Mutant(
         "B2: every restore follows the newest history",
-        "backup/restore_plan.py",
-        "branch_at_time(catalog.lineage, wall_s)",
-        "branch_at_time(catalog.lineage, None)",
+        (
+            ("backup/restore_plan.py", "at_time(catalog.lineage, wall_s)", "at_time(catalog.lineage, None)"),
+            # This guard would refuse such a restore.
+            ("backup/restore_plan.py", "if wall_s is not None and wall_s < branch.began_wall_s:", "if False:"),
+        ),
     ),
     _bug(
         "B3: a forced failover takes the next number of its own history",
