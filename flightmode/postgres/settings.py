@@ -22,6 +22,7 @@ HBA: Final = "flightmode_hba.conf"
 IDENT: Final = "flightmode_ident.conf"
 INCLUDE: Final = f"include '{CONF}'"
 RECOVERY_SIGNAL: Final = "recovery.signal"
+PASSFILE = "pgpass"
 SIGNAL: Final = "standby.signal"
 STARTED: Final = "postmaster.opts"
 """PostgreSQL writes this file at each start."""
@@ -109,7 +110,7 @@ class PostgresConfig:
     @property
     def passfile(self) -> Path:
         """The password file for connections to the peers."""
-        return self.socket_dir / "pgpass"
+        return self.socket_dir / PASSFILE
 
     @property
     def listens_anywhere(self) -> bool:

@@ -85,6 +85,29 @@ async def test_a_new_agent_knows_a_mixed_standby_at_once_and_without_the_primary
     await await_mark(fra)
 
 
+async def test_a_standby_that_nobody_sampled_connects_only_after_a_sample(machine: Machine) -> None:
+    ams, fra = await lose_rows(machine)
+    await restart_agent(fra)
+    (fra.config.data_dir / "flightmode.samples").unlink(missing_ok=True)
+    # As the agent's unit does.
+    fra.config.passfile.unlink()
+    await ams.start(PostgresRole.PRIMARY)
+    await insert(ams, "new", 20)
+    await until(lambda: b"no password supplied" in fra.config.log.read_bytes(), "it is refused")
+    assert await fra.sql(ROWS) == [("old", 10)]
+    await await_mark(fra)
+
+
+async def test_a_new_agent_lets_a_healthy_standby_connect_again(machine: Machine) -> None:
+    ams = await machine.primary()
+    fra = await machine.standby("fra", ams)
+    await restart_agent(fra)
+    fra.config.passfile.unlink()
+    await ams.stop()
+    await ams.start(PostgresRole.PRIMARY)
+    await await_comparison(fra, ams)
+
+
 @pytest.mark.parametrize("is_stopped", [True, False])
 async def test_a_standby_that_was_passed_keeps_its_rows_until_a_new_copy(machine: Machine, is_stopped: bool) -> None:
     ams, fra = await lose_rows(machine)
