@@ -1,6 +1,6 @@
 """Stretches the short intervals and time limits of a release, for a cluster with an emulated machine.
 
-Emulated services need about thirty times the CPU time.  At the usual pace, etcd and the agent alone fill the
+Emulated services need many times the CPU time.  At the usual pace, etcd and the agent alone fill the
 processor, and `[timing]` sets few of their intervals.  SSH keeps its pace, because ufw counts real seconds.
 """
 

@@ -24,10 +24,12 @@ from flightmode.remote.ssh_prompts import SshPrompts, can_prompt
 
 CONNECT_S: Final = 15
 _LOGIN_S: Final = 60.0
-"""An agent may wait for a fingerprint, or for a touch of the key."""
+"""An agent may wait for a fingerprint, and a server for an approval on a phone."""
 _POLL_S: Final = 0.01
 _OPTIONS: Final = (
-    *("ControlMaster=yes", "ControlPersist=no", "LogLevel=ERROR", "ServerAliveInterval=5", "ServerAliveCountMax=3"),
+    *("ControlMaster=yes", "ControlPersist=no", "LogLevel=ERROR"),
+    # ssh applies this limit to the login too.
+    *("ServerAliveInterval=5", f"ServerAliveCountMax={_LOGIN_S / 5:.0f}"),
     *("ForwardAgent=no", "ForwardX11=no", "ClearAllForwardings=yes", "Tunnel=no"),
     *("RemoteCommand=none", "RequestTTY=no", "PermitLocalCommand=no", "ConnectionAttempts=1"),
     *("GlobalKnownHostsFile=/dev/null", "HashKnownHosts=no", "UpdateHostKeys=no", "CheckHostIP=no"),

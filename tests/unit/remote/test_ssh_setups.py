@@ -91,3 +91,10 @@ def test_flightmode_logs_in_exactly_where_ssh_does(bed: SshBed, setup: LaptopSet
     assert asyncio.run(asyncio.run(bed.connect()).run(COMMAND, stdin=b"input\n")) == ANSWER
     shown = (bed.home / "host.pub").read_text().split()[:2]
     assert bed.login.known_hosts.read_text().split() == [f"[127.0.0.1]:{bed.port}", *shown]
+
+
+async def test_a_server_may_hold_the_login_for_an_approval(bed: SshBed) -> None:
+    approve = 'AuthorizedKeysCommand /bin/sh -c "mkdir @/asked && sleep 22; cat @/key.pub"'
+    bed.start_sshd("AuthorizedKeysFile none", approve, "AuthorizedKeysCommandUser root")
+    assert (await (await bed.connect()).run("true")).status == 0
+    assert (bed.home / "asked").exists()
