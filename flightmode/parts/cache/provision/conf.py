@@ -30,10 +30,16 @@ _ASKS_SENTINEL: Final = "ssl-max-ver TLSv1.2 check inter 1s fastinter 100ms rise
 """Each check is a new connection.  TLS 1.2 resumes a session without a key exchange, at a third of the CPU time."""
 _MADE: Final = "# Made by `flightmode provision`."
 
+_HARMLESS_ADMIN: Final = "+client|list +role +lastsave +module|list +slowlog|len"
+"""Redis counts these as administration, but they change nothing and show no secret.  RQ needs the first to start.
+
+CONFIG GET would show the replica's password.  MONITOR and SLOWLOG GET would show the arguments of other users.
+"""
 _RIGHTS: Final = {
     # The Sentinels believe what is published in the channel __sentinel__:hello.
     # FLUSHALL and SWAPDB would take the queues along with the cache.
-    APP: "~* &* +@all -@admin -migrate -flushall -swapdb -publish (+publish &[^_]* &_[^_]* &__[^s]*)",
+    APP: f"~* &* +@all -@admin {_HARMLESS_ADMIN} -migrate -flushall -swapdb "
+    "-publish (+publish &[^_]* &_[^_]* &__[^s]*)",
     NODE: "~* &* +@all",
     # Source: Redis' manual, "ACL rules for Sentinel and Replicas".
     STEERER: "&__sentinel__:hello +multi +slaveof +replicaof +ping +exec +subscribe +role +publish "
