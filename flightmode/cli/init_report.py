@@ -14,20 +14,22 @@ from flightmode.parts.app.project.detect.django import RETRY_MIDDLEWARE
 
 
 def print_init_result(made: NewClusterDir, found: ProjectDescription | None, *, is_renewal: bool, json: bool) -> None:
-    """Print the guesses about the project, its dangers, and the next steps."""
+    """Print the draft of [app], its gaps, and the next steps."""
     directory = made.path.parent
     later = _list_cluster_next_steps(made) if found is None else _list_app_next_steps(made, found)
     steps = [*made.notes, *(() if is_renewal else _list_dns_next_steps(made)), *later]
-    guesses, dangers = ([], []) if found is None else (_list_guessed_settings(found), found.dangers)
+    guesses, gaps = ([], []) if found is None else (_list_guessed_settings(found), found.gaps)
     if json:
         told = {"directory": str(directory), "nodes": list(made.config.nodes), "next": steps}
-        print_json({**told, "guessed": guesses, "warnings": dangers})
+        print_json({**told, "guessed": guesses, "warnings": gaps})
         return
     if guesses:
-        out.print(f"This was guessed from your project. Correct it in [app] of {made.path}:")
+        out.print(
+            f"This is a draft from your project's files, which `deploy` checks. Correct it in [app] of {made.path}:"
+        )
     for each in guesses:
         out.print(f"  - {each}")
-    for each in dangers:
+    for each in gaps:
         out.print(f"warning: {each}")
     for name, node in made.config.nodes.items():
         if not is_renewal and (node.ssh_user or node.ssh_port):
@@ -59,11 +61,11 @@ def _list_app_next_steps(made: NewClusterDir, found: ProjectDescription) -> Iter
     if found.lacks_frontend:
         yield found.lacks_frontend
     if found.needed:
-        yield f"Set {', '.join(found.needed)} in {home / SECRETS_FILE}. Only you know these."
+        yield f"Set {', '.join(found.needed)} in {home / SECRETS_FILE}. The code seems to have no default."
     elif found.optional:
         yield f"Add your own settings, such as those for mail, to {home / SECRETS_FILE}."
     yield f"Install the machines: flightmode provision{option}"
-    yield f"Start your application: flightmode deploy{option}"
+    yield f"Check the draft against your built application, and start it: flightmode deploy{option}"
     if site is not None or made.notes:
         yield f"Wait for DNS and the certificate: flightmode entry --wait{option}"
     if found.lacks_retry_middleware:

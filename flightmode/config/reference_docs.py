@@ -57,7 +57,10 @@ def render_sample_config(given: Mapping[str, Any], guesses: Sequence[str] = ()) 
         section = section_model_of(field)
         assert section is not None
         if name == "app" and guesses:
-            said = ("`flightmode init` has guessed [app] from your project.", *guesses)
+            said = (
+                "`flightmode init` has drafted [app] from your project's files. `flightmode deploy` checks it.",
+                *guesses,
+            )
             parts.append("\n".join(_render_comment(escape_unprintable(each)) for each in said))
         if name == "nodes":
             parts += _render_node_tables(field, section, given.get("nodes", {}))

@@ -93,9 +93,12 @@ def _check_project(cluster_dir: ClusterDir) -> list[Finding]:
     except ProjectUnfit as unfit:
         return [alarm(f"{unfit.code}: {unfit.message}", unfit.hint_text)]
     except (AppSecretsWrong, FileUnsafe):
-        return [advise("the project's variables are checked once the secrets are right")]
-    fine = "the project's Python, its packages and its server program fit"
-    return warnings or [confirm(fine)]
+        return [advise("the project is checked once the secrets are right")]
+    fine = (
+        "the project's files name a Python and packages that fit [app]. Its code was not run, so [app] is a draft "
+        "until `flightmode deploy` checks the database, keys, storage, workers and variables"
+    )
+    return [*warnings, confirm(fine)]
 
 
 def _dump_finding(found: Finding) -> dict[str, Any]:

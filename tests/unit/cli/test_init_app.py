@@ -34,6 +34,7 @@ def test_the_files_need_no_edit_and_later_commands_find_them(
     commit(Path("hats"), {**FLASK, "hats/db.py": 'OPTIONS = {"sslmode": "require"}'})
     site = ("--app=hats", "--domain=www.hats.co.uk", "--dns=cloudflare")
     ran = flightmode(capsys, "init", "cluster", *NODES, *site)
+    assert "This is a draft" in ran.out
     assert "This is a Flask project" in ran.out
     assert "flightmode provision\n" in ran.out
     config = load_cluster_dir(TOML).config
@@ -59,7 +60,7 @@ def test_the_files_need_no_edit_and_later_commands_find_them(
     assert "there is no /etc" in named.error["message"]
 
 
-def test_check_finds_what_would_stop_a_deploy_or_make_it_unsafe(
+def test_check_finds_what_would_stop_a_deploy_and_leaves_the_settings_to_it(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def edit(**app: object) -> None:
@@ -71,7 +72,8 @@ def test_check_finds_what_would_stop_a_deploy_or_make_it_unsafe(
     edit(environment={})
     ran = flightmode(capsys, "check")
     assert ran.status == 0
-    assert all(each in ran.out for each in ("variable MAIL_HOST", "STORE is not", "DEBUG is not"))
+    assert "code was not run" in ran.out
+    assert not any(each in ran.out for each in ("MAIL_HOST", "DEBUG"))
     edit(python_packages=[])
     ran = flightmode(capsys, "check")
     assert (ran.status, 'write python_packages = ["gunicorn"]' in ran.out) == (78, True)

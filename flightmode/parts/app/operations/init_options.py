@@ -132,7 +132,7 @@ def _render_secrets(found: ProjectDescription) -> Iterator[str]:
         yield "\n# These are new. If you move a running site, put its values here instead."
         yield from (f"{name}={secrets.token_hex(32)}" for name in found.generated)
     if found.needed:
-        yield "\n# The application does not start without these. Remove the #, and add the value."
+        yield "\n# The application seems to need these. Remove the #, and add the value."
         yield from (f"#{name}=" for name in found.needed)
     if found.optional:
         yield "\n# The project also reads these. Its own documentation says which you need."

@@ -1,11 +1,10 @@
-"""Finds what would stop a deploy of `app.project`, or make it unsafe, without any server."""
+"""Finds in the files of `app.project` what would stop its deploy.  It runs no code, and so judges no setting."""
 
 import re
 from collections.abc import Iterator
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.derive_entry_site import normalize_domain
 from flightmode.errors import AppProgramMissing, DjangoSettingsMissing
 from flightmode.parts.app.operations.pack_git_commit import check_project, read_project
 from flightmode.parts.app.project.choose_dependency_file import find_package_list, list_packages
@@ -51,10 +50,9 @@ def refuse_missing_programs(config: Config, project: ProjectFiles) -> None:
 
 
 def _find_warnings(config: Config, project: ProjectFiles, home: Path) -> Iterator[str]:
-    """Only a run of the code could prove the warnings.  Raises DjangoSettingsMissing."""
+    """Yield what the static files and the front end lack.  Raises DjangoSettingsMissing."""
     given = {**config.app.environment, **read_app_secrets(config, home)}
-    domains = list(map(normalize_domain, config.entry.domains))
-    found = describe_project(project, domains, given.get(SETTINGS_VARIABLE, ""))
+    found = describe_project(project, django_settings=given.get(SETTINGS_VARIABLE, ""))
     is_named = re.search(rf"--settings|{SETTINGS_VARIABLE}=", config.app.command)
     if given.get(SETTINGS_VARIABLE) == "" or (found.lacks_settings and SETTINGS_VARIABLE not in given and not is_named):
         guess = describe_project(project).environment.get(SETTINGS_VARIABLE, "PACKAGE.MODULE")
@@ -62,17 +60,10 @@ def _find_warnings(config: Config, project: ProjectFiles, home: Path) -> Iterato
             f"{SETTINGS_VARIABLE} is empty or not set, so Django can't start.\n"
             f'Write {SETTINGS_VARIABLE} = "{guess}" into [app.environment].'
         )
-    yield from found.dangers
+    yield from found.gaps
     is_built = config.app.frontend or re.search(r"\b(p?npm|npx|yarn|bun)\b", config.app.build)
     if found.lacks_frontend and not is_built:
         yield found.lacks_frontend
     for prefix, folder in found.static.items():
         if found.lacks_settings and not config.app.static:
             yield f'[app.static] is empty. Write "{prefix}" = "{folder}" there.'
-    where = config.app.secrets_file or "app.secrets_file"
-    for name, path in found.needed.items():
-        if name not in given:
-            yield f"{path} needs the variable {name}. Set it in {where}."
-    for name, otherwise in found.safeguards.items():
-        if name not in given:
-            yield f"{name} is not set, so {otherwise}. Set it in [app.environment] or in {where}."

@@ -1,4 +1,4 @@
-"""What `init --app` has found out about a project."""
+"""The draft that `init --app` makes from a project's files."""
 
 from dataclasses import dataclass, field
 
@@ -23,12 +23,10 @@ class ProjectDescription:
 
     generated: list[str] = field(default_factory=list)
     """The secrets that may be any random text."""
-    needed: dict[str, str] = field(default_factory=dict)
-    """The variables that only the user knows, each with the file that reads it."""
+    needed: list[str] = field(default_factory=list)
+    """The variables that seem to have no default, and that only the user knows."""
     optional: list[str] = field(default_factory=list)
     """The other variables that the project reads."""
-    safeguards: dict[str, str] = field(default_factory=dict)
-    """The variables without which the application runs unsafely, each with what happens then."""
     lacks_settings: bool = False
     """Whether Django starts only if a variable or an option names its settings."""
     lacks_frontend: str = ""
@@ -36,5 +34,5 @@ class ProjectDescription:
     lacks_retry_middleware: bool = False
     """Whether it is a Django project that does not run a request again after a failover."""
     guesses: list[str] = field(default_factory=list)
-    dangers: list[str] = field(default_factory=list)
-    """What no setting can repair, each with its remedy."""
+    gaps: list[str] = field(default_factory=list)
+    """What the draft lacks, each with its remedy.  Only `deploy` judges what the settings become."""

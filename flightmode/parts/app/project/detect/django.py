@@ -11,6 +11,7 @@ from flightmode.parts.app.project.committed_files import ProjectFiles
 from flightmode.parts.app.project.detect import platform_files
 from flightmode.parts.app.project.detect.description import ProjectDescription
 from flightmode.parts.app.project.detect.django_paths import ROOT, evaluate_paths
+from flightmode.parts.app.project.detect.extra_packages import WEBSOCKET_PACKAGES
 from flightmode.parts.app.project.detect.frontend import has_files
 from flightmode.parts.app.project.detect.python_modules import (
     ProjectModule,
@@ -47,9 +48,9 @@ class DjangoProject:
     def root(self) -> str:
         return posixpath.dirname(self.manage)
 
-    def find_setting(self, name: str) -> tuple[ProjectModule, ast.expr] | None:
+    def find_setting(self, name: str) -> ast.expr | None:
         """Return the last assignment to a setting."""
-        every = ((m, v) for m in self.settings for key, v in m.list_assignments() if key == name)
+        every = (v for m in self.settings for key, v in m.list_assignments() if key == name)
         return next(reversed(list(every)), None)
 
     def has_matching_string(self, pattern: str) -> bool:
@@ -123,21 +124,27 @@ def _follow_imports(
 
 
 def describe_django(
-    project: ProjectFiles, django: DjangoProject, modules: dict[str, ProjectModule], found: ProjectDescription
+    project: ProjectFiles,
+    django: DjangoProject,
+    modules: dict[str, ProjectModule],
+    packages: frozenset[str],
+    found: ProjectDescription,
 ) -> None:
     """Add the settings module, the server, the migration and the static files."""
     manage = f"python {quote(django.manage)}"
     if django.name:
         found.guesses.append(f"This is a Django project, with the settings {django.name}.")
         found.environment[SETTINGS_VARIABLE] = django.name
-    if not django.default:
-        found.lacks_settings = True
-    elif django.name != django.default:
-        found.safeguards[SETTINGS_VARIABLE] = f"manage.py uses the settings {django.default}"
+    else:
+        found.gaps.append(
+            "The project does not say which Django settings are for production. "
+            f'Write {SETTINGS_VARIABLE} = "PACKAGE.MODULE" into [app.environment].'
+        )
+    found.lacks_settings = not django.default
     found.lacks_retry_middleware = not django.has_matching_string(re.escape(RETRY_MIDDLEWARE))
     if django.root:
         found.environment["PYTHONPATH"] = django.root
-    found.command = found.command or _choose_server(django, modules)
+    found.command = found.command or _choose_server(django, modules, packages)
     if not found.migrate:
         found.migrate.append(f"{manage} migrate --noinput")
         if django.has_matching_string(r"django\.core\.cache\.backends\.db\..*"):
@@ -146,16 +153,16 @@ def describe_django(
         _describe_static(project, django, manage, found)
 
 
-def _choose_server(django: DjangoProject, modules: dict[str, ProjectModule]) -> str:
+def _choose_server(django: DjangoProject, modules: dict[str, ProjectModule], packages: frozenset[str]) -> str:
     def find(kind: str) -> str:
         setting = django.find_setting(f"{kind.upper()}_APPLICATION")
-        if named := read_constant(setting and setting[1]):
+        if named := read_constant(setting):
             return ":".join(named.rsplit(".", 1))
         paths = (each for each in modules if posixpath.basename(each) == f"{kind}.py")
         return next((f"{dotted_module_name(each, django.root)}:application" for each in paths), "")
 
     wsgi, asgi = find("wsgi"), find("asgi")
-    if asgi and (django.has_matching_string("channels|daphne") or not wsgi):
+    if asgi and (packages & WEBSOCKET_PACKAGES or not wsgi):
         return build_asgi_command(asgi)
     return build_wsgi_command(wsgi) if wsgi else ""
 
@@ -174,7 +181,7 @@ def _describe_static(project: ProjectFiles, django: DjangoProject, manage: str, 
     if uses_heroku_helper(django):
         values |= {"STATIC_ROOT": posixpath.join(ROOT, django.root, "staticfiles")}
     elif django.find_setting("STATIC_ROOT") is None:
-        found.dangers.append(
+        found.gaps.append(
             "The settings have no STATIC_ROOT, so the site will have no CSS. "
             'Add STATIC_ROOT = BASE_DIR / "staticfiles", and name it in [app.static].'
         )
@@ -186,7 +193,7 @@ def _describe_static(project: ProjectFiles, django: DjangoProject, manage: str, 
     elif not any("collectstatic" in each for each in found.build):
         found.build.append(f"{manage} collectstatic --noinput")
     offline = django.find_setting("COMPRESS_OFFLINE")
-    if offline and read_constant(offline[1]) != "False":
+    if offline and read_constant(offline) != "False":
         found.build.append(f"{manage} compress --force")
     url = values.get("STATIC_URL", "").strip("/")
     if any(_IN_A_BUCKET.search(each.text) for each in django.settings):

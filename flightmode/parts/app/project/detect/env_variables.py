@@ -7,12 +7,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from flightmode.parts.app.project.detect.python_modules import (
-    ProjectModule,
-    dotted_name,
-    list_string_literals,
-    read_constant,
-)
+from flightmode.parts.app.project.detect.python_modules import ProjectModule, dotted_name, read_constant
 
 _NAME: Final = re.compile(r"[A-Z][A-Z0-9_]*")
 _READER: Final = re.compile(r"env|^(decouple\.)?config$|^get_(bool|int|list|secret)", re.IGNORECASE)
@@ -30,13 +25,10 @@ class EnvVariableUse:
     """One place that reads a variable."""
 
     name: str
-    path: str
     keys: tuple[str, ...] = ()
     """Where the value goes, such as ("DATABASES", "default", "HOST")."""
     default: str | None = None
     is_required: bool = False
-    choices: tuple[str, ...] = ()
-    """The texts that the value is compared with."""
     code: str = ""
     """The expression around it, which shows how the value is parsed."""
     is_text: bool = False
@@ -53,7 +45,7 @@ def find_variables(module: ProjectModule) -> Iterator[EnvVariableUse]:
         return
     for node in ast.walk(module.tree):
         if isinstance(node, ast.ClassDef):
-            yield from _read_pydantic_fields(module, node)
+            yield from _read_pydantic_fields(node)
         elif name := _extract_variable_name(node):
             around = module.list_ancestors(node)
             if not any(isinstance(e, ast.ClassDef) and _OTHER_STAGE.match(e.name) for e in around):
@@ -88,11 +80,9 @@ def _build_variable_use(module: ProjectModule, name: str, node: ast.AST, around:
     is_kept = isinstance(user, ast.Assign) or dotted_name(getattr(user, "func", None)) == "bool"
     return EnvVariableUse(
         name,
-        module.path,
         keys,
         read_constant(default),
         is_strict and default is None and not any(isinstance(e, _CONDITIONS) for e in around),
-        _list_compared_values(module, whole, keys),
         ast.unparse(whole[:4][-1]),
         is_kept and (isinstance(node, ast.Subscript) or bool(_PLAIN_READER.search(called))),
     )
@@ -113,8 +103,12 @@ def _find_default(module: ProjectModule, name: str, node: ast.AST) -> ast.AST | 
 
 
 def _list_setting_keys(chain: list[ast.AST]) -> tuple[str, ...]:
+    """A variable that is only tested, or that is a piece of a text, is not the setting's value."""
     keys = list[str]()
     for inner, outer in pairwise(chain):
+        is_joined = isinstance(inner, ast.BinOp) and any(map(read_constant, (inner.left, inner.right)))
+        if is_joined or isinstance(inner, ast.Compare | ast.JoinedStr) or inner is getattr(outer, "test", None):
+            break
         if isinstance(outer, ast.Dict) and inner in outer.values:
             keys.append(read_constant(outer.keys[outer.values.index(inner)]) or "")
         elif isinstance(outer, ast.keyword) and outer.arg and outer.arg.isupper():
@@ -132,18 +126,7 @@ def _list_target_keys(target: ast.expr) -> list[str]:
     return [dotted_name(target).rpartition(".")[2]]
 
 
-def _list_compared_values(module: ProjectModule, whole: list[ast.AST], keys: tuple[str, ...]) -> tuple[str, ...]:
-    comparisons = (each for each in module.parents if isinstance(each, ast.Compare))
-    return tuple(
-        text
-        for each in comparisons
-        if each in whole or (dotted_name(each.left),) == keys
-        for other in each.comparators
-        for text in list_string_literals(other)
-    )
-
-
-def _read_pydantic_fields(module: ProjectModule, kind: ast.ClassDef) -> Iterator[EnvVariableUse]:
+def _read_pydantic_fields(kind: ast.ClassDef) -> Iterator[EnvVariableUse]:
     """Yield the fields of a class of pydantic-settings."""
     bases = [dotted_name(each) for each in kind.bases]
     if _OTHER_STAGE.match(kind.name) or not any(each.endswith("Settings") for each in bases):
@@ -162,5 +145,4 @@ def _read_pydantic_fields(module: ProjectModule, kind: ast.ClassDef) -> Iterator
         is_required = default is None or read_constant(default) == "Ellipsis"
         if _NAME.fullmatch(name.upper()) and key != "model_config":
             text = None if is_required else read_constant(default)
-            choices, code = (tuple(list_string_literals(each.annotation)), ast.unparse(each.annotation))
-            yield EnvVariableUse(name.upper(), module.path, (key,), text, is_required, choices, code)
+            yield EnvVariableUse(name.upper(), (key,), text, is_required, ast.unparse(each.annotation))

@@ -31,6 +31,7 @@ _DEBIAN: Final = {
     "weasyprint": ("libpango-1.0-0", "libpangoft2-1.0-0"),
 }
 """What Python packages without a complete wheel need from Debian."""
+WEBSOCKET_PACKAGES: Final = frozenset(("channels", "channels-redis", "daphne"))
 _DRIVERS: Final = ("psycopg", "asyncpg", "pg8000")
 
 
@@ -53,6 +54,10 @@ def describe_packages(
     """Add the server, the database's driver, and Debian's libraries."""
     commands = (found.command, *found.workers.values())
     found.python_packages += find_missing_programs(commands, packages, is_complete=True)
+    may_use_websockets = packages & WEBSOCKET_PACKAGES or "uvicorn" in found.python_packages
+    if "uvicorn" in found.command and may_use_websockets and not packages & {"websockets", "wsproto"}:
+        # Without one of these, uvicorn takes a WebSocket for an ordinary request.
+        found.python_packages.append("websockets")
     if uses_database and not any(each.startswith(_DRIVERS) for each in packages):
         found.python_packages.append("psycopg2-binary")
     if found.python_packages:

@@ -153,11 +153,6 @@ def _describe_migration(
         is_usual = not configs or "alembic.ini" in configs
         option = "" if is_usual else f" -c {quote(configs[0])}"
         found.migrate.append(f"python -m alembic{option} upgrade head")
+        found.guesses.append(f"{scripts[0].path} must take its database from DATABASE_URL, not from alembic.ini.")
     else:
         found.guesses.append("No migrations were found. If there are some, set app.migrate.")
-    reads_url = r"set_\w+_option|environ|getenv|settings|create_\w*engine|current_app|\.url.\] ="
-    if scripts and not re.search(reads_url, scripts[0].text):
-        found.dangers.append(
-            f"{scripts[0].path} takes the database from alembic.ini. Add there: "
-            'config.set_main_option("sqlalchemy.url", os.environ["DATABASE_URL"])'
-        )

@@ -97,6 +97,13 @@ def _search_values(node: object, name: str, seen: set[int]) -> Iterator[str]:
         yield from _search_values(each, name, seen)
 
 
+def list_random_secrets(project: ProjectFiles) -> list[str]:
+    """Return the variables for which app.json asks its platform to make a secret."""
+    declared = find_nested_table(_read_document(project, "app.json"), "env")
+    names = (each for each in declared if re.fullmatch(r"[A-Z][A-Z0-9_]*", each))
+    return [each for each in names if find_nested_table(declared, each).get("generator") == "secret"]
+
+
 def has_node_stage(project: ProjectFiles) -> bool:
     """Whether the Dockerfile builds something with Node.js or Bun before its last stage."""
     lines = (text for stage in _parse_dockerfile_stages(project)[:-1] for word, text in stage if word == "FROM")

@@ -42,8 +42,6 @@ def describe_database(variables: Sequence[EnvVariableUse], scheme: str, found: P
     if values.get("DATABASE_URL") == "{database.url}":
         del values["DATABASE_URL"]
     found.environment |= values
-    if "DATABASE_URL" not in {each.name for each in ours}:
-        found.safeguards |= dict.fromkeys(values, "the application may use another database")
     return True
 
 
@@ -79,13 +77,12 @@ def _classify_url_part(variable: EnvVariableUse) -> str:
 
 
 def _choose_engine(variable: EnvVariableUse) -> str:
-    if choice := next((e for e in variable.choices if re.fullmatch(r"[\w.]*(postgres|psql)\w*", e)), ""):
-        return choice
-    if re.fullmatch(r"\w*USE_POSTGRES\w*", variable.name):
-        return "true" if "true" in variable.choices else "True"
-    if variable.setting_name != "ENGINE" and not re.fullmatch(f"{_DATABASE}ENGINE", variable.name):
+    """Only a variable that is named for the kind of the database gets one."""
+    if not re.fullmatch(rf"DB|DATABASE|{_DATABASE}(ENGINE|BACKEND|TYPE)", variable.name):
         return ""
-    if "postg" in (variable.default or ""):
+    if spelled := re.search(r"(?:==|in) \W*'([\w.]*postgres\w*)'", variable.code):
+        return spelled[1]
+    if "ENGINE" not in variable.name + variable.setting_name or "postg" in (variable.default or ""):
         return ""
     is_short = variable.default is not None and "." not in variable.default
     return "postgresql" if is_short else "django.db.backends.postgresql"
@@ -112,7 +109,7 @@ def describe_redis(
     of_redis = [each for each in variables if re.search("REDIS|VALKEY|CACHE_URL", each.name)]
     is_expected = any(each.is_required or re.match(r"redis|localhost|127\.", each.default or "") for each in of_redis)
     has_queue = bool(packages & _QUEUES)
-    if not (has_queue or is_expected):
+    if not (has_queue or is_expected or "channels-redis" in packages):
         return
     # The cache's database spares a queue, but the queue's would never evict a cached value.
     shared = "queue" if has_queue and not _shares_address(of_redis, source) else "cache"
@@ -162,27 +159,16 @@ def describe_site(variables: Iterable[EnvVariableUse], domains: Sequence[str], f
         is_local = re.match(r"https?://(localhost|127\.0\.0\.1)", each.default or "")
         if re.search(r"(ALLOWED|TRUSTED)_HOSTS?\b", names) and "HEROKU" not in each.name:
             found.environment[each.name] = _format_list_value(each, [e.lstrip("*") for e in domains])
-            if each.default != "*":
-                found.safeguards[each.name] = "the application may refuse your site's name"
         elif re.search(r"CSRF_TRUSTED_ORIGINS\b", names):
             found.environment[each.name] = _format_list_value(each, origins)
         elif re.fullmatch(_SITE_URL, each.name) or (each.name == "FRONTEND_HOST" and is_local):
             if is_local or not each.default:
                 found.environment[each.name] = f"https://{host}"
-        elif _is_local_server_name(each):
-            found.environment[each.name] = host
-            found.safeguards[each.name] = "Flask takes localhost as the site's name"
-        elif re.fullmatch(r"(SESSION|CSRF)_COOKIE_SECURE", each.setting_name):
+        elif each.name.endswith(("SESSION_COOKIE_SECURE", "CSRF_COOKIE_SECURE")):
             if secure := {"False": "True", "false": "true", "0": "1"}.get(each.default or ""):
                 found.environment[each.name] = secure
-        elif re.fullmatch(_SITE_NAME, each.name):
+        elif re.fullmatch(_SITE_NAME, each.name) or (each.name == "SERVER_NAME" and "localhost" in each.code):
             found.environment[each.name] = f"https://{host}" if is_local else host
-
-
-def _is_local_server_name(variable: EnvVariableUse) -> bool:
-    """The setting's default may read other variables, such as PORT."""
-    is_name = variable.setting_name == "SERVER_NAME" and re.search("NAME|HOST|DOMAIN", variable.name)
-    return bool(is_name and re.search(r"localhost|127\.0\.0\.1", variable.code))
 
 
 def _format_list_value(variable: EnvVariableUse, items: Sequence[str]) -> str:

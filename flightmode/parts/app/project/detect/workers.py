@@ -29,8 +29,6 @@ def describe_workers(
         schedule = r"beat_?schedule|add_periodic_task|django_celery_beat"
         if any(re.search(schedule, each.text, re.IGNORECASE) for each in modules.values()):
             add_worker(found, "beat", f"{celery} beat --loglevel INFO")
-    elif packages & {"celery", "rq", "django-rq", "dramatiq", "huey", "arq"}:
-        found.guesses.append("The project has a task queue. Add its worker to [app.workers].")
     for command in _find_daemons(project):
         words = [each for each in command.split() if re.fullmatch(r"[a-z][\w-]*", each)]
         name = next((each for each in words if not each.startswith("python")), "daemon")

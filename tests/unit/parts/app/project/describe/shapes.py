@@ -23,7 +23,7 @@ COMPRESS_OFFLINE = True
 STATIC_URL = "static/"
 STATIC_ROOT = BASE_DIR / "collected"
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3"}}
-if os.getenv("STORE") == "postgres":
+if os.getenv("DB") == "postgres":
     DATABASES = {"default": {"HOST": os.getenv("WHERE"), "PASSWORD": os.environ["DB_PASS"]}}
 """,
 }

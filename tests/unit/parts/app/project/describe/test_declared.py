@@ -11,7 +11,7 @@ FACTORY = {
     "requirements.txt": "flask\nalembic\ncelery\nflask-static-digest\n",
     "caps/__init__.py": "",
     "caps/web.py": 'def make():\n    return Flask(__name__, static_folder="../out")',
-    "caps/config.py": 'SERVER_NAME = os.getenv("NAME", f"localhost:{os.getenv(\'PORT\')}")',
+    "caps/config.py": 'SERVER_NAME = os.getenv("SERVER_NAME", f"localhost:{os.getenv(\'PORT\')}")',
     "schema/env.py": "from alembic import context\napp = make()  # no current_app",
     "scripts/fill.py": "app = make()",
     "styles/package.json": "{}",
@@ -24,7 +24,7 @@ def test_a_migration_or_a_script_is_never_the_application() -> None:
     assert found.command.startswith("gunicorn 'caps.web:make()' ")
     assert found.migrate == ["python -m alembic upgrade head"]
     assert (found.build, found.static) == (["flask digest compile"], {"/out/": "out"})
-    assert (found.environment["NAME"], found.environment.get("PORT")) == ("a.test", None)
+    assert (found.environment["SERVER_NAME"], found.environment.get("PORT")) == ("a.test", None)
 
 
 def test_a_front_end_with_an_unclear_build_is_asked_for() -> None:
@@ -79,7 +79,7 @@ def test_settings_are_guessed_only_if_one_module_fits() -> None:
     assert describe({**UNNAMED, **for_development}).environment[VARIABLE] == "site_.settings"
     found = describe(TWO_SETTINGS)
     assert VARIABLE not in found.environment
-    assert VARIABLE in found.dangers[0]
+    assert VARIABLE in found.gaps[0]
 
 
 def test_collectstatic_is_left_out_only_if_its_files_are_in_git() -> None:
@@ -104,3 +104,22 @@ def test_code_gets_the_plain_values_that_its_image_has() -> None:
     found = describe({**FLASK, "hats/views.py": view, "Dockerfile": image})
     added = found.environment.items() - describe(FLASK).environment.items()
     assert added == {("PYTHON_VERSION", "3.13.1"), ("SHOP", "hats")}
+
+
+def test_app_json_names_the_secrets_to_make() -> None:
+    text = '{"env": {"PEPPER": {"generator": "secret"}, "SECRET_KEY": {"generator": "secret"}, "A": "1"}}'
+    assert describe({**FLASK, "app.json": text}).generated == ["SECRET_KEY", "PEPPER"]
+
+
+@pytest.mark.parametrize(
+    ("packages", "added"),
+    [
+        ("channels daphne", ["uvicorn", "websockets"]),
+        ("channels uvicorn", ["websockets"]),
+        ("daphne wsproto", ["uvicorn"]),
+    ],
+)
+def test_channels_gets_a_server_for_websockets(packages: str, added: list[str]) -> None:
+    listed = DJANGO["requirements.txt"] + packages.replace(" ", "\n")
+    found = describe({**DJANGO, "requirements.txt": listed, "site_/asgi.py": ""})
+    assert (found.command.split()[:2], found.python_packages) == (["uvicorn", "site_.asgi:application"], added)

@@ -14,18 +14,18 @@ def test_django_gets_postgresql_no_debugging_and_a_new_key() -> None:
     assert found.command.startswith("gunicorn site_.wsgi:application --bind 127.0.0.1:$PORT ")
     assert found.environment == {
         "DJANGO_SETTINGS_MODULE": "site_.settings",
-        "STORE": "postgres",
+        "DB": "postgres",
         "WHERE": "{database.host}",
         "DB_PASS": "{database.password}",
         "DEBUG": "False",
         "HOSTS": "a.test b.test",
         "SITE_ROOT": "https://a.test",
     }
-    assert (found.generated, found.needed) == (["SIGNING"], {"MAIL_HOST": SETTINGS})
+    assert (found.generated, found.needed) == (["SIGNING"], ["MAIL_HOST"])
     assert (found.python_packages, found.packages) == (["gunicorn"], ["libpq5"])
     assert [each.split()[2] for each in found.build] == ["collectstatic", "compress"]
     assert found.migrate == ["python manage.py migrate --noinput"]
-    assert (found.static, found.dangers) == ({"/static/": "collected"}, [])
+    assert (found.static, found.gaps) == ({"/static/": "collected"}, [])
 
 
 @pytest.mark.parametrize(
@@ -38,21 +38,31 @@ def test_django_gets_postgresql_no_debugging_and_a_new_key() -> None:
         ('os.getenv("DEBUG", "true") != "false"', {"DEBUG": "false"}),
         ('env.bool("DJANGO_DEBUG", default=True)', {"DJANGO_DEBUG": "False"}),
         ('config("DEBUG", cast=bool)', {"DEBUG": "False"}),
-        ('os.getenv("PRODUCTION") != "yes"', {"PRODUCTION": "yes"}),
-        ('"LIVE" not in os.environ', {"LIVE": "1"}),
+        ('"LIVE" not in os.environ', {}),
         ('os.getenv("APP_ENV", "dev") == "dev"', {"APP_ENV": "production"}),
     ],
 )
 def test_debugging_is_switched_off_as_the_code_spells_it(code: str, environment: dict[str, str]) -> None:
     found = describe({**DJANGO, SETTINGS: f"DEBUG = {code}"})
     assert found.environment == {"DJANGO_SETTINGS_MODULE": "site_.settings", **environment}
-    assert found.dangers == []
 
 
-@pytest.mark.parametrize("code", ["not is_live()", "True\nif is_live():\n    DEBUG = False"])
-def test_debugging_that_may_be_on_is_named(code: str) -> None:
-    (danger,) = describe({**DJANGO, SETTINGS: f"DEBUG = {code}"}).dangers
-    assert "may be on" in danger
+@pytest.mark.parametrize(
+    ("code", "environment"),
+    [
+        ('engine = "postgresql" if "DB_HOST" in os.environ else "sqlite3"', {"DB_HOST": "{database.host}"}),
+        ('DATABASES = {"default": {"HOST": "db" if os.getenv("DOCKER") else ""}}', {}),
+        ("ALLOWED_HOSTS = [f\"{os.getenv('APP')}.fly.dev\"]", {}),
+        ('ALLOWED_HOSTS = env.list("H")\nCSRF_TRUSTED_ORIGINS = ["https://" + env("H")]', {"H": "a.test,b.test"}),
+        ('SECRET_KEY = "a" if os.getenv("CI") else read_key()', {}),
+        ('A = os.getenv("LOG_TO_STDOUT")', {"LOG_TO_STDOUT": "1"}),
+        ('A = os.getenv("LOG_TO_STDOUT", "false") == "true"', {"LOG_TO_STDOUT": "true"}),
+        ('A = env("DJANGO_ADMIN_URL")', {"DJANGO_ADMIN_URL": "admin/"}),
+    ],
+)
+def test_only_a_plainly_named_variable_gets_a_value(code: str, environment: dict[str, str]) -> None:
+    found = describe({**DJANGO, SETTINGS: code})
+    assert (found.environment, found.generated) == ({"DJANGO_SETTINGS_MODULE": "site_.settings", **environment}, [])
 
 
 def test_a_second_database_and_the_mode_of_another_service_are_left_to_the_user() -> None:
@@ -74,13 +84,9 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3"}}
 """
 
 
-def test_values_for_development_that_no_variable_changes_are_named() -> None:
-    dangers = describe({**DJANGO, SETTINGS: FIXED}).dangers
-    names = [each.split()[0] for each in dangers]
-    assert names == ["DEBUG", "SECRET_KEY", "DATABASES", "ALLOWED_HOSTS"]
-    assert f"{SETTINGS}, line 2," in dangers[0]
-    code = 'app = Flask("a")\napp.secret_key = "weak"\napp.debug = True\nurl = "sqlite:///a"'
-    assert len(describe({"requirements.txt": "flask", "app.py": code}).dangers) == 3
+def test_fixed_settings_are_left_to_the_deploy_whose_remedy_needs_a_driver() -> None:
+    found = describe({**DJANGO, SETTINGS: FIXED, "requirements.txt": "django\ngunicorn"})
+    assert (found.gaps, found.python_packages) == ([], ["psycopg2-binary"])
 
 
 def test_the_settings_for_production_are_chosen_and_override_their_base() -> None:
@@ -99,7 +105,7 @@ STATIC_ROOT = os.path.join(os.path.dirname(os.path.dirname(__file__)), "files")
     }
     found = describe(files)
     assert found.environment == {"DJANGO_SETTINGS_MODULE": "conf.prod", "PYTHONPATH": "src"}
-    assert (found.dangers, found.generated, found.requires_tls) == ([], ["KEY"], True)
+    assert (found.gaps, found.generated, found.requires_tls) == ([], ["KEY"], True)
     assert (found.static, found.python_packages) == ({"/s/": "src/files"}, ["psycopg2-binary"])
 
 
@@ -121,7 +127,7 @@ def test_flask_with_a_factory_and_celery() -> None:
     }
     assert found.workers["celery"].startswith("celery --app make_celery:celery_app worker")
     assert (found.run_once, found.migrate) == (["beat"], ["flask db upgrade"])
-    assert (found.generated, found.needed, found.uses_redis) == (["SECRET_KEY"], {}, True)
+    assert (found.generated, found.needed, found.uses_redis) == (["SECRET_KEY"], [], True)
     assert found.python_packages == ["redis", "gunicorn"]
 
 
