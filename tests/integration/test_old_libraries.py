@@ -1,0 +1,110 @@
+"""The manual's queue and cache libraries, in old versions, against a real Redis with the rights that ship.
+
+A library may swallow a refusal.  So the server's ACL LOG judges too.
+"""
+
+import hashlib
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import pytest
+import redis
+from ports import free_port
+
+from flightmode.model.cache import APP, NODE, QUEUE, QUEUE_DATABASE
+from flightmode.parts.cache.provision.credentials import account_password
+from hosts.image import CACHE, made_once
+from tests.integration.cache_server import CacheServer, run_cache_server
+from tests.integration.server_dirs import room
+from tests.wait import until_blocking
+
+pytestmark = pytest.mark.integration
+
+PROGRAMS = Path(__file__).with_name("old_libraries")
+WORKERS = {
+    "celery": [
+        "celery -A with_celery worker -c 1",
+        "celery -A with_celery beat -S redbeat.RedBeatScheduler --max-interval 1",
+    ],
+    "rq": ["rq.cli worker --with-scheduler"],
+    "arq": ["arq with_arq.settings"],
+    "saq": ["saq with_saq.settings"],
+    "dramatiq": ["dramatiq with_dramatiq -p 1 -t 1"],
+    "huey": ["huey.bin.huey_consumer with_huey.huey"],
+    "django_q": ["django qcluster"],
+    "django_caches": [],
+}
+
+
+@pytest.fixture
+def server() -> Iterator[CacheServer]:
+    with room("fm-cache-") as home, run_cache_server(home) as made:
+        yield made
+
+
+def install_pins(pins: list[str]) -> Path:
+    """Return a directory with exactly these packages."""
+
+    def install(draft: Path) -> None:
+        options = ("-q", "--no-deps", f"--python={sys.executable}", f"--target={draft}")
+        subprocess.run([sys.executable, "-m", "uv", "pip", "install", *options, *pins], check=True)
+
+    digest = hashlib.sha256(str((pins, sys.version)).encode()).hexdigest()
+    return made_once(CACHE, f"old-libraries-{digest[:8]}", install)
+
+
+@contextmanager
+def run_module(command: str, home: Path, variables: dict[str, str]) -> Iterator[subprocess.Popen[bytes]]:
+    """With -S, it can't import the tests' newer packages."""
+    argv = [sys.executable, "-S", "-m", *command.split()]
+    with subprocess.Popen(argv, cwd=home, env=variables, start_new_session=True) as process:
+        try:
+            yield process
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("case", [*WORKERS, "rq==1.16.2", "rq==2.6.0"])
+def test_an_old_library_does_its_work_and_is_refused_nothing(server: CacheServer, tmp_path: Path, case: str) -> None:
+    name, port = case.partition("==")[0], free_port()
+    paths = [] if case == name else [install_pins([case])]
+    paths += [install_pins((PROGRAMS / "pins.txt").read_text().splitlines()[1:]), PROGRAMS]
+    user, database = (QUEUE, QUEUE_DATABASE) if WORKERS[name] else (APP, 0)
+    url = f"redis://{user}:{account_password(server.home, APP)}@127.0.0.1:{port}/{database}"
+    variables = {"URL": url, "RQ_REDIS_URL": url, "PYTHONPATH": os.pathsep.join(map(str, paths))}
+    if name == "django_q":
+        variables["DJANGO_SETTINGS_MODULE"] = "with_django_q"
+    with server.connect(account=NODE) as admin, ExitStack() as stack:
+        # This port takes the place of the local address.
+        admin.config_set("port", port)
+        commands = (f"with_{name}", *WORKERS[name])
+        client, *workers = (stack.enter_context(run_module(each, tmp_path, variables)) for each in commands)
+
+        def has_ended() -> bool:
+            is_done = client.poll() == 0 and (tmp_path / "done").exists()
+            return is_done or any(each.poll() for each in (client, *workers)) or bool(admin.acl_log())
+
+        until_blocking(has_ended, "the task is done", 120)
+        assert admin.acl_log() == []
+        assert [each.poll() for each in (client, *workers)] == [0, *(None for _ in workers)]
+
+
+def test_the_application_may_look_but_can_t_steer_or_read_a_password(server: CacheServer) -> None:
+    harmless = {"client|list", "role", "lastsave", "module|list", "slowlog|len"}
+    dangerous = ("CONFIG GET masterauth", "SLOWLOG GET", "MONITOR", "ACL LIST", "CLIENT KILL ID 1", "CLIENT PAUSE 1")
+    for user in (APP, QUEUE):
+        with server.connect() as client:
+            client.auth(account_password(server.home, APP), user)
+            for command in harmless:
+                client.execute_command(*command.split("|"))
+            for command in dangerous:
+                with pytest.raises(redis.exceptions.NoPermissionError):
+                    client.execute_command(*command.split())
