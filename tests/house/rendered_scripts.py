@@ -213,6 +213,7 @@ def _render_staging_site() -> Iterator[str]:
 def _render_run() -> Iterator[str]:
     run = one_off_scripts.OneOffRun(CONFIG.app.instance, RELEASE, _TOKEN)
     yield one_off_scripts.hold_lease(run)
+    yield one_off_scripts.hold_lease(one_off_scripts.OneOffRun(run.instance, RELEASE, _TOKEN, is_current=False))
     yield "#!/bin/bash\n" + base64.b64decode(one_off_scripts.encode_command(run, [b"ls"])).decode()
     yield one_off_scripts.start_command(CONFIG, run, has_terminal=False)
 

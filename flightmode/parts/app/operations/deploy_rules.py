@@ -37,7 +37,7 @@ class DeployRecord:
     """The release of a deploy or rollback that has not ended."""
     is_rollback: bool = False
     attempt: str = ""
-    """Tells two deploys of one release apart.  Each has its own migration."""
+    """Tells two deploys of one release apart.  Each has its own migration.  It outlasts a failed first deploy."""
     drains: tuple[DeployDrain, ...] = ()
     is_unconfirmed: bool = False
     """Whether only an application's machine has named these releases.  No machine catches up with
@@ -49,6 +49,11 @@ class DeployRecord:
     def good(self) -> str:
         """The release that all machines run between deploys.  Empty before the first one."""
         return self.history[-1] if self.history else ""
+
+    @property
+    def failed_first(self) -> str:
+        """The release of the newest deploy, while none has succeeded."""
+        return "" if self.history else self.attempt.partition(".")[0]
 
     @property
     def drained(self) -> frozenset[str]:
@@ -128,7 +133,7 @@ class DeployProgress:
 
 def has_safe_release_names(record: DeployRecord) -> bool:
     """Whether a deploy could have written these releases.  Their names get into root's commands."""
-    named = (*record.history, *filter(None, [record.target]))
+    named = (*record.history, *filter(None, [record.target, record.failed_first]))
     return all(map(_RELEASE.fullmatch, named))
 
 
@@ -166,7 +171,7 @@ def end_deploy(record: DeployRecord, machines: Sequence[DeployMachineState], mem
         earlier = filter(None, [record.confirmed]) if record.is_unconfirmed else history
         history = (*(each for each in earlier if each != target), target)[-KEPT:]
     record = replace(record, is_unconfirmed=record.is_unconfirmed and memory.failure is not None)
-    return replace(record, history=history, target="", is_rollback=False, attempt="")
+    return replace(record, history=history, target="", is_rollback=False, attempt="" if history else record.attempt)
 
 
 def find_rollback_release(record: DeployRecord) -> str:

@@ -73,10 +73,10 @@ async def run_command(
         if not found and len(names) == 1:
             raise failures[names[0]]
         deploy = f"flightmode deploy{' --staging' if cluster_dir.config.app.instance == STAGING else ''}"
-        machine = _choose_and_report_machine(found, failures, report, deploy, is_named=named is not None)
+        machine, release = _choose_and_report_machine(found, failures, report, deploy, is_named=named is not None)
         if has_terminal():
-            report(f"running on {machine.name}, in release {machine.current}")
-        run = OneOffRun(cluster_dir.config.app.instance, machine.current, secrets.token_hex(6))
+            report(f"running on {machine.name}, in release {release}")
+        run = OneOffRun(cluster_dir.config.app.instance, release, secrets.token_hex(6), release == machine.current)
         return await _run_on_machine(cluster_dir, machine.name, shells[machine.name], run, words)
 
 
@@ -123,22 +123,25 @@ def _choose_and_report_machine(
     deploy: str,
     *,
     is_named: bool,
-) -> DeployMachineState:
-    """Choose the machine, and report what is unusual.  Raises NoMachineToRunOn."""
-    good, chosen = find_newest_record(found).good, choose_machine(found)
+) -> tuple[DeployMachineState, str]:
+    """Choose the machine and the release, and report what is unusual.  Raises NoMachineToRunOn."""
+    record, chosen = find_newest_record(found), choose_machine(found)
     if chosen is None and is_named and found[0].machine.current:
         chosen = found[0].machine
     problems = [each.message for each in failures.values()]
     if chosen is None:
         has = (f"{each.machine.name} has {each.machine.current or 'no release'}" for each in found)
-        wanted = f"the release {good}" if good else "a deployed release"
+        wanted = f"the release {record.good}" if record.good else "a built release"
         text = "\n".join((f"no machine that answers has {wanted}:", *has, *problems))
+        if not record.good and not problems:
+            text += "\nDeploy first. Once the build has succeeded, `run` works even if the rest of the deploy fails."
         raise NoMachineToRunOn(text, hint=next((e.hint_text for e in failures.values()), deploy))
     for problem in problems:
         report(Caution(f"{problem}. The command runs on {chosen.name}."))
-    if chosen.current != good:
-        report(Caution(f"{chosen.name} has {chosen.current}, whose deploy has not succeeded."))
-    return chosen
+    release = record.failed_first if record.failed_first in chosen.built else chosen.current
+    if release != record.good:
+        report(Caution(f"The command runs on {chosen.name} in release {release}, whose deploy has not succeeded."))
+    return chosen, release
 
 
 async def _run_on_machine(

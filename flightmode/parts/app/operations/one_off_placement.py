@@ -26,12 +26,18 @@ def choose_machine(candidates: Sequence[OneOffCandidate]) -> DeployMachineState 
     """Return the best machine with the good release, or None.
 
     If a deploy has switched them all, its release will do where it has passed the check.  A web
-    server that is down only counts against a machine, because the command may be its repair.
+    server that is down only counts against a machine, because the command may be its repair.  For
+    the same reason, a built release will do until a first deploy has succeeded.
     """
     record = find_newest_record(candidates)
     deployed = [each for each in candidates if each.machine.current]
     fit = [each for each in deployed if each.machine.current == record.good] or [
         each for each in deployed if each.machine.current == record.target and each.machine.has_passed
+    ]
+    fit = fit or [
+        each
+        for each in candidates
+        if each.record.attempt == record.attempt and record.failed_first in each.machine.built
     ]
 
     def rank(each: OneOffCandidate) -> tuple[bool, ...]:

@@ -37,6 +37,8 @@ class OneOffRun:
     release: str
     token: str
     """Tells it from the other runs."""
+    is_current: bool = True
+    """False for the release of a first deploy that has not succeeded."""
 
     @property
     def unit(self) -> str:
@@ -59,10 +61,14 @@ def hold_lease(run: OneOffRun) -> str:
     """Start the lease.  Its first line of input is `encode_command`, and the others are orders.
 
     A deploy keeps each release that a process names, as this one does.  The release is still the
-    current one after that, so no deploy has begun to delete it.
+    current one after that, or the record still names it.  So no deploy has begun to delete it.
     """
+    is_kept = f'[ "$(readlink {run.instance.current_link})" = {quote(run.release_dir)} ]'
+    if not run.is_current:
+        attempt = quote(f'"{run.release}.')
+        is_kept = f"{{ [ -d {quote(run.release_dir)} ] && grep -qF {attempt} {run.instance.deploy_record_file}; }}"
     script = f"""set -e
-if [ "$(readlink {run.instance.current_link})" != {quote(run.release_dir)} ]; then
+if ! {is_kept}; then
     echo "a deploy has just changed the release"
     exit 1
 fi

@@ -15,8 +15,8 @@ from flightmode.errors import CommandCutOff, CommandNotStarted, HostUnreachable,
 from flightmode.model.app_paths import PRODUCTION, STAGING
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import News
-from flightmode.parts.app.operations import one_off, one_off_scripts
-from flightmode.parts.app.operations.deploy_rules import DeployDrain, DeployMachineState, DeployRecord
+from flightmode.parts.app.operations import deploy_rules, one_off, one_off_scripts
+from flightmode.parts.app.operations.deploy_rules import DeployDrain, DeployMachineState, DeployRecord, DeployStepKind
 from flightmode.parts.app.operations.one_off import run_command
 from flightmode.parts.app.operations.one_off_placement import OneOffCandidate, choose_machine
 from flightmode.parts.app.provision.units import RUN_SCRIPT, render_sandbox
@@ -198,6 +198,49 @@ async def test_a_machine_that_is_off_is_named(two: TwoShells) -> None:
 async def test_the_user_may_name_the_machine(two: TwoShells, capfdbinary: Capfd) -> None:
     assert await two.run("pwd", machine="ams") == 0
     assert capfdbinary.readouterr().out.endswith(b"/ams/app/releases/a\n")
+
+
+def fail_first_deploy(two: TwoShells, release: str, step: DeployStepKind = DeployStepKind.MIGRATE) -> None:
+    """Leave what a failed first deploy leaves.  `ams` has built a, and `fra` has built b."""
+    begun = deploy_rules.begin_deploy(DeployRecord(3), release, is_rollback=False)
+    memory = deploy_rules.DeployProgress(failure=deploy_rules.DeployFailure(step, "fra", "it fails"))
+    for shell, built in ((two.ams, "a"), (two.fra, "b")):
+        (shell.scratch.root / "current").unlink(missing_ok=True)
+        (shell.scratch.root / "deploys.json").write_bytes(codec.dump(deploy_rules.end_deploy(begun, [], memory)))
+        markers = Path(shell.scratch.moved(PRODUCTION.built_markers_dir))
+        markers.mkdir(exist_ok=True)
+        (markers / built).touch()
+
+
+@pytest.mark.parametrize(("step", "machine"), [(DeployStepKind.MIGRATE, None), (DeployStepKind.SWITCH, "fra")])
+async def test_after_a_failed_first_deploy_its_release_is_used(
+    two: TwoShells, capfdbinary: Capfd, step: DeployStepKind, machine: str | None
+) -> None:
+    fail_first_deploy(two, "b", step)
+    assert await two.run("pwd", machine=machine) == 0
+    assert capfdbinary.readouterr().out.endswith(b"/fra/app/releases/b\n")
+    assert "in release b, whose deploy has not succeeded" in str(two.told)
+
+
+async def test_after_a_failed_first_build_the_user_is_told_to_deploy(two: TwoShells) -> None:
+    fail_first_deploy(two, "c", DeployStepKind.BUILD)
+    with pytest.raises(NoMachineToRunOn, match="Deploy first") as raised:
+        await two.run("true")
+    assert raised.value.hint_text == "flightmode deploy"
+
+
+async def test_a_failed_release_is_not_entered_once_the_next_deploy_has_begun(two: TwoShells) -> None:
+    fail_first_deploy(two, "b")
+    two.fra.before_lease = lambda: fail_first_deploy(two, "c")
+    with pytest.raises(CommandNotStarted, match="a deploy has just changed the release"):
+        await two.run("true")
+
+
+def test_a_failed_release_is_never_chosen_once_a_deploy_has_succeeded() -> None:
+    record = deploy_rules.begin_deploy(DeployRecord(2, ("a",)), "b", is_rollback=False)
+    assert (
+        choose_machine([OneOffCandidate(DeployMachineState("new", built=frozenset("b")), record, True, True)]) is None
+    )
 
 
 def test_the_best_machine_with_the_good_release_is_chosen() -> None:
