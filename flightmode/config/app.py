@@ -7,7 +7,7 @@ from pydantic import Field
 from flightmode.config.section import Location, Section, seconds_field
 from flightmode.config.staging_site import StagingTable
 from flightmode.config.string_patterns import LINE, URL, URL_PATH, Line
-from flightmode.model.app_paths import PRODUCTION, AppInstance
+from flightmode.model.app_paths import PRODUCTION, START_S, AppInstance
 
 
 class Frontend(Section):
@@ -25,7 +25,11 @@ class Frontend(Section):
 
 
 class Application(Section):
-    """Your application. It runs on the machines of `entry.machines`, as an unprivileged user."""
+    """Your application. It runs on the machines of `entry.machines`, as an unprivileged user.
+
+    Flightmode's own services restart, in turn, only for `health_path`, `check_path`, `run_once`, `database` and
+    [app.staging]. A new URL in `static` reloads the entry.
+    """
 
     instance: ClassVar[AppInstance] = PRODUCTION
     """Where it is installed.  Only `derive_staging_config` makes settings with another one."""
@@ -109,6 +113,6 @@ class Application(Section):
     lock_timeout_s: float = seconds_field(
         5.0, 0.1, 600, "How long a migration may wait for a lock, while customers wait behind it."
     )
-    start_s: float = seconds_field(60.0, 1, 3600, "How long a release may take to become healthy.")
+    start_s: float = seconds_field(START_S, 1, 3600, "How long a release may take to become healthy.")
     stop_s: float = seconds_field(30.0, 1, 3600, "How long a process may take to stop after SIGTERM.")
     staging: StagingTable = Field(default_factory=StagingTable, description="A site for `flightmode deploy --staging`.")

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from flightmode.model.host_process_releases import CURRENT, UNIT, HostProcess, identify_process, release_from_path
 
-_TOML = Path("/etc/flightmode/flightmode.toml")
+TOML = Path("/etc/flightmode/flightmode.toml")
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +40,7 @@ def _read_process(directory: Path) -> HostProcess | None:
         return None
 
 
-def provisioned_wall_s(current: Path = Path(CURRENT), toml: Path = _TOML) -> float | None:
+def provisioned_wall_s(current: Path = Path(CURRENT), toml: Path = TOML) -> float | None:
     """Return when this machine last got a release or a flightmode.toml, or None if it has none."""
     try:
         return max(current.lstat().st_mtime, toml.stat().st_mtime)

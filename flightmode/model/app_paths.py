@@ -4,6 +4,8 @@ from typing import Final
 
 from flightmode.model.frozen import frozen
 
+START_S: Final = 60.0
+"""The default of `app.start_s`."""
 USER: Final = "flightmode-app"
 HOME: Final = "/var/lib/flightmode-app"
 """The only directory that the application may write, apart from its private /tmp."""

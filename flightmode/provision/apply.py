@@ -6,11 +6,12 @@ import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from shlex import quote
 from typing import TypeVar
 
 from flightmode.config import Config
 from flightmode.errors import FlightmodeError, HostRefused, HostUnfit, StepFailed
-from flightmode.model.durable_shell import render_flushed
+from flightmode.model.durable_shell import render_durable_move, render_flushed
 from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.provision.adopt_obstacles import list_adoption_obstacles
 from flightmode.provision.clock_check import (
@@ -261,7 +262,7 @@ async def _run_step(
 
     Raises StepFailed, HostUnreachable, HostRefused, HostUnfit.
     """
-    if len(step.files) == 1:
+    if len(step.files) == 1 and not step.files[0].keeps_time:
         (file,) = step.files
         await _upload_file(file, file.path, remote)
         return ""
@@ -291,6 +292,9 @@ async def upload_drafts(files: Sequence[DesiredFile], remote: RemoteHost) -> str
     """Upload all files as drafts before any is replaced. Returns the command that renames them."""
     for each in files:
         await _upload_file(each, locate_draft(each.path), remote)
+    if len(files) == 1 and files[0].keeps_time:
+        path, draft = quote(files[0].path), quote(locate_draft(files[0].path))
+        return f"touch -r {path} {draft} && {render_durable_move(draft, path)}"
     return render_renames([each.path for each in files])
 
 

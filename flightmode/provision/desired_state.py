@@ -113,6 +113,8 @@ class DesiredFile:
     """A shell command that reads the content from standard input, and fails if it is invalid."""
     together: str = ""
     """Files with the same group name only work together, so they are put in place at once."""
+    keeps_time: bool = False
+    """Whether it takes the time of the file that it replaces, and so causes no restart."""
 
 
 @dataclass(frozen=True, slots=True)

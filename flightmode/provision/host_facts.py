@@ -153,6 +153,8 @@ class HostFacts:
     if it exists."""
     member_of: tuple[str, int] | None = None
     """The cluster name and PostgreSQL port in the host's own flightmode.toml, if it has one."""
+    toml: bytes = field(default=b"", repr=False)
+    """The host's own flightmode.toml."""
     authority: bytes = b""
     """The PEM certificate of the CA that the host trusts.  Empty if it has none."""
     password_change: str = ""
@@ -299,6 +301,7 @@ done
 {_USERS}
 [ ! -e {GUARD_DIR} ] || echo etcdmarkers
 ! nft list table inet flightmode_firewall >/dev/null 2>&1 || echo firewall
+[ ! -s {TOML} ] || echo "toml $(read_file {TOML} | base64 -w 0)"
 [ ! -s {AUTHORITY} ] || echo "authority $(read_file {AUTHORITY} | base64 -w 0)"
 [ ! -s {CERTIFICATE_ON_HOST} ] || echo "certificate $(read_file {CERTIFICATE_ON_HOST} | base64 -w 0)"
 [ ! -s {REVOKED_ON_HOST} ] || echo "revoked $(read_file {REVOKED_ON_HOST} | base64 -w 0)"
@@ -409,11 +412,10 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
     def one(kind: str, default: str) -> str:
         return next((word for (word, _) in rows(kind, 2)), "") or default
 
-    system = next(iter(rows("os", 2)), ["?", ""])
     free_mb, free_in = _find_fullest_disk(rows("free", 2))
     return HostFacts(
-        distribution=system[0],
-        version=system[1],
+        distribution=one("os", "?"),
+        version=next((version for _, version in rows("os", 2)), ""),
         machine=one("machine", ""),
         python=one("python", ""),
         free_mb=free_mb,
@@ -441,6 +443,7 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
         has_data="data" in found,
         serves=next(((major, home) for major, home in rows("serves", 2)), None),
         member_of=next(((name, int(port)) for name, port in rows("member", 2)), None),
+        toml=_decode_base64(one("toml", "")),
         authority=_decode_base64(one("authority", "")),
         password_change="".join(found.get("password", [])),
         certificate=_decode_base64(one("certificate", "")),

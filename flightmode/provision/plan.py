@@ -39,6 +39,7 @@ from flightmode.provision.desired_state import (
     HostRole,
     Ownership,
 )
+from flightmode.provision.edits_without_restart import spare_services
 from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.host_facts import CLOCKS, HostFacts, ParentDirState
 from flightmode.provision.host_prerequisite_checks import (
@@ -101,7 +102,7 @@ def plan_host_steps(
         return HostPlan(wanted.name, unfit, ())
     cautions = (*list_wal_cautions(config, wanted, facts), *list_secret_cautions(wanted, facts, release))
     wanted = adapt_wal_units(config, keep_refusing_unsigned(wanted, facts), facts, release)
-    wanted = add_file_copies(wanted, present)
+    wanted = spare_services(add_file_copies(wanted, present), facts)
     wanted, parts = nat.adapt_to_nat(wanted) if facts.behind_nat else wanted, load_host_hooks()
     for part in parts:
         wanted = part.adapt_state(config, wanted, facts, release)
@@ -421,7 +422,7 @@ def _list_units_to_restart(wanted: DesiredHost, facts: HostFacts, changed: set[s
         name
         for file in wanted.files
         for name in file.restarts
-        if file.path in changed or _is_unit_older_than_file(name, file.path, facts)
+        if (file.path in changed and not file.keeps_time) or _is_unit_older_than_file(name, file.path, facts)
     }
     if user_separation.needs_proxy_user_change(wanted, facts):
         names.add(PROXY)

@@ -14,6 +14,7 @@ from flightmode.postgres import replication_origin_limit
 from flightmode.postgres.conf import dry_run
 from flightmode.postgres.settings import minimum_settings, quote_conf_value
 from flightmode.provision.desired_state import TOML, DesiredHost, HostRole
+from flightmode.provision.edits_without_restart import is_unread_edit
 from flightmode.provision.host_facts import HostFacts
 from flightmode.remote.port import RemoteHost
 
@@ -26,8 +27,8 @@ sys.exit("\\n".join("[postgres.parameters]: " + each for each in complaints(aske
 
 
 def is_db_config_changing(wanted: DesiredHost, facts: HostFacts) -> bool:
-    """Whether this is a database host whose flightmode.toml changes."""
-    new = (file for file in wanted.files if file.path == TOML)
+    """Whether this is a database host whose flightmode.toml changes for its services."""
+    new = (file for file in wanted.files if file.path == TOML and not is_unread_edit(file, facts))
     return wanted.role is HostRole.DATABASE and any(map(facts.lacks_content, new))
 
 

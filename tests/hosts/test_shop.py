@@ -144,11 +144,21 @@ def a_release_is_rolled_back(site: Shop, customers: Customers, to: set[str]) -> 
     return undisturbed(customers, began_s, f"rollback ({ran.took_s:.0f} s)")
 
 
+def list_service_pids(site: Shop) -> list[str]:
+    units = " ".join(f"'flightmode-{name}*.service'" for name in ("agent", "steward", "entry", "proxy", "cache"))
+    show = f"systemctl show --property=MainPID --value {units} | grep '^[1-9]' | sort"
+    return [site.me.hosts.ssh(name, show) for name in (*WEBS, *DATABASE_NODES)]
+
+
 def a_secret_changes(site: Shop, customers: Customers) -> str:
-    began_s = time.monotonic()
+    began_s, pids = time.monotonic(), list_service_pids(site)
+    site.me.edits("start_s = 20\n", "start_s = 21\nstop_s = 29\n")
     types(site, "echo 'SHOP_NAME=Duty free' >> cluster/secrets/shop.env")
     ran = types(site, "flightmode provision")
     assert all("<h1>Duty free</h1>" in text for text in catalogues(site))
+    assert "nothing to do" in types(site, "flightmode provision").out
+    assert all(pids)
+    assert list_service_pids(site) == pids
     return undisturbed(customers, began_s, f"a changed secret ({ran.took_s:.0f} s)")
 
 

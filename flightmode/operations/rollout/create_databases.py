@@ -53,9 +53,11 @@ class DatabaseCreator:
 
     async def create_before_rollout(self, *, during_flight: bool = True) -> None:
         """Create what is missing, if possible now.  Raises ExtensionMissing, RequestWrong."""
-        if self.is_due and self.cluster_dir.config.databases and await _find_healthy_primary(self.cluster_dir):
+        if not (self.is_due and self.cluster_dir.config.databases):
+            return
+        if primary := await _find_healthy_primary(self.cluster_dir):
             try:
-                await self._create_missing(during_flight=during_flight)
+                await self._create_missing(primary, during_flight=during_flight)
             except DatabaseNotMade as failure:
                 self.report(f"{failure.message}. Trying again at the end")
             except ExtensionMissing:
@@ -76,16 +78,16 @@ class DatabaseCreator:
         if not (self.is_due and self.cluster_dir.config.databases):
             return 0
         try:
-            await self._create_missing(during_flight=True)
+            await self._create_missing(await self._wait_for_primary(), during_flight=True)
         except (ExtensionMissing, DatabaseNotMade) as failure:
             if not replaces_node:
                 raise
             self.report(Caution(failure.message))
         return self.steps
 
-    async def _create_missing(self, *, during_flight: bool) -> None:
+    async def _create_missing(self, primary: str, *, during_flight: bool) -> None:
         """After a failover in the middle, continue on the new primary."""
-        cluster_dir, report, primary = self.cluster_dir, self.report, await self._wait_for_primary()
+        cluster_dir, report = self.cluster_dir, self.report
         while self.is_due:
             try:
                 async with _connect_database_nodes(cluster_dir, self.lost) as servers:

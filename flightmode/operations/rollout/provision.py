@@ -16,6 +16,7 @@ from flightmode.model.member import NodeKind
 from flightmode.model.plural import format_count
 from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.operations.checks.cluster_health import (
+    QUIET_S,
     list_health_problems,
     wait_for_new_member,
     wait_until_healthy,
@@ -33,7 +34,12 @@ from flightmode.operations.checks.verify_running_releases import verify_release
 from flightmode.operations.checks.wait_for_proxy_reports import wait_for_proxies
 from flightmode.operations.clients.api import StatusAnswer
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
-from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client, submit_and_wait
+from flightmode.operations.clients.submit_and_await_request import (
+    OperatorRequest,
+    await_all_requests,
+    operator_client,
+    submit_and_wait,
+)
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.draft_directory import open_draft
 from flightmode.operations.local.progress_events import Caution, Provisioned, Report
@@ -142,9 +148,10 @@ async def provision(
             await remove_carried_wal(cluster_dir, planned.remotes)
     settled_s = time.monotonic()
     steps = databases.steps + sum(len(each.steps) for each in plans)
+    quiet_steps = sum(file.keeps_time for each in plans for step in each.steps for file in step.files)
     report(_summarize_work(steps, plans))
     with add_firewall_hints(plans):
-        await _reload_and_await_health(cluster_dir, names, wait_s, lost)
+        shown_s = await _reload_and_await_health(cluster_dir, names, wait_s, lost, has_changed=steps > quiet_steps)
         steps += await _generate_restored_locales(cluster_dir, planned, plans, report)
         steps += await databases.create_after_rollout(replaces_node=bool(extra))
         await wait_until_serving(cluster_dir, planned.hosts, wait_s)
@@ -152,16 +159,14 @@ async def provision(
         steps += await close_etcd_to_apps(cluster_dir, wait_s=wait_s, report=report)
     done = list(zip(planned.hosts, plans, strict=True))
     rollout = Rollout(cluster_dir, done, wait_s, report, lost, replaces_node=bool(extra))
-    steps += await finish_rollout(rollout)
+    parts_steps = await finish_rollout(rollout)
     steps += await _finish_release(cluster_dir, planned, wait_s, report)
     await wait_for_proxies(cluster_dir, names, wait_s, report)
-    status = await _wait_for_healthy_status(cluster_dir, wait_s, lost, report, has_changed=bool(extra or steps))
+    status = await _wait_for_healthy_status(rollout, shown_s, has_changed=bool(extra) or steps > quiet_steps)
     ended_s = time.monotonic()
     took = split_time_by_phase(heard, began_s=began_s, stepped_s=stepped_s, settled_s=settled_s, ended_s=ended_s)
-    report(Provisioned(steps, took, status.body, tuple(sorted(lost))))
-    _report_next_steps(rollout, heard)
-    if not extra:  # The replacement of a node must be able to finish.
-        raise_if_unfinished(rollout)
+    report(Provisioned(steps + parts_steps, took, status.body, tuple(sorted(lost))))
+    _report_what_is_left(rollout, heard)
     return cluster_dir.config.nodes.keys() <= set(names) and not any(e.has_database for e in plans)
 
 
@@ -190,13 +195,13 @@ async def _generate_restored_locales(
     return sum(len(each.steps) for each in plans)
 
 
-async def _wait_for_healthy_status(
-    cluster_dir: ClusterDir, wait_s: float, lost: Collection[str], report: Report, *, has_changed: bool
-) -> StatusAnswer:
+async def _wait_for_healthy_status(run: Rollout, earliest_s: float | None, *, has_changed: bool) -> StatusAnswer:
     if has_changed:
         # A node that was just started or restarted is doubted for a moment, like a new one.
-        await wait_for_new_member(cluster_dir, wait_s, report)
-    return await wait_until_healthy(cluster_dir, wait_s, partial(list_health_problems, lost=lost))
+        await wait_for_new_member(run.cluster_dir, run.wait_s, run.report)
+    if earliest_s is not None:
+        await asyncio.sleep(earliest_s - time.monotonic())
+    return await wait_until_healthy(run.cluster_dir, run.wait_s, partial(list_health_problems, lost=run.lost))
 
 
 def _record_and_report(heard: list[ProvisionProgress], report: Report, step: ProvisionProgress) -> None:
@@ -204,13 +209,16 @@ def _record_and_report(heard: list[ProvisionProgress], report: Report, step: Pro
     report(step)
 
 
-def _report_next_steps(rollout: Rollout, heard: Sequence[ProvisionProgress]) -> None:
+def _report_what_is_left(rollout: Rollout, heard: Sequence[ProvisionProgress]) -> None:
+    """Name the user's next steps.  Raises a part's error if it has left something."""
     for line in extract_restore_output(heard):
         rollout.report(Caution(line))
     # Backwards, so that the deploy comes first: an entry serves nobody without the application.
     steps = [step for part in reversed(load_all_hooks(RolloutHooks)) for step in part.list_next_steps(rollout)]
     if steps:
         rollout.report("Next:" + "".join(f"\n  {number}. {step}" for number, step in enumerate(steps, start=1)))
+    if not rollout.replaces_node:  # The replacement of a node must be able to finish.
+        raise_if_unfinished(rollout)
 
 
 def _summarize_work(steps: int, plans: Sequence[HostPlan]) -> str:
@@ -334,22 +342,26 @@ async def _connect_and_plan(
 
 
 async def _reload_and_await_health(
-    cluster_dir: ClusterDir, names: Sequence[str], wait_s: float, lost: Collection[str]
-) -> None:
+    cluster_dir: ClusterDir, names: Sequence[str], wait_s: float, lost: Collection[str], *, has_changed: bool
+) -> float | None:
     """Reload every PostgreSQL, and wait until the cluster is healthy.
 
     It reloads even if this run wrote nothing, because an earlier run may have been interrupted
-    between writing and reloading.
+    between writing and reloading.  The status shows a reload's effects late.  If no service has
+    changed, the run goes on meanwhile, and this returns the time from which the status counts.
     """
     lacking = partial(list_health_problems, lost=lost)
     await wait_until_healthy(cluster_dir, wait_s, lacking)
     again = [name for name in names if _has_postgres(cluster_dir, name)]
     if not again:
-        return
+        return None
     async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
-        for name in again:
-            await submit_and_wait(cluster, OperatorRequest("/reload", {"node": name}, wait_s))
+        requests = (OperatorRequest("/reload", {"node": name}, wait_s) for name in again)
+        await await_all_requests(submit_and_wait(cluster, each) for each in requests)
+    if not has_changed:
+        return time.monotonic() + QUIET_S
     await wait_until_stable(cluster_dir, wait_s, lacking)
+    return None
 
 
 def _has_postgres(cluster_dir: ClusterDir, name: str) -> bool:

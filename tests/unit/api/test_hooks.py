@@ -12,6 +12,7 @@ from flightmode.api.hooks import ApiContext
 from flightmode.api.routes.alerts import AlertSources
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.traffic_report_inbox import ReportInbox
+from flightmode.config.app import Application
 from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.parts.app.hooks.api import HOOKS as APP
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -73,5 +74,5 @@ def test_the_status_has_the_section_of_a_part_that_was_started() -> None:
     inbox = ReportInbox(lambda: 0.0, ExpectedReporters(app_machines=("web",)))
     api = ApiContext(Face(), AlertSources(MemoryStore(MemoryCluster()), "main"), inbox)
     assert api.build_status(view()).app is None
-    api.parts.append(APP.start(api, Mock()))
+    api.parts.append(APP.start(api, Mock(config=Mock(app=Application()))))
     assert [each.name for each in api.build_status(view()).app or ()] == ["web"]

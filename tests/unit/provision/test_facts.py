@@ -73,4 +73,5 @@ def test_a_look_says_since_when_everything_runs_and_when_it_was_written(looked: 
     assert written_s[f"{tmp_path}/current"] == pytest.approx(time.time(), abs=30)
     assert looked.release == "0.1.0-abc"
     assert looked.serves == ("15", f"{tmp_path}/ams")
+    assert looked.toml == (tmp_path / "flightmode.toml").read_bytes()
     assert looked.member_of == ("main", 5433)

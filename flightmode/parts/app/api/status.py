@@ -1,8 +1,15 @@
 """The application's part of /status."""
 
+from dataclasses import replace
+
 from flightmode.api.routes.optional_status_models import AppMachineStatus, WorkerStatus
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.parts.app.rules.worker_findings import AppMachine, list_app_machines
+
+
+def expect_workers(evidence: CustomerEvidence, workers: tuple[str, ...]) -> CustomerEvidence:
+    """Judge the machines by these workers, which may have changed since the agent's start."""
+    return replace(evidence, expected=replace(evidence.expected, workers=workers))
 
 
 def build_app_status(evidence: CustomerEvidence) -> tuple[AppMachineStatus, ...]:

@@ -3,9 +3,12 @@
 from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
 
 
-def _start(_api: ApiContext, _node: ApiNode) -> ApiPart:
-    from flightmode.parts.app.api.status import build_app_status
+def _start(api: ApiContext, node: ApiNode) -> ApiPart:
+    from flightmode.machine.live_app_settings import AppSettingsFollower
+    from flightmode.parts.app.api.status import build_app_status, expect_workers
 
+    follower = AppSettingsFollower(node.config)
+    api.inbox.part_reports.append(lambda evidence: expect_workers(evidence, follower.read_settings().workers))
     return ApiPart(build_status=lambda evidence: {"app": build_app_status(evidence) or None})
 
 

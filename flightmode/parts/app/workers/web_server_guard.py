@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 import structlog
 
 from flightmode.config.derive_entry_site import health_check_path, site_of
+from flightmode.machine.live_app_settings import AppSettingsFollower
 from flightmode.parts.app.rules.hung_web_server import WebProbe, WebSilence, extend_silence, is_restart_due
 from flightmode.parts.app.workers.local_app_state import AppWatcher
 from flightmode.timeouts import limit_time
@@ -73,7 +74,10 @@ class WebServerGuard:
         looks, self._database_looks = self._database_looks, set()
         probe = WebProbe(began_s, process if process == watcher.web_process else None, is_answered, looks == {True})
         self._silence = extend_silence(self._silence, probe)
-        if is_restart_due(self._silence, watcher.read_uptime_s(), config.app.start_s, watcher.read_web_restart_s()):
+        if self._silence is None:
+            return
+        start_s = (await asyncio.to_thread(AppSettingsFollower(config).read_settings)).start_s
+        if is_restart_due(self._silence, watcher.read_uptime_s(), start_s, watcher.read_web_restart_s()):
             _log.warning("the application does not answer, although its database does: restarting it")
             self._silence = None
             watcher.request_web_restart()

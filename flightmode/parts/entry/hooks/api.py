@@ -6,6 +6,7 @@ from flightmode.parts.entry.api.endpoint_definitions import list_unused_routes
 
 
 def _start(api: ApiContext, node: ApiNode) -> ApiPart:
+    from flightmode.machine.live_app_settings import AppSettingsFollower
     from flightmode.parts.entry.api.report_cache import EntryReportCache
     from flightmode.parts.entry.api.routes import build_entry_part
     from flightmode.parts.entry.store.records import EntryRecords
@@ -13,6 +14,9 @@ def _start(api: ApiContext, node: ApiNode) -> ApiPart:
     site = site_of(node.config)
     assert site is not None
     entries = EntryReportCache(site, EntryRecords(api.store, api.cluster), api.agent.now_s, api.agent.wall_s)
+    if node.config.app.command:
+        follower = AppSettingsFollower(node.config)
+        entries.list_static_urls = lambda: follower.read_settings().static
     return build_entry_part(api, entries, node.peer_urls, node.tls)
 
 

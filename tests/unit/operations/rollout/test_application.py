@@ -201,7 +201,7 @@ async def test_the_deploy_is_advised_before_the_entry_if_it_is_needed(
         HERE, [(host, replace(plan, steps=(ProvisionStep("any title", starts=HAPROXY),)))], 0, world.news.append
     )
     await finish_rollout(rollout)
-    provision._report_next_steps(rollout, ())
+    provision._report_what_is_left(rollout, ())
     (told,) = map(str, world.news)
     assert [each.split()[-3] for each in told.splitlines() if "--config" in each] == verbs
 

@@ -20,7 +20,7 @@ from flightmode.operations.local.progress_events import Caution, News
 from flightmode.operations.nodes.uninstall_cluster import plan_host_removal
 from flightmode.operations.rollout import rolling_restarts, rolling_update
 from flightmode.operations.rollout.hooks import Rollout, finish_rollout, raise_if_unfinished
-from flightmode.operations.rollout.provision import _report_next_steps
+from flightmode.operations.rollout.provision import _report_what_is_left
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.parts.entry.operations import drain, remove_entries, temporary_drain
 from flightmode.parts.entry.rules import drain_requests
@@ -266,7 +266,7 @@ def test_a_new_entry_ends_with_what_to_do_next(world: World) -> None:
     hosts = [build_desired_host(config, name, BUNDLE) for name in config.nodes]
     planned = [(host, plan_host_steps(config, host, BARE, RELEASE, NOW_S)) for host in hosts]
     planned = [(host, replace(plan, app=AppWork.RELEASE)) for host, plan in planned]
-    _report_next_steps(Rollout(world.cluster_dir, planned, 0, world.news.append), ())
+    _report_what_is_left(Rollout(world.cluster_dir, planned, 0, world.news.append), ())
     (told,) = map(str, world.news)
     assert told.startswith("Next:\n  1. Your application has no release on ")
     assert told.count("Next") == 1

@@ -1,0 +1,60 @@
+"""Follows the few settings of [app] that services take from this machine's flightmode.toml while they run.
+
+`provision` restarts nothing for them (`provision/edits_without_restart.py`), on a host whose release has this file.
+"""
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import structlog
+
+from flightmode.machine.processes import TOML
+from flightmode.model.app_paths import START_S
+
+if TYPE_CHECKING:
+    from flightmode.config import Config
+
+_log = structlog.get_logger("settings")
+
+
+@dataclass(frozen=True, slots=True)
+class LiveAppSettings:
+    """The workers' names, the static URLs, and the time for a start."""
+
+    workers: tuple[str, ...]
+    static: tuple[str, ...]
+    start_s: float
+
+
+class AppSettingsFollower:
+    """Reads the file again when it has changed.  Without a usable file, the last settings stay."""
+
+    def __init__(self, config: "Config", path: Path = TOML) -> None:
+        self._path = path
+        self._settings = LiveAppSettings(tuple(config.app.workers), tuple(config.app.static), config.app.start_s)
+        self._version: tuple[int, int] | None = None
+
+    def read_settings(self) -> LiveAppSettings:
+        """Return the present settings."""
+        try:
+            found = self._path.stat()
+            # Such an edit keeps the time of modification.
+            version = (found.st_ino, found.st_ctime_ns)
+            if version != self._version:
+                content, self._version = self._path.read_bytes(), version
+                self._settings = _parse_settings(content)
+        except FileNotFoundError:
+            self._version = None  # `provision` has not set up this machine.
+        except (OSError, ValueError, TypeError, AttributeError) as failure:
+            _log.warning("flightmode.toml can't be read: keeping the last [app]", why=str(failure))
+        return self._settings
+
+
+def _parse_settings(content: bytes) -> LiveAppSettings:
+    # Only a cluster with an application pays for the parser's memory.
+    import tomllib
+
+    app = tomllib.loads(content.decode()).get("app", {})
+    workers, static = tuple(app.get("workers", ())), tuple(app.get("static", ()))
+    return LiveAppSettings(workers, static, float(app.get("start_s", START_S)))

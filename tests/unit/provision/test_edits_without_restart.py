@@ -1,0 +1,125 @@
+"""Which edits of flightmode.toml restart Flightmode's own services."""
+
+import asyncio
+import os
+import re
+import subprocess
+from dataclasses import asdict, replace
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+import flightmode
+from flightmode.api.state.traffic_report_inbox import ReportInbox
+from flightmode.config import parse_config
+from flightmode.machine.live_app_settings import AppSettingsFollower, LiveAppSettings
+from flightmode.parts.app.hooks.api import HOOKS
+from flightmode.provision.apply import run_plans
+from flightmode.provision.desired_state import AGENT, PUBLIC, STEWARD, TOML, DesiredFile, DesiredHost
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.edits_without_restart import FOLLOWED_APP_KEYS, UNREAD_APP_KEYS
+from flightmode.provision.host_facts import HostFacts
+from flightmode.provision.plan import plan_host_steps
+from flightmode.provision.release.wheels import NOTHING_NEW
+from flightmode.provision.step import HostPlan, ProvisionStep
+from flightmode.remote.port import RemoteCommandResult
+from tests.unit.provision.test_app_plan import WITH_MAIL, has
+from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, done
+
+BEFORE = f'[postgres.parameters]\nwork_mem = "8MB"\n{WITH_MAIL}'
+VARIABLE = f'{BEFORE}environment.MODE = "new"\n'
+RESTARTS = {f"restart {AGENT}", f"restart {STEWARD}"}
+
+
+def build_host(text: str, name: str, toml: str = "") -> DesiredHost:
+    bundle = replace(BUNDLE, files={**BUNDLE.files, "flightmode.toml": (toml or text).encode()})
+    return build_desired_host(parse_config(text), name, bundle)
+
+
+def build_facts(name: str = "ams", toml: str = BEFORE) -> HostFacts:
+    facts, held = has(BEFORE, name), done(build_host(BEFORE, name, toml)).held[TOML]
+    return replace(facts, held={**facts.held, TOML: held}, toml=toml.encode())
+
+
+def plan_edit(text: str, facts: HostFacts, name: str = "ams") -> HostPlan:
+    return plan_host_steps(parse_config(text), build_host(text, name), facts, RELEASE, NOW_S)
+
+
+@pytest.mark.parametrize("name", ["ams", "wit", "web"])
+@pytest.mark.parametrize(
+    "text",
+    [VARIABLE, BEFORE.replace('"serve"', '"other"'), BEFORE.replace('"send"', '"other"'), f"{BEFORE}# A note.\n"],
+    ids=["variable", "command", "worker's command", "comment"],
+)
+def test_an_edit_that_no_service_reads_only_writes_the_file(text: str, name: str) -> None:
+    (step,) = plan_edit(text, build_facts(name), name).steps
+    assert [(each.path, each.keeps_time) for each in step.files] == [(TOML, True)]
+
+
+@pytest.mark.parametrize(
+    "line", ['health_path = "/up"', 'run_once = ["mail"]', 'database = "b"', "[proxy]\nport = 6000"]
+)
+def test_an_edit_that_a_service_reads_restarts_it(line: str) -> None:
+    plan = plan_edit(f"{VARIABLE}{line}\n", build_facts())
+    assert {*plan.step_titles} >= RESTARTS
+    assert not any(each.keeps_time for step in plan.steps for each in step.files)
+
+
+@pytest.mark.parametrize("toml", [BEFORE.replace("8MB", "9MB"), "[half", "app = 1"], ids=["edited", "cut", "no table"])
+def test_the_host_s_own_file_decides(toml: str) -> None:
+    assert {*plan_edit(VARIABLE, build_facts(toml=toml)).step_titles} >= RESTARTS
+
+
+@pytest.mark.parametrize("line", ['workers.more = "x"', "start_s = 90"])
+def test_only_an_older_release_restarts_for_what_services_follow(line: str) -> None:
+    text, older = f"{BEFORE}{line}\n", build_facts()
+    newer = replace(older, app=replace(older.app, follows_settings=True))
+    assert {*plan_edit(text, older).step_titles} >= RESTARTS
+    assert [each.title for each in plan_edit(text, newer).steps] == [f"write {TOML}"]
+
+
+def test_running_services_follow_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path, draft, inbox = tmp_path / "flightmode.toml", tmp_path / "draft", ReportInbox(lambda: 0.0)
+    monkeypatch.setattr(AppSettingsFollower.__init__, "__defaults__", (path,))
+    follower = AppSettingsFollower(config := parse_config(BEFORE))
+    HOOKS.start(Mock(inbox=inbox), Mock(config=config))
+    first, second = LiveAppSettings(("mail",), (), 60), LiveAppSettings(("mail", "more"), ("/s/",), 9)
+    assert (follower.read_settings(), asdict(first).keys()) == (first, FOLLOWED_APP_KEYS)
+    edited = f'{BEFORE}workers.more = "x"\nstatic."/s/" = "s"\nstart_s = 9\n'
+    for text, expected in ((edited, second), ("[half", second), (BEFORE, first)):
+        draft.write_text(text)
+        os.utime(draft, (5, 5))
+        draft.replace(path)
+        assert (follower.read_settings(), inbox.current_evidence().expected.workers) == (expected, expected.workers)
+
+
+def test_a_restart_that_is_owed_stays_due() -> None:
+    interrupted = replace(build_facts(), written_s={TOML: 20.0}, began_s={AGENT: 10.0, STEWARD: 10.0})
+    for facts in (interrupted, replace(build_facts(), release="older"), replace(build_facts(), toml=b"")):
+        assert {*plan_edit(VARIABLE, facts).step_titles} >= RESTARTS
+
+
+def test_the_new_file_has_the_time_of_the_old_one(tmp_path: Path) -> None:
+    async def put(path: str, content: bytes, **_: object) -> None:
+        await asyncio.to_thread(Path(path).write_bytes, content)
+
+    async def run(command: str, **_: object) -> RemoteCommandResult:
+        return RemoteCommandResult(await asyncio.to_thread(subprocess.call, ["sh", "-c", command]), "", "")
+
+    path = tmp_path / "flightmode.toml"
+    path.write_text("old")
+    os.utime(path, (5.5, 5.5))
+    step = ProvisionStep("write", files=(DesiredFile(str(path), b"new", PUBLIC, keeps_time=True),))
+    asyncio.run(run_plans([HostPlan("ams", (), (step,))], {"ams": Mock(put=put, run=run)}, NOTHING_NEW, Mock()))
+    assert [(each.read_text(), each.stat().st_mtime) for each in tmp_path.iterdir()] == [("new", 5.5)]
+
+
+def test_no_service_reads_a_key_that_restarts_nothing() -> None:
+    root = Path(flightmode.__file__).parent
+    reads = re.compile(rf"(?<!parts)\.app\.({'|'.join(UNREAD_APP_KEYS)})\b")
+    of_commands = re.compile(
+        r"\b(cli|operations|provision|project|bundle)/|hooks/credentials|^config/(\w+_rules|\w*staging\w*)"
+    )
+    files = (each for each in root.rglob("*.py") if not of_commands.search(str(each.relative_to(root))))
+    assert [(each.name, found[0]) for each in files if (found := reads.search(each.read_text()))] == []
