@@ -129,8 +129,9 @@ def describe_redis(
     if "rq" in packages:
         values["RQ_REDIS_URL"] = f"{{{shared}.url}}"
     found.environment |= {name: text for name, text in values.items() if name != "CACHE_URL"}
-    if "celery" in packages and "redis" not in packages:
-        found.python_packages.append("redis")
+    if "celery" in packages:
+        # Since kombu 5.7, only its extra `redis` brings both.  That extra's pins could clash with a lock file.
+        found.python_packages += (each for each in ("redis", "packaging") if each not in packages)
     found.uses_redis = True
     found.guesses.append("The project uses Redis, so the cluster gets [cache].")
 

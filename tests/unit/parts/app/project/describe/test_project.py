@@ -128,7 +128,7 @@ def test_flask_with_a_factory_and_celery() -> None:
     assert found.workers["celery"].startswith("celery --app make_celery:celery_app worker")
     assert (found.run_once, found.migrate) == (["beat"], ["flask db upgrade"])
     assert (found.generated, found.needed, found.uses_redis) == (["SECRET_KEY"], [], True)
-    assert found.python_packages == ["redis", "gunicorn"]
+    assert found.python_packages == ["redis", "packaging", "gunicorn"]
 
 
 @pytest.mark.parametrize(("more", "service"), [("", "cache"), ('env("CACHE_URL")', "queue")])
