@@ -21,7 +21,7 @@ from flightmode.remote import ssh_control
 from flightmode.remote.port import CHECKED_INPUT_BYTES, RemoteCommandResult
 from flightmode.remote.ssh_failures import summarize_errors
 from flightmode.remote.ssh_login import SshLogin
-from flightmode.remote.ssh_master import SshMaster
+from flightmode.remote.ssh_master import SILENT_LINK_S, SshMaster
 from flightmode.remote.ssh_pool import open_master
 from flightmode.remote.ssh_session import KILLED, PRINT_MARKS, SshSession
 from flightmode.timeouts import limit_time
@@ -169,7 +169,7 @@ def _wrap_command(command: str, stdin: bytes) -> tuple[list[str], bytes]:
 async def _probe_link(master: SshMaster) -> bool:
     """Whether the host still answers.  ssh's keepalives end a silent link within the time limit."""
     try:
-        async with limit_time(_START_S):
+        async with limit_time(SILENT_LINK_S + 5):
             with closing(await SshSession.start(master, "true")) as session:
                 await session.finish()
     except OSError:

@@ -25,11 +25,14 @@ from flightmode.remote.ssh_prompts import SshPrompts, can_prompt
 CONNECT_S: Final = 15
 _LOGIN_S: Final = 60.0
 """An agent may wait for a fingerprint, and a server for an approval on a phone."""
+_ALIVE_S: Final = 5
+SILENT_LINK_S: Final = _LOGIN_S + _ALIVE_S
+"""ssh ends a link that is silent for so long."""
 _POLL_S: Final = 0.01
 _OPTIONS: Final = (
     *("ControlMaster=yes", "ControlPersist=no", "LogLevel=ERROR"),
     # ssh applies this limit to the login too.
-    *("ServerAliveInterval=5", f"ServerAliveCountMax={_LOGIN_S / 5:.0f}"),
+    *(f"ServerAliveInterval={_ALIVE_S}", f"ServerAliveCountMax={_LOGIN_S / _ALIVE_S:.0f}"),
     *("ForwardAgent=no", "ForwardX11=no", "ClearAllForwardings=yes", "Tunnel=no"),
     *("RemoteCommand=none", "RequestTTY=no", "PermitLocalCommand=no", "ConnectionAttempts=1"),
     *("GlobalKnownHostsFile=/dev/null", "HashKnownHosts=no", "UpdateHostKeys=no", "CheckHostIP=no"),

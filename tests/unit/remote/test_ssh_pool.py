@@ -78,6 +78,18 @@ async def test_commands_that_hang_do_not_use_up_the_next_connect(bed: SshBed) ->
         os.kill(pid, signal.SIGKILL)
 
 
+async def test_a_silent_link_with_an_open_session_is_replaced(bed: SshBed) -> None:
+    bed.start_sshd()
+    host = await bed.connect()
+    link = int(await (await host.start_command("echo $PPID; exec cat")).stdout.readline())
+    os.kill(link, signal.SIGSTOP)
+    try:
+        assert (await (await bed.connect()).run("true")).status == 0
+    finally:
+        os.kill(link, signal.SIGKILL)
+        await host.close()
+
+
 async def test_a_forwarded_port_ends_with_its_block(bed: SshBed) -> None:
     bed.start_sshd()
     async with (await bed.connect()).forward_port("127.0.0.1", bed.port) as port:
