@@ -62,10 +62,9 @@ from flightmode.postgres.system.port_check import check_port_free
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal.compare_with_primary import WalComparison
 from flightmode.postgres.wal.copy_logical_slot_files import copy_missing_slots
+from flightmode.postgres.wal.restore_passfile import PassfileRestorer
 from flightmode.postgres.wal.sync_standby_logical_slots import drop_slots_ahead_of_wal
 
-_FIRST_SAMPLE_S = 5.0
-"""A new agent waits so long for an answer.  A standby that is starting may need its primary to give one."""
 _LOOK_S = 0.4
 _ACT_S = 5.0
 _LET_IN_S = 2.0
@@ -101,8 +100,7 @@ class PostgresServer:
         self._histories = timeline_history.TimelineHistoryCache(config.data_dir)
         self._audited_s = -1e9
         self._audit = SettingsAudit()
-        self._passwords_due_s: float | None = time.monotonic() + _FIRST_SAMPLE_S
-        """None once this agent has written the password file."""
+        self._passfile = PassfileRestorer(config.passfile, self._disk_of_data, self._write_passwords_in_look)
 
     # ---------------------------------------------------------------- looking
 
@@ -111,17 +109,11 @@ class PostgresServer:
         down = fence.reachable and not fence.running
         seen = await (self._observe_stopped(fence) if down else self._observe_running(fence))
         seen = await self._comparison.add_to_view(seen)
-        await self._restore_password_file()
+        await self._passfile.restore_if_due(seen.run, has_sampled=self._comparison.has_sampled)
         return replace(seen, disk_free=room.free, replaced=room.replaced)
 
-    async def _restore_password_file(self) -> None:
-        """Let a standby connect again, now that its WAL is sampled.  The file goes with the agent (S15)."""
-        if self._passwords_due_s is not None and (self._answered or time.monotonic() >= self._passwords_due_s):
-            try:
-                await self._writing.write_with_timeout("the passwords", self._rewrite_password_file)
-            except (PostgresError, OSError):
-                # The audit of a server that answers tries again.
-                self._passwords_due_s = None if self._answered else time.monotonic() + _FIRST_SAMPLE_S
+    async def _write_passwords_in_look(self) -> None:
+        await self._writing.write_with_timeout("the passwords", self._rewrite_password_file, WITHIN_S)
 
     async def check_connection(self) -> None:
         await self._run_observe_query()
@@ -252,8 +244,8 @@ class PostgresServer:
         self._audited_s = now_s
         try:
             self._audit = await audit_settings(self._looking, self._config, self._answered, _LOOK_S)
-            if self._passwords_due_s is None:
-                await self._writing.write_with_timeout("the passwords", self._rewrite_password_file, WITHIN_S)
+            if self._passfile.has_written:
+                await self._write_passwords_in_look()
             await self._disk_of_data.read("its damaged settings", self._conf.last_word.find_damaged_copies)
             as_made = partial(roles.are_roles_intact, self._config, dict(self._audit.roles))
             if not await self._disk_of_data.read("its roles", as_made):
@@ -346,7 +338,6 @@ class PostgresServer:
         """Rewrite the password file.  If it changed, a primary must be prepared again."""
         if await run_in_thread(password_files.write_pgpass, self._config):
             self._prepared = ""
-        self._passwords_due_s = None
 
     async def apply_settings(self) -> None:
         await self._writing.wait_for_pending_write()

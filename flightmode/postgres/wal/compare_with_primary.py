@@ -65,6 +65,11 @@ class WalComparison:
         self._begun_s = -math.inf
         self._is_detached = False
 
+    @property
+    def has_sampled(self) -> bool:
+        """Whether a look has read the WAL of the running standby."""
+        return self._sampled_at is not None
+
     async def add_to_view(self, seen: PostgresView) -> PostgresView:
         """Sample a running standby, and return the view with the mark."""
         seen = await self._mark.add_to_view(seen)

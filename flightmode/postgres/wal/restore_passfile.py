@@ -1,0 +1,42 @@
+"""Brings back the peers' password file, which systemd deletes whenever an agent ends (S15)."""
+
+import math
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
+from time import monotonic
+from typing import Final
+
+from flightmode.errors import PostgresError
+from flightmode.model.postgres_state import PostgresRunState
+from flightmode.postgres.system.nonblocking_reads import NonblockingReader
+
+_FIRST_SAMPLE_S: Final = 5.0
+"""How long the file waits for a sample.  A standby that is starting may need its primary before it answers."""
+_CHECK_EVERY_S: Final = 1.0
+_DOWN: Final = (PostgresRunState.ABSENT, PostgresRunState.STOPPED, PostgresRunState.DYING)
+
+
+class PassfileRestorer:
+    """Keeps checking, because a stand-in begins before the agent that it relieves has ended."""
+
+    def __init__(self, path: Path, disk: NonblockingReader, write: Callable[[], Awaitable[None]]) -> None:
+        self._path, self._disk, self._write = path, disk, write
+        self._first_look_s = math.inf
+        self._checked_s = -math.inf
+        self.has_written = False
+
+    async def restore_if_due(self, run: PostgresRunState, *, has_sampled: bool) -> None:
+        """Call this after each look.  A start or a job writes the file for a server that is down."""
+        if run in _DOWN:
+            return
+        now_s = monotonic()
+        self._first_look_s = min(self._first_look_s, now_s)
+        may_connect = has_sampled or run is PostgresRunState.PRIMARY or now_s - self._first_look_s >= _FIRST_SAMPLE_S
+        if may_connect and now_s - self._checked_s >= _CHECK_EVERY_S:
+            self._checked_s = now_s
+            # The next check tries again.
+            with suppress(PostgresError, OSError):
+                if not self.has_written or not await self._disk.read("its password file", self._path.exists):
+                    await self._write()
+                    self.has_written = True

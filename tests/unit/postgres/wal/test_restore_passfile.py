@@ -1,0 +1,102 @@
+"""A new agent samples a standby's WAL before it lets that standby connect (S15)."""
+
+import os
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from flightmode.model.postgres_state import FenceView, PostgresRunState, PostgresView
+from flightmode.postgres import server
+from flightmode.postgres.health.detect_overridden_settings import SettingsAudit
+from flightmode.postgres.system import nonblocking_reads
+from flightmode.postgres.system.password_files import OWN
+from flightmode.postgres.wal import compare_with_primary, restore_passfile
+from tests.unit.decide.views import STANDBY
+from tests.unit.postgres.sample_node import CONFIG
+from tests.wait import WAIT_S
+
+
+class Node(server.PostgresServer):
+    """Its PostgreSQL answers with `run`."""
+
+    now_s = 0.0
+    run = PostgresRunState.STANDBY
+    can_sample = True
+    had_file_at_sample: bool | None = None
+
+    async def _observe_running(self, fence: FenceView) -> PostgresView:
+        self._looking = Mock()
+        await self._audit_settings_if_due()
+        self._looking = None
+        return replace(STANDBY, run=self.run)
+
+    def take_sample(self, *_: object) -> None:
+        if not self.can_sample:
+            raise OSError("the disk fails")
+        self.had_file_at_sample = self._config.passfile.exists()
+
+    async def has_file_after(self, seconds: float) -> bool:
+        self.now_s += seconds
+        await self.observe(FenceView(reachable=False))
+        return self._config.passfile.exists()
+
+
+@pytest.fixture
+async def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Node]:
+    for secret in OWN.values():
+        (tmp_path / secret).write_text("secret")
+    config = replace(CONFIG, data_dir=tmp_path, socket_dir=tmp_path, secrets_dir=tmp_path, log=tmp_path / "log")
+    made = Node(replace(config, uid=os.getuid(), gid=os.getgid(), peers=()))
+    monkeypatch.setattr(restore_passfile, "monotonic", lambda: made.now_s)
+    monkeypatch.setattr(compare_with_primary, "take_sample", made.take_sample)
+    monkeypatch.setattr(server, "audit_settings", AsyncMock(return_value=SettingsAudit()))
+    # This ends the audit after the passwords.
+    monkeypatch.setattr("flightmode.postgres.roles.are_roles_intact", Mock(side_effect=OSError))
+    for module in (server, nonblocking_reads):
+        monkeypatch.setattr(module, "WITHIN_S", WAIT_S)
+    yield made
+    await made.close()
+
+
+async def test_the_first_look_samples_and_then_writes(node: Node) -> None:
+    assert await node.has_file_after(0)
+    assert node.had_file_at_sample is False
+
+
+@pytest.mark.parametrize("run", [PostgresRunState.STARTING, PostgresRunState.STANDBY])
+async def test_the_wait_for_a_sample_begins_with_the_first_look(node: Node, run: PostgresRunState) -> None:
+    node.run, node.can_sample = run, False
+    assert [await node.has_file_after(each) for each in (60, 4, 1)] == [False, False, True]
+
+
+@pytest.mark.parametrize("run", [PostgresRunState.PRIMARY, PostgresRunState.STANDBY])
+async def test_a_stand_in_outlives_the_deletion(node: Node, tmp_path: Path, run: PostgresRunState) -> None:
+    node.run = run
+    assert await node.has_file_after(0)
+    (tmp_path / "pgpass").unlink()
+    assert await node.has_file_after(1)
+
+
+async def test_a_failed_write_is_repeated(node: Node, tmp_path: Path) -> None:
+    (tmp_path / "rewind").write_text("")
+    assert not await node.has_file_after(0)
+    (tmp_path / "rewind").write_text("secret")
+    assert await node.has_file_after(1)
+
+
+async def test_the_first_look_and_each_audit_write_new_passwords(node: Node, tmp_path: Path) -> None:
+    (tmp_path / "pgpass").write_text("outdated")
+    for password in ("second", "third"):
+        (tmp_path / "rewind").write_text(password)
+        node._audited_s = -1e9
+        assert await node.has_file_after(0)
+        assert password in (tmp_path / "pgpass").read_text()
+
+
+async def test_a_stopped_server_gets_no_file(node: Node) -> None:
+    """A write would create the socket's directory, which only a start makes private."""
+    node.run = PostgresRunState.STOPPED
+    assert [await node.has_file_after(60) for _ in range(2)] == [False, False]
