@@ -40,6 +40,7 @@ from flightmode.provision.detect_missed_revocation import CERTIFICATE_ON_HOST, R
 from flightmode.provision.detect_stale_local_passwords import LAST_CHANGE
 from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.install_postgres_packages import AptSimulation
+from flightmode.provision.probe_files import render_file_probe
 from flightmode.provision.probe_process_releases import HostProcesses
 from flightmode.provision.probe_units import render_unit_probe
 from flightmode.provision.symlink_safe_commands import render_probe_functions
@@ -242,17 +243,6 @@ print("serves", version.decode() if version.replace(b".", b"").isdigit() else "?
 """
 
 
-def _render_file_probe(wanted: DesiredHost) -> str:
-    """Render the lines that print each file's mode, owner, digest and time."""
-    return f"""for path in {_shell_join(_paths_to_probe(wanted))}; do
-    [ -e "$path" ] || continue
-    digest=-
-    [ ! -f "$path" ] || digest=$(read_file "$path" 2>/dev/null | sha256sum | cut -d' ' -f1)
-    echo "held $(stat -c '%a %U:%G' "$path") $digest $path"
-    [ ! -f "$path" ] || echo "written $(stat -c %.Y "$path") $path"
-done"""
-
-
 def render_facts_script(wanted: DesiredHost) -> str:
     """A shell script that prints a line for each fact.  It makes no lasting change."""
     of_parts = "\n".join(part.render_facts(wanted) for part in load_host_hooks() if part.render_facts)
@@ -270,13 +260,11 @@ echo "fence $(head -zn1 "/proc/${{pid:-0}}/cmdline" 2>/dev/null | tr -d '\\0')"
 {_render_disk_probe(wanted)}
 ! /usr/sbin/sshd -T -C "user=${{SUDO_USER:-root}},host=x,addr=127.0.0.1" 2>/dev/null |
     grep -qixE 'allowtcpforwarding (no|remote)|disableforwarding yes' || echo "forwards no"
-for name in {_shell_join((*wanted.packages, *CLOCKS))}; do
-    dpkg-query -W -f '${{db:Status-Status}} ${{Package}}\\n' "$name" 2>/dev/null |
-        awk '$1 == "installed" {{ print "package " $2 }}'
-done
+dpkg-query -W -f '${{db:Status-Status}} ${{Package}}\\n' {_shell_join((*wanted.packages, *CLOCKS))} 2>/dev/null |
+    awk '$1 == "installed" {{ print "package " $2 }}'
 dpkg-query -W -f 'backrest ${{Version}}\\n' pgbackrest 2>/dev/null
 cut -d: -f1 /etc/passwd | sed 's/^/user /'
-{_render_file_probe(wanted)}
+{render_file_probe(_paths_to_probe(wanted))}
 [ ! -L {CURRENT} ] || echo "written $(stat -c %.Y {CURRENT}) {CURRENT}"
 {render_unit_probe([*wanted.units, *wanted.masked, nat.UNIT])}
 for port in {_shell_join(str(port) for port in wanted.ports)}; do
@@ -340,7 +328,7 @@ def _paths_to_probe(wanted: DesiredHost) -> Iterable[str]:
 def _render_disk_probe(wanted: DesiredHost) -> str:
     """Measure free space and fsync time on the disks of etcd and PostgreSQL.
 
-    The worse one counts.
+    The worse one counts.  Only a new machine is judged by its fsync time.
     """
     data = wanted.data_dir or "/var/lib"
     return f"""set -- /var/lib
@@ -349,7 +337,7 @@ while [ ! -d "$above" ]; do above=$(dirname "$above"); done
 [ "$(stat -c %d "$above")" = "$(stat -c %d "$1")" ] || set -- "$1" "$above"
 for at; do
     echo "free $(df -PB1M "$at" | awk 'NR==2 {{ print $4 }}') $at"
-    run_in "$at" sh -c 'began=$(date +%s%N); probe=.flightmode-fsync.$$.$began
+    [ -e {CURRENT}/{COMPLETE} ] || run_in "$at" sh -c 'began=$(date +%s%N); probe=.flightmode-fsync.$$.$began
         dd if=/dev/zero of="$probe" bs=8k count=100 oflag=dsync conv=excl 2>/dev/null
         ended=$(date +%s%N)
         rm -f "$probe"

@@ -18,6 +18,7 @@ from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.operations import deploy_scripts
+from flightmode.parts.app.operations.deploy_connections import run_on_each
 from flightmode.parts.app.operations.deploy_to_lagging_machines import catch_up_machines
 from flightmode.parts.app.operations.restart import restart_drained
 from flightmode.parts.app.provision import unit_change_commands
@@ -29,7 +30,7 @@ from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import AppWork
 
-_RESTART = ProvisionStep("restart the application", unit_change_commands.RESTART, lasts=True)
+_RESTART = ProvisionStep("restart the application", unit_change_commands.RESTART, lasts=True, writes=False)
 _END = ProvisionStep("forget the application's previous settings", unit_change_commands.END)
 
 
@@ -122,8 +123,8 @@ class AppUpdate:
         check = deploy_scripts.check_health(self.cluster_dir.config, within_s=0, is_steady=False, units=())
         probe = f"[ ! -e {BEFORE} ] && {check}"
         async with connect_to_hosts(self.cluster_dir, hosts) as remotes:
-            serves = {name: (await link.run(probe)).status == 0 for name, link in remotes.items()}
-        return sorted(hosts, key=lambda host: (serves[host.name], host.name))
+            answers = await run_on_each(remotes, lambda name: remotes[name].run(probe))
+        return sorted(hosts, key=lambda host: (answers[host.name].status == 0, host.name))
 
     async def _apply_settings(self, host: DesiredHost, spared: Sequence[str]) -> None:
         """Give one machine its new settings, or else its previous ones."""

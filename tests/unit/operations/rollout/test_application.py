@@ -47,6 +47,11 @@ NAMES = {
 }
 
 
+def render_step(script: str) -> str:
+    """Only the restart writes nothing."""
+    return script if script == unit_change_commands.RESTART else render_flushed(script)
+
+
 @dataclass
 class World:
     """Records what is done to the machines, in place of SSH and of the entries."""
@@ -72,7 +77,7 @@ class World:
 
     def link(self, name: str) -> object:
         async def run(command: str, **_: object) -> RemoteCommandResult:
-            self.events += [word for script, word in NAMES.items() if command == render_flushed(script)]
+            self.events += [word for script, word in NAMES.items() if command == render_step(script)]
             return RemoteCommandResult(int(name == self.down and "Flightmode-probe" in command), "", "")
 
         async def put(path: str, _: bytes, *, mode: int, owner: str) -> None:
