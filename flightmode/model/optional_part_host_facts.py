@@ -66,8 +66,8 @@ class AppFacts:
     flightmode_predates: bool = False
     """Whether the installed Flightmode knows no [app]."""
     has_staging_site: bool = False
-    follows_settings: bool = False
-    """Whether the installed Flightmode takes some keys of [app] without a restart."""
+    predates_live_settings: bool = False
+    """Whether the installed Flightmode reads [app] only when a service starts."""
     predates_staging_site: bool = False
     """Whether the installed Flightmode knows no [app.staging], and none of the keys as new."""
     units: Mapping[str, str] = field(default_factory=dict)

@@ -30,7 +30,7 @@ def is_unread_edit(file: DesiredFile, facts: HostFacts) -> bool:
     """Whether this is flightmode.toml, and the host's copy differs only in what no service reads at its start."""
     if file.path != TOML or facts.lacks_file(replace(file, content=facts.toml)):
         return False
-    ignored = UNREAD_APP_KEYS.union(FOLLOWED_APP_KEYS if facts.app.follows_settings else ())
+    ignored = UNREAD_APP_KEYS.union(() if facts.app.predates_live_settings else FOLLOWED_APP_KEYS)
     before = _describe_service_settings(facts.toml, ignored)
     return before is not None and before == _describe_service_settings(file.content, ignored)
 

@@ -73,8 +73,8 @@ def test_the_host_s_own_file_decides(toml: str) -> None:
 
 @pytest.mark.parametrize("line", ['workers.more = "x"', "start_s = 90"])
 def test_only_an_older_release_restarts_for_what_services_follow(line: str) -> None:
-    text, older = f"{BEFORE}{line}\n", build_facts()
-    newer = replace(older, app=replace(older.app, follows_settings=True))
+    text, newer = f"{BEFORE}{line}\n", build_facts()
+    older = replace(newer, app=replace(newer.app, predates_live_settings=True))
     assert {*plan_edit(text, older).step_titles} >= RESTARTS
     assert [each.title for each in plan_edit(text, newer).steps] == [f"write {TOML}"]
 

@@ -15,8 +15,8 @@ SCRIPT: Final = f"""[ ! -e {app_paths.DIRECTORY} ] || echo "app installed"
 [ ! -e {app_paths.STAGING.directory} ] || echo "app staging"
 [ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode/config/staging_site.py \
 >/dev/null 2>&1 || echo "app unstaged"
-! ls {CURRENT}/lib/python3*/site-packages/flightmode/machine/live_app_settings.py \
->/dev/null 2>&1 || echo "app follows"
+[ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode/machine/live_app_settings.py \
+>/dev/null 2>&1 || echo "app unfollowed"
 for name in $({INSTALLED}); do
     echo "app unit $name $(systemctl is-active "$name" 2>/dev/null)"
     ! systemctl is-enabled --quiet "$name" 2>/dev/null || echo "app enabled $name"
@@ -42,7 +42,7 @@ def parse_app_facts(answer: str) -> AppFacts:
         flightmode_predates="predates" in words,
         has_staging_site="staging" in words,
         predates_staging_site="unstaged" in words,
-        follows_settings="follows" in words,
+        predates_live_settings="unfollowed" in words,
         units=units,
         enabled=frozenset(enabled),
     )
