@@ -101,6 +101,7 @@ from flightmode.errors.deploy import (
     NoEarlierRelease,
     ProjectUnfit,
     PythonUnfit,
+    ReleaseMisconfigured,
     ReleaseUnhealthy,
 )
 from flightmode.errors.disaster_drill import DisasterDrillFailed, DrillCopyNotRemoved, NotASpare
@@ -372,6 +373,7 @@ __all__ = [
     "RecordUnreadable",
     "RecordUnwritable",
     "RehearsalFailed",
+    "ReleaseMisconfigured",
     "ReleaseUnhealthy",
     "ReplayDiffers",
     "ReportUnwritable",

@@ -86,3 +86,11 @@ class FrontendFailed(ProvisionError):
     code = "FM830"
     exit_status = 65
     hint = "flightmode deploy --help"
+
+
+class ReleaseMisconfigured(ProvisionError):
+    """The first release has settings that are broken or unsafe. It was not migrated or started."""
+
+    code = "FM831"
+    exit_status = 65
+    hint = "flightmode explain FM831"

@@ -93,6 +93,10 @@ class AppInstance:
         return f"{self.root}/output.log"
 
     @property
+    def check_log_file(self) -> str:
+        return f"{self.root}/check.log"
+
+    @property
     def previous_link(self) -> str:
         return f"{self.root}/previous"
 
@@ -124,6 +128,10 @@ class AppInstance:
     @property
     def build_unit(self) -> str:
         return self.unit_name("build")
+
+    @property
+    def check_unit(self) -> str:
+        return self.unit_name("release-check")
 
     @property
     def migrate_unit(self) -> str:

@@ -21,6 +21,7 @@ from flightmode.parts.app.project.build_plan import BuildPlan, PackageInstaller
 from flightmode.parts.app.project.python_version import PythonRange
 from flightmode.parts.app.provision import unit_change_commands as app_commands
 from flightmode.parts.app.provision.removal import plan_app_removal
+from flightmode.parts.app.release_probe.facts import ReleaseProbeRequest
 from flightmode.parts.drills.disaster import provision_steps, spare_checks
 from flightmode.parts.entry.operations import remove_entries
 from flightmode.parts.entry.provision.nginx_unit import render_nginx_unit
@@ -189,6 +190,9 @@ def _render_deploy(config: Config) -> Iterator[str]:
         deploy_scripts.prune_releases(at, [RELEASE]),
         deploy_scripts.free_disk_space(at, [RELEASE], 1000),
         deploy_scripts.receive_archive(at, RELEASE, "0" * 64),
+        deploy_scripts.run_probe(
+            config, RELEASE, b"zip", ReleaseProbeRequest("serve", [], "/archive", "salt", False, 60)
+        ),
         deploy_scripts.run_migration(config, RELEASE, "1"),
         deploy_scripts.switch_release(config, RELEASE),
         deploy_scripts.stop_app(config),

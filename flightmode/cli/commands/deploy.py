@@ -30,6 +30,9 @@ Without = Annotated[
         help="Leave out a machine that is down. It stays drained until it has the release.",
     ),
 ]
+DespiteFindings = Annotated[
+    bool, typer.Option("--despite-findings", help="Go on with a first deploy whose settings are broken or unsafe.")
+]
 ToStaging = Annotated[
     bool, typer.Option("--staging", help="Deploy to the site of [app.staging], against the staging copy.")
 ]
@@ -45,6 +48,7 @@ def deploy(
     ] = None,
     commit: Annotated[str | None, typer.Option("--commit", metavar="REV", help="The commit. Default: HEAD.")] = None,
     staging: ToStaging = False,
+    despite_findings: DespiteFindings = False,
     without: Without = None,
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,
@@ -52,7 +56,7 @@ def deploy(
 ) -> None:
     """Deploy a git commit of your application, one machine at a time.
 
-    Each machine builds the release, and one runs the migration. Then each machine is drained,
+    Each machine builds and checks the release, and one runs the migration. Then each machine is drained,
     switched, checked and undrained. A release that does not become healthy is taken back. If the
     command is interrupted, run it again.
 
@@ -88,7 +92,8 @@ def deploy(
     deploys.report(f"release {packed.release}: {packed.subject}")
     if packed.caution:
         deploys.report(Caution(packed.caution))
-    work = partial(site.deploy_commit if staging else deploys.deploy_commit, packed)
+    to_production = partial(deploys.deploy_commit, packed, despite_findings=despite_findings)
+    work = partial(site.deploy_commit, packed) if staging else to_production
     _run_guarded_deploy(deploys, work, json=json, during_flight=during_flight, site=site if staging else None)
 
 

@@ -24,6 +24,7 @@ from flightmode.operations.local.unfinished_node_replacements import require_not
 from flightmode.operations.rollout.provision import preview_plans
 from flightmode.operations.rollout.provision import provision as bring
 from flightmode.parts.app.operations.project_check import check_app
+from flightmode.process.durable_write import write_file
 from flightmode.provision.plan import HostPlan, summarize_plans
 from flightmode.provision.plan_cluster_from_backup import (
     BackupStartPoint,
@@ -106,6 +107,8 @@ def provision(
     if plan:
         show_plan(asyncio.run(preview_plans(cluster_dir, names, report, backup=backup)), json=json)
         return
+    if from_backup and cluster_dir.config.app.command:
+        write_file(cluster_dir.restore_marker, "This cluster comes from its backups, so no finding stops a deploy.\n")
     asks = updates is None and not json and sys.stdin.isatty() and sys.stderr.isatty()
     with nullcontext(report) if verbose or json else compact_progress(out, report) as show:
         run = bring(

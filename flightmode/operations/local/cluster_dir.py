@@ -37,6 +37,11 @@ class ClusterDir:
         """The file with the machines' pinned SSH keys."""
         return self.home / "known_hosts"
 
+    @property
+    def restore_marker(self) -> Path:
+        """Exists if the cluster was started from its backups.  Its next deploy is then no first one."""
+        return self.home / "restored"
+
     def resolve_node(self, named: str | None) -> str:
         """Return the named node, or else the node that this machine is.  Raises NodeUnnamed."""
         if named is not None:

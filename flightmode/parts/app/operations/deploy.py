@@ -64,10 +64,12 @@ class Deployer:
                 hint="flightmode deploy --help",
             )
 
-    async def deploy_commit(self, packed: PackedRelease) -> DeployResult:
+    async def deploy_commit(self, packed: PackedRelease, *, despite_findings: bool = False) -> DeployResult:
         """Deploy a commit."""
         async with self._lock_machines() as (machines, traffic):
-            return await self._run_rollout(DeployRollout(machines, traffic, packed.archive), packed.release)
+            stops = not despite_findings and not self.cluster_dir.restore_marker.exists()
+            rollout = DeployRollout(machines, traffic, packed.archive, stops_at_findings=stops)
+            return await self._run_rollout(rollout, packed.release)
 
     async def rollback(self) -> DeployResult:
         """Go back one release, or to the last complete one if a deploy was interrupted.
@@ -94,7 +96,7 @@ class Deployer:
             does = "Continuing" if record.target == release else "Giving up"
             self.report(f"{does} the interrupted change to {record.target}.")
         migrates = bool(self.cluster_dir.config.app.migrate)
-        given = deploy_rules.DeployInputs(migrates, tuple(self.without), await traffic.list_user_drains())
+        given = deploy_rules.DeployInputs(migrates, tuple(self.without), await traffic.list_user_drains(), asks=True)
         async with report_deploy_events(self.cluster_dir, "rollback" if is_rollback else "deploy", release):
             await rollout.roll_out(release, given, is_rollback=is_rollback)
         names = self._require_all_machines(machines, release)

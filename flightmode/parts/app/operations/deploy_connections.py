@@ -136,12 +136,12 @@ class DeployMachines:
 
     async def try_step(self, name: str, script: str) -> str:
         """Run a step, and return its output if it fails.  Raises DeployBusy, HostUnreachable."""
-        ran = await self._run_step(name, script)
+        ran = await self.run_step(name, script)
         return "" if ran.status == 0 else failure_output(ran)
 
     async def run_checked_step(self, name: str, script: str) -> str:
         """Run a step that ends in a check, and return why the application is not healthy."""
-        ran = await self._run_step(name, script)
+        ran = await self.run_step(name, script)
         if ran.status not in (0, UNHEALTHY):
             raise DeployUnfinished(f"{name} could not be switched or checked:\n{failure_output(ran)}")
         for line in ran.out.splitlines() if ran.status == 0 else ():
@@ -151,7 +151,7 @@ class DeployMachines:
                 self.report(Caution(f"{text}: {why}."))
         return "" if ran.status == 0 else failure_output(ran)
 
-    async def _run_step(self, name: str, script: str) -> RemoteCommandResult:
+    async def run_step(self, name: str, script: str) -> RemoteCommandResult:
         step = lock_scripts.wrap_in_lock(self.instance, self._token, script)
         ran = await self.remotes[name].run(step, within_s=LONG_S)
         if ran.status == lock_scripts.BUSY:

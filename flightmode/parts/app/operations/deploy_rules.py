@@ -81,12 +81,16 @@ class DeployInputs:
     migrates: bool = False
     left_out: tuple[str, ...] = ()
     drained_by_user: frozenset[str] = frozenset()
+    asks: bool = False
+    """Whether the built release is loaded and asked about its settings."""
 
 
 class DeployStepKind(Enum):
     """The kinds of steps."""
 
     BUILD = auto()
+    ASK = auto()
+    """Load the built release, and judge its settings."""
     MIGRATE = auto()
     CHECK = auto()
     DRAIN = auto()
@@ -128,6 +132,7 @@ class DeployProgress:
     switched: frozenset[str] = frozenset()
     taken_back: frozenset[str] = frozenset()
     has_held: bool = False
+    has_asked: bool = False
     failure: DeployFailure | None = None
 
 
@@ -224,6 +229,8 @@ def record_step_result(memory: DeployProgress, step: DeployStep, problems: Mappi
             kept = {name: text for name, text in memory.problems.items() if name not in stale}
             memory = replace(memory, quiet=memory.quiet - names, problems=kept)
             memory = replace(memory, put_back=memory.put_back | names)
+        case DeployStepKind.ASK:
+            memory = replace(memory, has_asked=True)
         case DeployStepKind.HOLD:
             memory = replace(memory, has_held=True)
     for name, problem in problems.items():
@@ -233,6 +240,11 @@ def record_step_result(memory: DeployProgress, step: DeployStep, problems: Mappi
                 memory, failure=DeployFailure(step.do, name, problem), problems={**memory.problems, name: problem}
             )
     return memory
+
+
+def is_first_deploy(record: DeployRecord, machines: Sequence[DeployMachineState]) -> bool:
+    """Whether no release has served yet.  Only then may a finding stop a deploy."""
+    return not record.good and not any(each.current and each.has_passed for each in machines)
 
 
 def sort_idle_first(
@@ -248,6 +260,8 @@ def _next_forward_step(
     release = record.target
     if lacking := tuple(each.name for each in machines if release not in each.built):
         return DeployStep(DeployStepKind.BUILD, lacking, release)
+    if given.asks and not record.is_rollback and not memory.has_asked:
+        return DeployStep(DeployStepKind.ASK, tuple(each.name for each in machines), release)
     is_new = release != record.good and not record.is_rollback
     if given.migrates and is_new and all(each.migrated != record.attempt for each in machines):
         return DeployStep(DeployStepKind.MIGRATE, (machines[0].name,), release)

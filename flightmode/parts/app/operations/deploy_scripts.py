@@ -1,5 +1,6 @@
 """The shell commands with which a deploy changes one machine.  Each may be repeated.  Pure."""
 
+import base64
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
@@ -24,6 +25,7 @@ from flightmode.parts.app.project.build_failures import OLD_RUN_SCRIPT
 from flightmode.parts.app.project.build_plan import BuildPlan
 from flightmode.parts.app.provision.unit_change_commands import list_units_command
 from flightmode.parts.app.provision.units import render_sandbox
+from flightmode.parts.app.release_probe.facts import ANSWER_BYTES, ReleaseProbeRequest
 from flightmode.provision.desired_state import UNITS
 from flightmode.remote.system_python import module_source_argv
 
@@ -136,13 +138,15 @@ def build_release(config: Config, release: str, plan: BuildPlan | None = None) -
     lines += ["CPUWeight=10", "IOSchedulingClass=best-effort", "IOSchedulingPriority=7"]
     lines += ["OOMScoreAdjust=1000"]
     script = _render_build(config, release, plan)
+    # If the application's own code has failed, the probe can say what it lacks.  The next deploy prunes the folder.
+    clean_up = f"if [ $free -lt {SPARE_MB} ] || ! grep -q ^Traceback {at.log_file}; then rm -rf {home}; fi"
     return f"""{_refuse_old_run_script(at) if plan and plan.directory != "." else ""}
 {install_tools(at, plan, config.app.python_mirror)}
 echo "$python" > {at.last_python_file}
 rm -rf {at.built_markers_dir}/{release} {home}
 {render_open_cache(at.cache_dir)}
 install -d -m 750 -o {at.user} -g {at.user} {home} {at.cache_dir}
-{_run_in_sandbox(config, at.build_unit, release, script, lines, f"rm -rf {home}")}
+{_run_in_sandbox(config, at.build_unit, release, script, lines, clean_up)}
 chown -hR root:{at.user} {home}
 chmod -R u=rwX,g=rX,o= {home}
 {render_flush(home)}
@@ -176,6 +180,18 @@ exec {join(wrap_command(config.app.migrate))}"""
     return f"{run}\n{_write_atomically(at, at.migrated_marker, attempt)}"
 
 
+def run_probe(config: Config, release: str, probe: bytes, request: ReleaseProbeRequest) -> str:
+    """Run the packed `release_probe/` in the application's sandbox, and print its answer."""
+    at = config.app.instance
+    file = f"{at.deploy_dir}/probe.pyz"
+    start = join(["exec", "python", file, json.dumps(asdict(request))])
+    # The probe starts its last load within `load_s`.  If memory runs out, it dies before the running application.
+    limits = [f"TimeoutStartSec={round(2 * request.load_s) + 10}", "OOMScoreAdjust=1000"]
+    return f"""echo {base64.b64encode(probe).decode()} | base64 -d > {file}
+{_run_in_sandbox(config, at.check_unit, release, start, limits, ":")}
+tail -c {ANSWER_BYTES} {at.check_log_file}"""
+
+
 def _run_in_sandbox(config: Config, unit: str, release: str, script: str, lines: Sequence[str], clean_up: str) -> str:
     """Run a script in the application's sandbox, and print its last lines if it fails.
 
@@ -183,19 +199,20 @@ def _run_in_sandbox(config: Config, unit: str, release: str, script: str, lines:
     an argument.  `systemd-run` waits for a oneshot unit without `--wait`, which would need D-Bus.
     """
     at = config.app.instance
+    log = at.check_log_file if unit == at.check_unit else at.log_file
     given = [each.strip() for each in render_sandbox(config).splitlines()]
     given = [each for each in given if each and not each.startswith("#")]
-    given += ["Type=oneshot", f"StandardOutput=append:{at.log_file}", "StandardError=inherit", *lines]
+    given += ["Type=oneshot", f"StandardOutput=append:{log}", "StandardError=inherit", *lines]
     file = f"{at.deploy_dir}/script"
     words = ["systemd-run", "--quiet", "--collect", f"--unit={unit}"]
     words += [f"--property={each}" for each in given]
     words += [at.run_script, f"{at.releases_dir}/{release}", f"sh {file}"]
     return f"""printf '%s\\n' {quote(script)} > {file}
-install -m 600 /dev/null {at.log_file}
+install -m 600 /dev/null {log}
 if ! said=$({join(words)} 2>&1); then
     free={_measure_free_mb(at)}
     {clean_up}
-    if [ -s {at.log_file} ]; then tail -n {_OUTPUT_LINES} {at.log_file} | cut -c 1-500; else echo "$said"; fi
+    if [ -s {log} ]; then tail -n {_OUTPUT_LINES} {log} | cut -c 1-500; else echo "$said"; fi
     [ $free -ge 50 ] || echo "the disk of {at.root} is full"
     exit 1
 fi"""

@@ -44,7 +44,7 @@ def release_lock(at: AppInstance, token: str) -> str:
 
 def find_leftover_step(at: AppInstance) -> str:
     """Print what an earlier deploy has left running, if anything."""
-    return f"""for unit in {at.migrate_unit} {at.build_unit}; do
+    return f"""for unit in {at.migrate_unit} {at.build_unit} {at.check_unit}; do
     case $(systemctl show --property=ActiveState --value $unit) in
         *activating) echo $unit; exit;;
     esac

@@ -13,11 +13,13 @@ from flightmode.errors import (
     FlightmodeError,
     HostUnreachable,
     MigrationFailed,
+    ReleaseMisconfigured,
     ReleaseUnhealthy,
 )
 from flightmode.operations.local.logins import format_ssh_arguments
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.operations import deploy_rules, deploy_scripts
+from flightmode.parts.app.operations.check_release import check_release
 from flightmode.parts.app.operations.deploy_connections import LONG_S, DeployMachines, failure_output, run_on_each
 from flightmode.parts.app.operations.deploy_drains import DeployTraffic
 from flightmode.parts.app.operations.deploy_rules import (
@@ -48,9 +50,11 @@ class DeployRollout:
     """The release's source.  None: a machine that has the release sends it."""
     memory: DeployProgress = field(default_factory=DeployProgress)
     has_migrated: bool = False
+    stops_at_findings: bool = False
+    _build_findings: list[str] = field(default_factory=list)
 
     async def roll_out(self, release: str, given: DeployInputs, *, is_rollback: bool = False) -> None:
-        """Raises BuildFailed, MigrationFailed or ReleaseUnhealthy after it has gone back."""
+        """Raises BuildFailed, ReleaseMisconfigured, MigrationFailed or ReleaseUnhealthy after it has gone back."""
         machines = self.machines
         is_new, has_shared = self.archive is not None, False
         packed = [] if self.archive is None else [(release, compute_digest(self.archive))]
@@ -70,7 +74,10 @@ class DeployRollout:
             if step.do is DeployStepKind.END:
                 break
             before = self.memory.failure
-            self.memory = deploy_rules.record_step_result(self.memory, step, await self._run_step(step))
+            problems = await self._run_step(step)
+            self.memory = deploy_rules.record_step_result(self.memory, step, problems)
+            if step.do is DeployStepKind.BUILD and given.asks and not is_rollback:
+                await self._ask_failed_build(release, problems)
             if before is None and (failure := self.memory.failure) and self.memory.switched:
                 why = failure.problem.partition("\n")[0]
                 machines.report(Caution(f"{failure.machine}: {release} is not healthy: {why}"))
@@ -104,9 +111,31 @@ class DeployRollout:
             self.machines.report(Caution(f"{text}: see `flightmode status`.\nCause: {failure.message}"))
 
     async def _run_step(self, step: DeployStep) -> dict[str, str]:
+        if step.do is DeployStepKind.ASK:
+            return {step.machines[0]: await self._ask_release(step)}
         if step.do is DeployStepKind.BUILD:
             await self._fetch_archive(step.release)
         return await run_on_each(step.machines, lambda name: self._run_step_on_machine(name, step))
+
+    async def _ask_release(self, step: DeployStep) -> str:
+        """Return the findings that stop the deploy, and warn of the others."""
+        machines = self.machines
+        machines.report(f"checking the settings of {step.release}")
+        may_stop = self.stops_at_findings and deploy_rules.is_first_deploy(machines.record, machines.present)
+        stopping = []
+        for each in await check_release(machines, step.machines, step.release):
+            if may_stop and each.is_sure:
+                stopping.append(f"- {each}")
+            else:
+                machines.report(Caution(str(each)))
+        return "\n".join(stopping)
+
+    async def _ask_failed_build(self, release: str, problems: dict[str, str]) -> None:
+        """`app.build` often loads the application, and then names only the first variable that it lacks."""
+        if names := [name for name, problem in problems.items() if "\nTraceback" in f"\n{problem}"]:
+            self.machines.report(f"checking the settings of {release}")
+            found = await check_release(self.machines, names, release)
+            self._build_findings = [f"- {each}" for each in found if each.is_sure]
 
     async def _run_step_on_machine(self, name: str, step: DeployStep) -> str:
         """Carry out a step on one machine, and return its problem."""
@@ -217,6 +246,12 @@ class DeployRollout:
             self.machines.report(Caution(f"{name}: old releases could not be deleted: {problem}"))
 
     def _build_error(self, failure: DeployFailure, release: str) -> FlightmodeError:
+        if failure.do is DeployStepKind.ASK:
+            return ReleaseMisconfigured(
+                f"{release} was built, but would be broken or unsafe:\n{failure.problem}\n"
+                "It was not migrated or started. Commit changes of the code, and run `flightmode provision` after "
+                "other changes. Then deploy again.\nTo deploy it as it is, add --despite-findings."
+            )
         kind, what = {
             DeployStepKind.BUILD: (BuildFailed, f"{release} could not be built"),
             DeployStepKind.MIGRATE: (MigrationFailed, f"the migration of {release} has failed"),
@@ -232,6 +267,8 @@ class DeployRollout:
             lines.append(f"{each.name} has {each.current or 'no release'}{but}")
         if failure.do is not DeployStepKind.MIGRATE and self.has_migrated:
             lines.append("The migration has run, and was not undone.")
+        if self._build_findings:
+            lines += ["Its settings have these faults (`flightmode explain FM831`):", *self._build_findings]
         if why is None:
             return kind("\n".join(lines))
         hint = why.hint or self._suggest_log_command(failure.machine)

@@ -118,7 +118,7 @@ class StagingDeploy:
                 await _check_copy_login(machines, name, copy)
                 rollout = DeployRollout(machines, _StagingTraffic(None, machines), packed.archive)
                 previous = machines.record.good
-                await rollout.roll_out(packed.release, DeployInputs(bool(config.app.migrate)))
+                await rollout.roll_out(packed.release, DeployInputs(bool(config.app.migrate), asks=True))
                 await self._probe_site(machines, name)
         restarted = tuple(rollout.memory.switched)
         return DeployResult((name,), packed.release, previous, restarted, rollout.has_migrated)

@@ -26,6 +26,7 @@ from flightmode.parts.app.operations.deploy import Deployer, DeployResult
 from flightmode.parts.app.operations.health_check import UNHEALTHY
 from flightmode.parts.app.operations.lock_scripts import BUSY
 from flightmode.parts.app.operations.pack_git_commit import PackedRelease
+from flightmode.parts.app.release_probe.facts import MARK
 from flightmode.parts.entry.rules import drain_requests
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.store import codec
@@ -97,10 +98,14 @@ class Host:
             self.record = text
             site.happened("")
         elif found := re.search(r"^\(sync -f \S+/releases/(\w+)\)$", command, re.MULTILINE):
+            if "app.build" in site.broken:
+                return RemoteCommandResult(1, "Traceback (most recent call last):\nKeyError: 'ONE'", "")
             if "build" in site.broken:
                 return RemoteCommandResult(1, "no such package", "")
             self.built.add(found[1])
             site.happened(f"build {self.name}")
+        elif "-release-check.service" in command:
+            return RemoteCommandResult(0, MARK + json.dumps(site.facts), "")
         elif "--unit=flightmode-migrate" in command:
             if "migrate" in site.broken:
                 return RemoteCommandResult(1, "canceling statement due to lock timeout", "")
@@ -129,8 +134,10 @@ class Site:
         self.hosts = {name: Host(name, self) for name in ("ams", "fra")}
         self.wishes, self.wall_s = EntryRequests(), 1000.0
         self.broken = set[str]()
-        """Releases, machines, "RELEASE@MACHINE", "build" or "migrate"."""
+        """Releases, machines, "RELEASE@MACHINE", "build", "app.build" or "migrate"."""
         self.breaks_with_customers = self.silent = self.deaf = ""
+        self.facts = dict[str, object]()
+        """The answer of each built release."""
         self.web_sockets = self.gaps = 0
         self.nodes_answer = self.etcd_answers = True
         self.records_ago_s = 0.0

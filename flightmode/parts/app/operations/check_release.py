@@ -1,0 +1,85 @@
+"""Runs `release_probe/` in a built release on each machine, and judges the answers."""
+
+import io
+import json
+import re
+import secrets
+import zipfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from pydantic import TypeAdapter
+
+from flightmode.config import Config
+from flightmode.config.derive_entry_site import normalize_domain
+from flightmode.model.app_paths import STAGING
+from flightmode.parts.app.operations.deploy_connections import DeployMachines, run_on_each
+from flightmode.parts.app.operations.deploy_scripts import run_probe
+from flightmode.parts.app.release_probe import main
+from flightmode.parts.app.release_probe.facts import ANSWER_BYTES, MARK, ReleaseFacts, ReleaseProbeRequest
+from flightmode.parts.app.rules.release_findings import ReleaseFinding, ReleaseSetup, judge_release
+
+_LONGEST_TEXT: Final = 500
+_SHORTEST_LOAD_S: Final = 30.0
+
+
+async def check_release(machines: DeployMachines, names: Sequence[str], release: str) -> list[ReleaseFinding]:
+    """Ask the machines at the same time.  A probe that fails gives a finding, and no error."""
+    config = machines.config
+    setup = describe_setup(config)
+    request = ReleaseProbeRequest(
+        command=config.app.command,
+        domains=list(setup.domains),
+        archive=f"{machines.instance.archives_dir}/{release}",
+        salt=secrets.token_hex(32),
+        is_alone=len(names) == 1,
+        load_s=max(config.app.start_s, _SHORTEST_LOAD_S),
+    )
+    script = run_probe(config, release, pack_probe(), request)
+    answers = await run_on_each(names, lambda name: machines.run_step(name, script))
+    return judge_release([parse_facts(name, ran.out) for name, ran in answers.items()], setup)
+
+
+def describe_setup(config: Config) -> ReleaseSetup:
+    """Return what the rule needs of flightmode.toml."""
+    app = config.app
+    return ReleaseSetup(
+        domains=[normalize_domain(each) for each in config.entry.domains],
+        home=app.instance.home,
+        secrets_file=str(app.secrets_file or "app.secrets_file"),
+        command=app.command,
+        workers=None if app.instance == STAGING else list(app.workers.values()),
+        jobs=[each.command for each in config.jobs.values()],
+        environment=app.environment,
+        has_cache=config.cache.memory_mb is not None,
+    )
+
+
+def pack_probe() -> bytes:
+    """Return the probe as one file that Python can run."""
+    packed = io.BytesIO()
+    with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as files:
+        files.writestr("__main__.py", "from flightmode_probe.main import main\nmain()\n")
+        for path in sorted(Path(main.__file__).parent.glob("*.py")):
+            files.writestr(f"flightmode_probe/{path.name}", path.read_bytes())
+    return packed.getvalue()
+
+
+def parse_facts(machine: str, output: str) -> ReleaseFacts:
+    """Read a machine's answer.  The application could have written it, so no control character gets through."""
+    lines = [each.removeprefix(MARK) for each in output[-ANSWER_BYTES:].split("\n") if each.startswith(MARK)]
+    try:
+        facts = TypeAdapter(ReleaseFacts).validate_python(_clean_texts(json.loads("".join(lines[-1:]))))
+    except (ValueError, RecursionError):
+        return ReleaseFacts(unasked=[f"anything on {machine}: the check gave no answer"])
+    facts.variables = [each for each in facts.variables if re.fullmatch(r"\w+", each.name)]
+    return facts
+
+
+def _clean_texts(value: object) -> object:
+    if isinstance(value, dict):
+        return {key: _clean_texts(each) for key, each in value.items()}
+    if isinstance(value, list):
+        return [_clean_texts(each) for each in value]
+    return "".join(filter(str.isprintable, value[:_LONGEST_TEXT])) if isinstance(value, str) else value

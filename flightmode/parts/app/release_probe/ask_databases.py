@@ -1,0 +1,120 @@
+"""Connects as the application does, and compares the server with the one behind Flightmode's DATABASE_URL."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import sys
+from contextlib import closing
+from functools import partial
+from importlib import import_module
+from importlib.util import find_spec
+from typing import Any, Callable, Iterator
+from urllib.parse import unquote, urlsplit
+
+from .facts import DatabaseFact
+from .loaded_process import LoadedProcess, list_django_models
+
+_IDENTIFY = "SELECT system_identifier::text FROM pg_catalog.pg_control_system()"
+_CONNECT_S = 5
+_DRIVERS = ("psycopg", "psycopg2", "asyncpg", "pg8000")
+
+
+def ask_databases(process: LoadedProcess) -> None:
+    """Note where each connection leads.  Raises an error if the cluster itself does not answer."""
+    facts, is_django = process.facts, process.facts.framework == "django"
+    found = list(_list_django(process) if is_django else _list_engines(process))
+    facts.has_async_engine = bool(process.find_instances("sqlalchemy.ext.asyncio", "AsyncEngine"))
+    facts.has_driver = any(map(find_spec, ["asyncpg"] if facts.has_async_engine else _DRIVERS))
+    if not found and not is_django:
+        found = list(_list_urls(process))
+        if process.sqlite_files or any("sqlite3" in each for each in process.list_own_modules().values()):
+            found = found or [("the module sqlite3", "sqlite", False, str)]
+        if not found:
+            facts.unasked.append("the database: the application sets up no known connection while it loads")
+    facts.databases += [
+        DatabaseFact(name, kind, "other", main) for name, kind, main, _ in found if kind != "postgresql"
+    ]
+    found = [each for each in found if each[1] == "postgresql"]
+    for fact in facts.databases if found and not is_django else ():
+        fact.is_main = False
+    ours = _identify_url(process.given["DATABASE_URL"]) if found else ""
+    for name, kind, is_main, identify in found:
+        try:
+            facts.databases.append(DatabaseFact(name, kind, "ours" if identify() == ours else "other", is_main))
+        except Exception as error:
+            facts.databases.append(DatabaseFact(name, kind, "fails", is_main, process.describe_error(error)))
+
+
+def _list_django(process: LoadedProcess) -> Iterator[tuple[str, str, bool, Callable[[], str]]]:
+    connections = import_module("django.db").connections
+    for alias in connections:
+        name, engine = f'DATABASES["{alias}"]', process.settings["DATABASES"][alias]["ENGINE"]
+        if not str(engine).endswith(".dummy"):
+            try:
+                kind = connections[alias].vendor
+            except Exception as error:
+                text = process.describe_error(error)
+                process.facts.databases.append(DatabaseFact(name, "", "fails", alias == "default", text))
+                continue
+            yield name, kind, alias == "default", partial(_identify_connection, connections[alias])
+        elif list_django_models() and len(list(connections)) == 1:
+            yield name, "no database", True, str
+
+
+def _list_engines(process: LoadedProcess) -> Iterator[tuple[str, str, bool, Callable[[], str]]]:
+    for engine in process.find_instances("sqlalchemy.engine", "Engine"):
+        yield "SQLAlchemy's engine", engine.dialect.name, True, partial(_identify_engine, engine)
+    for kind in ("Sqlite", "MySQL", "Postgresql"):
+        for each in process.find_instances("peewee", f"{kind}Database"):
+            if each.database:
+                yield "peewee's database", kind.lower(), True, partial(_identify_connection, each)
+
+
+def _list_urls(process: LoadedProcess) -> Iterator[tuple[str, str, bool, Callable[[], str]]]:
+    """Yield the addresses in the settings, for an application that connects later."""
+    for name, value in {**process.constants, **process.settings}.items():
+        found = re.match(r"(postgres|sqlite|mysql)[\w+]*://(.*)", value) if type(value) is str else None
+        if found and "test" not in name.lower():
+            kind = found[1].replace("postgres", "postgresql")
+            # Each driver has its own options.
+            identify = partial(_identify_url, f"postgresql://{found[2].partition('?')[0]}")
+            yield name, kind, name in process.settings and "?" not in value, identify
+
+
+def _identify_connection(connection: Any) -> str:
+    with closing(connection):
+        cursor = connection.cursor()
+        cursor.execute(_IDENTIFY)
+        return str(cursor.fetchone()[0])
+
+
+def _identify_engine(engine: Any) -> str:
+    def identify() -> str:
+        return _identify_connection(engine.raw_connection())
+
+    if not getattr(engine.dialect, "is_async", False):
+        return identify()
+    return str(asyncio.run(asyncio.wait_for(import_module("sqlalchemy.util").greenlet_spawn(identify), _CONNECT_S)))
+
+
+def _identify_url(url: str) -> str:
+    drivers = sorted(_DRIVERS, key=lambda each: each not in sys.modules)
+    driver = import_module(next(filter(find_spec, drivers), "psycopg"))
+    if driver.__name__ == "asyncpg":
+        return asyncio.run(_identify_by_asyncpg(driver, url))
+    if driver.__name__ == "pg8000":
+        at = urlsplit(url)
+        login = {"user": unquote(at.username or ""), "password": unquote(at.password or "")}
+        return _identify_connection(
+            driver.connect(host=at.hostname, port=at.port or 5432, database=at.path[1:], **login)
+        )
+    return _identify_connection(driver.connect(url))
+
+
+async def _identify_by_asyncpg(driver: Any, url: str) -> str:
+    connection = await driver.connect(url, timeout=_CONNECT_S)
+    try:
+        return str(await connection.fetchval(_IDENTIFY))
+    finally:
+        await connection.close()

@@ -1,0 +1,68 @@
+"""Writes a file without a name into each folder in which the application keeps files."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+import tempfile
+from importlib import import_module
+from pathlib import Path
+
+from .facts import FolderFact
+from .loaded_process import LoadedProcess, list_django_models
+
+_FOLDER = re.compile(
+    r"(?i)(.*[_.])?(upload\w*|media|storage|attachments?|session_file)[_.](folder|dir|directory|dest|root|path)"
+)
+
+
+def ask_folders(process: LoadedProcess) -> None:
+    """Note whether each folder takes a file."""
+    if process.facts.framework == "django":
+        _ask_django_storages(process)
+        return
+    for name, value in {**process.constants, **process.settings}.items():
+        if _FOLDER.fullmatch(name) and isinstance(value, (str, Path)) and value and "://" not in str(value):
+            # The value may also be a prefix in a bucket, or a part of a URL.
+            is_used = name in process.settings and "upload" in name.lower() and not name.lower().endswith("path")
+            _try_folder(
+                process, name, str(value), is_used=is_used and not {"boto3", "minio", "cloudinary"} & {*sys.modules}
+            )
+
+
+def _ask_django_storages(process: LoadedProcess) -> None:
+    module, own = import_module("django.core.files.storage"), process.list_own_modules()
+    has_root = bool(process.settings["MEDIA_ROOT"])
+    fields = [each for model in list_django_models() for each in model._meta.fields if hasattr(each, "storage")]
+    # A package may bring a file field that the project never fills.
+    storages = [(each.storage, str(each), has_root or each.model.__module__ in own) for each in fields]
+    if (is_imported := any("default_storage" in each for each in own.values())) or has_root:
+        storages.append((module.default_storage, "", is_imported))
+    for storage, field, is_used in sorted(storages, key=lambda each: not each[2]):
+        if isinstance(storage, module.FileSystemStorage):
+            name = "MEDIA_ROOT" if storage is module.default_storage else f"the storage of {field}"
+            _try_folder(process, name, storage.location, is_used=is_used)
+        elif is_used:
+            process.facts.unasked.append(f"uploads: no file was sent to {storage.__class__.__name__}")
+    for cache in process.settings["CACHES"].values():
+        if cache["BACKEND"].endswith(".FileBasedCache") and not _takes_file(cache["LOCATION"]):
+            _try_folder(process, "CACHES", cache["LOCATION"], is_used=False)
+
+
+def _try_folder(process: LoadedProcess, setting: str, path: str, *, is_used: bool) -> None:
+    shown = process.shorten_path(path)
+    if all(each.path != shown for each in process.facts.folders):
+        has_code = os.path.exists(f"{path}/__init__.py") or os.path.exists(f"{path}/manage.py")
+        process.facts.folders.append(FolderFact(setting, shown, _takes_file(path), is_used, has_code=has_code))
+
+
+def _takes_file(path: str) -> bool:
+    """A missing folder counts if it can be made."""
+    folder = Path(os.path.realpath(path))
+    try:
+        with tempfile.TemporaryFile(dir=next(each for each in (folder, *folder.parents) if each.exists())) as file:
+            file.write(b"x")
+    except OSError:
+        return False
+    return True

@@ -1,0 +1,129 @@
+"""The request to the probe, and its answer.  No field of the answer holds a secret.  Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Literal
+
+ANSWER_BYTES = 500_000
+MARK = "flightmode-facts "
+"""Begins the line with the answer."""
+
+
+@dataclass
+class ReleaseProbeRequest:
+    """What the probe must know of the deploy."""
+
+    command: str
+    domains: list[str]
+    archive: str
+    """The path of the committed files."""
+    salt: str
+    """The key of the digests.  Each deploy has a new one."""
+    is_alone: bool
+    """Whether no other machine is asked.  Then only a second process shows a random key."""
+    load_s: float
+
+
+@dataclass
+class VariableFact:
+    """An environment variable that the project has asked for."""
+
+    name: str
+    is_set: bool
+    setting: str = ""
+    """The setting that gets its value, if that is known."""
+
+
+@dataclass
+class DatabaseFact:
+    """Where a connection leads.  `kind` is the name of the database system."""
+
+    setting: str
+    kind: str
+    outcome: Literal["ours", "other", "fails"]
+    is_main: bool
+    error: str = ""
+
+
+@dataclass
+class KeyFact:
+    """A key that signs sessions or tokens."""
+
+    setting: str
+    digests: list[str]
+    """One for each process."""
+    flaw: Literal["", "empty", "committed", "placeholder", "short"]
+    is_used: bool
+    variable: str = ""
+    """The variable that holds it now."""
+
+
+@dataclass
+class FolderFact:
+    """A place to which the application writes.  A path inside the project is relative."""
+
+    setting: str
+    path: str
+    is_writable: bool
+    is_used: bool
+    is_file: bool = False
+    has_code: bool = False
+
+
+@dataclass
+class ServiceFact:
+    """A cache or a broker that does not answer."""
+
+    setting: str
+    role: Literal["cache", "queue"]
+    error: str
+    is_misplaced: bool
+    """Whether the application needs it, and no server is expected at its address."""
+
+
+@dataclass
+class QueueFact:
+    """A task queue, with the command that would work on it."""
+
+    library: str
+    command: str
+    is_used: bool
+
+
+@dataclass
+class ReleaseFacts:
+    """All that one machine has found."""
+
+    server: str = ""
+    framework: str = ""
+    is_exact: bool = True
+    """Whether the probe has followed all that `app.command` does to the environment."""
+    load_error: str = ""
+    missing: list[str] = field(default_factory=list)
+    """The variables without which the application does not load."""
+    refused_write: FolderFact | None = None
+    """The write that has stopped the load."""
+    given_names: list[str] = field(default_factory=list)
+    """The variables that have a value before any code or .env file sets one."""
+    fixed_settings: list[str] = field(default_factory=list)
+    """Django's settings that end as a literal, whichever variable was read before."""
+    production_settings: str = ""
+    """A module beside Django's settings, if those are for development."""
+    variables: list[VariableFact] = field(default_factory=list)
+    databases: list[DatabaseFact] = field(default_factory=list)
+    keys: list[KeyFact] = field(default_factory=list)
+    folders: list[FolderFact] = field(default_factory=list)
+    services: list[ServiceFact] = field(default_factory=list)
+    queues: list[QueueFact] = field(default_factory=list)
+    has_driver: bool = True
+    has_async_engine: bool = False
+    has_redis: bool = True
+    is_debug: bool = False
+    is_debug_text: bool = False
+    refused_domains: list[str] = field(default_factory=list)
+    refuses_https_forms: bool = False
+    websocket_lack: Literal["", "server", "library"] = ""
+    asgi_target: str = ""
+    has_memory_channels: bool = False
+    unasked: list[str] = field(default_factory=list)

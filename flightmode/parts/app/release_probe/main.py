@@ -1,0 +1,116 @@
+"""The probe's start.  It loads the application in a child, whose output nobody sees, because it may hold secrets."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import suppress
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+from .facts import MARK, ReleaseFacts, ReleaseProbeRequest
+from .server_command import replace_server
+from .variable_names import find_address_part
+
+_CHILD = "--child"
+
+
+def main() -> None:
+    """Print the facts for the request in the first argument."""
+    if sys.argv[1] == _CHILD:
+        _answer_as_child(Path(sys.argv[2]), sys.argv[3:])
+    print(MARK + json.dumps(_collect_facts(ReleaseProbeRequest(**json.loads(sys.argv[1])))))
+
+
+def _answer_as_child(folder: Path, words: list[str]) -> None:
+    # Only the child pays for these imports.
+    from .ask_application import ask_application
+    from .loaded_process import LoadedProcess
+
+    request, given = json.loads((folder / "request").read_text())
+    process = LoadedProcess(ReleaseProbeRequest(**request), given)
+    ask_application(process, words)
+    (folder / "facts").write_text(json.dumps(asdict(process.facts)))
+    # The application's threads and exit handlers could wait for ever.
+    os._exit(0)
+
+
+def _collect_facts(request: ReleaseProbeRequest) -> dict[str, Any]:
+    """Load once.  If a variable is missing, load again with a stand-in, to find all that is wrong in one deploy."""
+    last_start_s = time.monotonic() + request.load_s
+    stand_ins: dict[str, str] = {}
+    facts = _load_in_child(request, stand_ins)
+    while (fresh := [each for each in facts["missing"] if each not in stand_ins]) and time.monotonic() < last_start_s:
+        more = {**stand_ins, **{each: _choose_stand_in(each, request) for each in fresh}}
+        after = _load_in_child(request, more)
+        if after["load_error"] == facts["load_error"]:
+            break
+        facts, stand_ins = after, more
+    facts["missing"] = list(stand_ins)
+    may_be_random = [each for each in facts["keys"] if not each["variable"] and each["flaw"] in ("", "short")]
+    if request.is_alone and may_be_random and time.monotonic() < last_start_s:
+        again = {each["setting"]: each["digests"] for each in _load_in_child(request, stand_ins)["keys"]}
+        for each in may_be_random:
+            each["digests"] += again.get(each["setting"], [])
+    return facts
+
+
+def _choose_stand_in(name: str, request: ReleaseProbeRequest) -> str:
+    if found := find_address_part(name):
+        url = os.environ.get(f"{found[0].upper()}_URL", "redis://unset.invalid:6379/0")
+        at = urlsplit(url)
+        parts = {
+            "host": at.hostname,
+            "port": at.port,
+            "user": at.username,
+            "password": at.password,
+            "name": at.path[1:],
+        }
+        return url if found[1] == "url" else unquote(str(parts[found[1]] or ""))
+    by_name = {
+        "HOSTS|DOMAIN$": ",".join(request.domains),
+        "SECRET|KEY|PASSWORD|TOKEN|SALT": request.salt,
+        "DSN": "",
+        "UR[LI]$|ORIGIN|ENDPOINT": "https://unset.invalid/",
+        "HOST|SERVER$": "unset.invalid",
+        "(MAIL|SUPERUSER|FROM)$": "unset@example.com",
+        "ENV(IRONMENT)?$": "production",
+    }
+    # "0" is also a number and a switch.
+    return next((value for words, value in by_name.items() if re.search(words, name.upper())), "0")
+
+
+def _load_in_child(request: ReleaseProbeRequest, stand_ins: dict[str, str]) -> dict[str, Any]:
+    given = {"PGCONNECT_TIMEOUT": "5", **os.environ, **stand_ins, "PWD": os.getcwd()}
+    # An application that creates its tables while it loads must not get ahead of the migration.
+    given["PGOPTIONS"] = f"{given.get('PGOPTIONS', '')} -c default_transaction_read_only=on".strip()
+    with tempfile.TemporaryDirectory() as folder:
+        script = replace_server(request.command, shlex.join([sys.executable, sys.argv[0], _CHILD, folder]), Path())
+        if script is None:
+            return asdict(ReleaseFacts(unasked=["anything: app.command starts no server that Flightmode knows"]))
+        Path(folder, "request").write_text(json.dumps([asdict(request), given]))
+        words, nowhere = ["bash", "--norc", "-c", script.text], subprocess.DEVNULL
+        child = subprocess.Popen(
+            words, env=given, stdin=nowhere, stdout=nowhere, stderr=nowhere, start_new_session=True
+        )
+        try:
+            child.wait(request.load_s)
+            facts: dict[str, Any] = json.loads(Path(folder, "facts").read_text())
+        except subprocess.TimeoutExpired:
+            return asdict(ReleaseFacts(load_error=f"it took more than {request.load_s:g} s"))
+        except FileNotFoundError:
+            return asdict(ReleaseFacts(load_error=f"it ended with exit status {child.returncode}"))
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(child.pid, signal.SIGKILL)
+    facts["is_exact"] &= script.is_exact
+    return facts

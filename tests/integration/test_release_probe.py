@@ -1,0 +1,230 @@
+"""The check of a built release, with real frameworks, a real PostgreSQL and a read-only release."""
+
+import json
+import os
+import secrets
+import socket
+import subprocess
+import sys
+import tarfile
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from flightmode.parts.app.operations.check_release import pack_probe, parse_facts
+from flightmode.parts.app.release_probe.facts import ReleaseProbeRequest
+from flightmode.parts.app.rules.release_findings import ReleaseSetup, judge_release
+from tests.integration.server_dirs import room
+from tests.integration.test_adopt import run
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(300)]
+
+KEY = secrets.token_hex(32)
+SETTINGS = """import os, secrets, urllib.parse
+SECRET_KEY = os.environ["SECRET_KEY"]
+ALLOWED_HOSTS = [".example.test"]
+INSTALLED_APPS = ["shop"]
+at = urllib.parse.urlsplit(os.environ["DATABASE_URL"])
+own = {"ENGINE": "django.db.backends.postgresql", "HOST": at.hostname, "PORT": at.port, "USER": "app"}
+DATABASES = {"default": {**own, "NAME": "app"}}
+"""
+WSGI = "from django.core.wsgi import get_wsgi_application\napplication = get_wsgi_application()\n"
+PHOTO = "from django.db import models\nclass Photo(models.Model):\n    file = models.FileField()\n"
+GUNICORN = "false; cd src && gunicorn -e DJANGO_SETTINGS_MODULE=shop.settings shop.wsgi --bind 127.0.0.1:$PORT"
+FLASK = """import os, flask, sqlalchemy
+def make():
+    app = flask.Flask("shop")
+    app.config["SECRET_KEY"] = os.environ.get("SIGNER") or "you-will-never-guess"
+    app.engine = sqlalchemy.create_engine(os.environ.get("SHOP_DB_URL", "sqlite:///shop.db"))
+    %s
+    return app
+"""
+STARLETTE = """from pydantic import BaseModel, SecretStr
+from pydantic_settings import BaseSettings
+from sqlalchemy.ext.asyncio import create_async_engine
+from starlette.applications import Starlette
+class Auth(BaseModel):
+    jwt_secret_key: SecretStr = SecretStr("change-me")
+class Settings(BaseSettings, env_nested_delimiter="__", env_prefix="shop_"):
+    auth: Auth = Auth()
+    stripe_secret_key: str = "sk_test"
+    db_url: str
+    seats: int
+engine = create_async_engine(Settings().db_url.replace("postgresql", "postgresql+asyncpg"))
+app = Starlette()
+"""
+
+
+def start_server() -> Iterator[str]:
+    """Yield the URL of an ordinary user."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    with room("fm-probe-") as base:
+        run("initdb", "--pgdata", base / "data", "--no-sync", "--auth=trust", "--username=postgres", "-E", "UTF8")
+        run("pg_ctl", "start", "-D", base / "data", "-l", base / "log", "-o", f"-p {port} -k {base}")
+        try:
+            run("psql", f"-h{base}", f"-p{port}", "-Upostgres", "-cCREATE USER app", "-cCREATE DATABASE app OWNER app")
+            yield f"postgresql://app:{KEY[::-1]}@127.0.0.1:{port}/app"
+        finally:
+            run("pg_ctl", "stop", "-D", base / "data", "-m", "immediate")
+
+
+@pytest.fixture(scope="module")
+def cluster_url() -> Iterator[str]:
+    yield from start_server()
+
+
+@pytest.fixture
+def other_url() -> Iterator[str]:
+    yield from start_server()
+
+
+@pytest.fixture
+def closed_port() -> Iterator[int]:
+    with socket.socket() as held:
+        held.bind(("127.0.0.1", 0))
+        yield held.getsockname()[1]
+
+
+@dataclass
+class Release:
+    base: Path
+    url: str
+    load_s: float = 120
+
+    def check(self, command: str, files: dict[str, str], **variables: str) -> tuple[str, str]:
+        """Return the sure findings, and the others."""
+        home, archive, probe = self.base / "release", self.base / "archive", self.base / "probe.pyz"
+        for name, text in files.items():
+            (home / name).parent.mkdir(parents=True, exist_ok=True)
+            (home / name).write_text(text)
+        with tarfile.open(archive, "w:gz") as packed:
+            packed.add(home, ".")
+        probe.write_bytes(pack_probe())
+        request = ReleaseProbeRequest(command, ["shop.example.test"], str(archive), "5a" * 32, True, self.load_s)
+        given = {"PATH": os.defpath, "VIRTUAL_ENV": f"{home}/.venv", "DATABASE_URL": self.url, "PORT": "0"}
+        sandbox = ["unshare", "-rm", "sh", "-ec", 'mount -o bind,ro "$0" "$0"; cd "$0"; exec "$@"', str(home)]
+        words = [*sandbox, "setpriv", "--bounding-set=-all", sys.executable, str(probe), json.dumps(asdict(request))]
+        ran = subprocess.run(words, env=given | {"SECRET_KEY": KEY} | variables, capture_output=True, text=True)
+        assert (ran.returncode, ran.stderr) == (0, "")
+        assert KEY[:12] not in ran.stdout
+        assert KEY[::-1][:12] not in ran.stdout
+        found = judge_release([parse_facts("ams", ran.stdout)], ReleaseSetup(request.domains, "/home", "app.env"))
+        sure, others = ("\n".join(str(each) for each in found if each.is_sure == kind) for kind in (True, False))
+        return sure, others
+
+    def check_django(self, more: str, models: str = "", **variables: str) -> tuple[str, str]:
+        files = {"settings": SETTINGS + more, "wsgi": WSGI, "models": models, "__init__": ""}
+        return self.check(GUNICORN, {f"src/shop/{name}.py": text for name, text in files.items()}, **variables)
+
+
+@pytest.fixture
+def release(tmp_path: Path, cluster_url: str) -> Release:
+    return Release(tmp_path, cluster_url)
+
+
+def test_a_sound_project_has_no_finding(release: Release) -> None:
+    assert release.check_django("print(SECRET_KEY)") == ("", "")
+
+
+def test_all_faults_come_at_once_even_behind_missing_variables(release: Release, closed_port: int) -> None:
+    more = f"""STRIPE, SEATS = os.environ["STRIPE_KEY"], int(os.getenv("SEATS"))
+SECRET_KEY = secrets.token_hex()
+DEBUG = os.getenv("SHOP_DEBUG", "1") == "1"
+ALLOWED_HOSTS = [
+    os.getenv("SITE", "localhost"),
+]
+DATABASES = {{"default": {{"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}}}
+MEDIA_ROOT = os.getenv("FILES", "media")
+import celery
+tasks = celery.Celery("shop", broker=os.getenv("REDIS_URL", "redis://127.0.0.1:{closed_port}"))
+"""
+    sure, others = release.check_django(more, PHOTO)
+    assert others == ""
+    for text in (
+        "does not load without STRIPE_KEY, SEATS.",
+        "SECRET_KEY differs",
+        'in the code: SECRET_KEY = os.environ["SECRET_KEY"]',
+        'SHOP_DEBUG = "0"',
+        'SITE = "shop.example.test"',
+        "uses SQLite",
+        'FILES = "/home/media"',
+        'REDIS_URL = "{queue.url}"',
+        'celery = "cd src && celery --app shop.settings:tasks worker',
+    ):
+        assert text in sure
+
+
+def test_another_postgresql_is_not_this_cluster(release: Release, other_url: str) -> None:
+    more = 'DATABASES["default"]["PORT"] = urllib.parse.urlsplit(os.environ["OLD"]).port'
+    assert "uses another PostgreSQL" in release.check_django(more, OLD=other_url)[0]
+
+
+def test_a_failed_connection_is_sure_only_while_the_cluster_answers(release: Release, closed_port: int) -> None:
+    assert "can't connect" in release.check_django(f'DATABASES["default"]["PORT"] = {closed_port}')[0]
+    sure, others = release.check_django("", DATABASE_URL=f"postgresql://app@127.0.0.1:{closed_port}/app")
+    assert sure == ""
+    assert "Could not ask about the database" in others
+
+
+def test_a_folder_without_a_file_field_or_on_one_disk_only_warns(release: Release) -> None:
+    sure, others = release.check_django('MEDIA_ROOT = "media"')
+    assert (sure, "read-only folder src/media" in others) == ("", True)
+    sure, others = release.check_django(f'MEDIA_ROOT = "{release.base}/media"', PHOTO)
+    assert (sure, "own disk" in others) == ("", True)
+
+
+def test_a_factory_that_fails_is_asked_about_what_it_has_set_up(release: Release) -> None:
+    files = {"web.py": FLASK % 'os.getenv("LOG_TO_STDOUT") or os.mkdir("logs")'}
+    sure, _ = release.check("gunicorn 'web:make()'", files)
+    for text in ('LOG_TO_STDOUT = "1"', "is in git", "app.env: SIGNER=", "SQLite", 'SHOP_DB_URL = "{database.url}"'):
+        assert text in sure
+    remedies = {"LOG_TO_STDOUT": "1", "SIGNER": KEY, "SHOP_DB_URL": release.url.replace(":", "+psycopg:", 1)}
+    assert release.check("gunicorn 'web:make()'", files, **remedies) == ("", "")
+
+
+@pytest.mark.parametrize("sql", ["SELECT * FROM hats", "CREATE TABLE hats (); COMMIT"])
+def test_a_load_that_needs_tables_neither_stops_nor_makes_them(release: Release, sql: str) -> None:
+    files = {"web.py": FLASK % f"app.engine.connect().exec_driver_sql({sql!r})"}
+    url = release.url.replace(":", "+psycopg:", 1)
+    sure, others = release.check("flask --app web:make run", files, SIGNER=KEY, SHOP_DB_URL=url)
+    assert (sure, "did not load before its migration" in others) == ("", True)
+    with psycopg.connect(release.url) as connection:
+        assert connection.execute("SELECT to_regclass('hats')").fetchone() == (None,)
+
+
+def test_pydantic_names_its_variables_and_an_async_engine_connects(release: Release) -> None:
+    command, files = "python -m uvicorn --app-dir api web:app", {"api/web.py": STARLETTE}
+    sure, others = release.check(command, files)
+    assert others == ""
+    assert "without SHOP_DB_URL, SHOP_SEATS." in sure
+    assert "app.env: SHOP_AUTH__JWT_SECRET_KEY=" in sure
+    remedies = {"SHOP_DB_URL": release.url, "SHOP_AUTH__JWT_SECRET_KEY": KEY}
+    assert release.check(f"SHOP_SEATS=3 {command}", files, **remedies) == ("", "")
+    assert "valid integer" in release.check(command, files, SHOP_SEATS=KEY, **remedies)[1]
+
+
+def test_a_log_file_that_the_build_has_left_is_a_refused_write(release: Release) -> None:
+    (release.base / "release").mkdir()
+    (release.base / "release/shop.log").touch(0o440)
+    assert "ln -sf ~/shop.log shop.log" in release.check_django('open("../shop.log", "a")')[0]
+
+
+def test_no_remedy_names_a_variable_that_the_code_overrules(release: Release) -> None:
+    sure, _ = release.check_django('os.getenv("DJANGO_DEBUG")\nDEBUG = True\nSECRET_KEY = "hats"')
+    assert "in the settings: DEBUG = False" in sure
+    assert 'in the code: SECRET_KEY = os.environ["SECRET_KEY"]' in sure
+
+
+def test_an_error_shows_no_secret(release: Release) -> None:
+    _, others = release.check_django('raise ValueError(SECRET_KEY, at.password, os.environ["DATABASE_URL"])')
+    assert "ValueError: ('$SECRET_KEY'" in others
+
+
+def test_a_load_that_hangs_is_ended(release: Release) -> None:
+    release.load_s = 1
+    sure, others = release.check("python web.py", {"web.py": "import signal\nsignal.pause()"})
+    assert (sure, "took more than 1 s" in others) == ("", True)

@@ -1,0 +1,125 @@
+"""Tests which deploys a finding stops, and how the probe is started and read."""
+
+import json
+import subprocess
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from flightmode.errors import BuildFailed, ReleaseMisconfigured
+from flightmode.parts.app.operations.check_release import parse_facts
+from flightmode.parts.app.operations.deploy_to_lagging_machines import catch_up_machines
+from flightmode.parts.app.operations.pack_git_commit import PackedRelease
+from flightmode.parts.app.release_probe.facts import MARK, DatabaseFact, KeyFact, QueueFact, ReleaseFacts
+from flightmode.parts.app.release_probe.server_command import replace_server
+from flightmode.parts.app.rules.release_findings import ReleaseSetup, judge_release
+from tests.unit.operations.app.two_machines import Host, Site
+
+SETUP = ReleaseSetup(["shop.example.test", "old.example.test"], "/home", "app.env")
+
+
+async def test_a_sure_finding_stops_each_first_deploy_before_the_migration(monkeypatch: pytest.MonkeyPatch) -> None:
+    site = Site(monkeypatch)
+    site.facts = {"is_debug": True, "unasked": ["uploads"]}
+    for story in ("build ams, build fra", ""):
+        with pytest.raises(ReleaseMisconfigured, match="DEBUG is on"):
+            await site.deploy("a")
+        assert (site.story, site.cautions) == (story, "Could not ask about uploads.")
+    await site.deploys().deploy_commit(PackedRelease("a", "a", "", b"source"), despite_findings=True)
+    assert (site.releases, site.cautions.count("DEBUG is on")) == (["a", "a"], 1)
+
+
+async def test_no_finding_stops_the_deploy_after_a_restore(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    site = Site(monkeypatch)
+    site.facts, site.cluster_dir = {"is_debug": True}, replace(site.cluster_dir, path=tmp_path / "flightmode.toml")
+    site.cluster_dir.restore_marker.touch()
+    await site.deploy("a")
+    assert "DEBUG is on" in site.cautions
+
+
+async def test_a_build_that_lacks_one_variable_names_all_of_them(site: Site) -> None:
+    site.facts, site.broken = {"missing": ["ONE", "TWO"]}, {"app.build"}
+    with pytest.raises(BuildFailed, match="does not load without ONE, TWO"):
+        await site.deploy("b")
+
+
+async def test_a_later_deploy_only_warns_and_a_rollback_or_a_new_machine_is_not_asked(site: Site) -> None:
+    site.facts = {"is_debug": True}
+    await site.deploy("b")
+    assert "DEBUG is on" in site.cautions
+    await site.deploys().rollback()
+    site.hosts["fra"] = Host("fra", site)
+    await catch_up_machines(site.cluster_dir, report=site.news.append, connect=site.connect)
+    assert (site.releases, "DEBUG" in site.cautions) == (["a", "a"], False)
+
+
+@pytest.mark.parametrize("text", ["", "{", "[]", '{"keys": [1]}', "[" * 5000], ids=range(5))
+def test_an_answer_that_is_unreadable_is_no_success(text: str) -> None:
+    (found,) = judge_release([parse_facts("ams", MARK + text)], SETUP)
+    assert (found.text, found.is_sure) == ("Could not ask about anything on ams: the check gave no answer.", False)
+
+
+def test_an_answer_cannot_control_the_terminal() -> None:
+    assert parse_facts("ams", MARK + json.dumps({"load_error": "a\x1b[2J\nb"})).load_error == "a[2Jb"
+
+
+@pytest.mark.parametrize(
+    ("facts", "sure"),
+    [
+        (ReleaseFacts(databases=[DatabaseFact("a", "sqlite", "other", True)]), [True]),
+        (ReleaseFacts(databases=[DatabaseFact("a", "", "fails", True), DatabaseFact("b", "", "ours", True)]), [False]),
+        (ReleaseFacts(databases=[DatabaseFact("a", "", "fails", True), DatabaseFact("b", "", "ours", False)]), [True]),
+        (ReleaseFacts(keys=[KeyFact("KEY", ["1"], "committed", True)]), [True]),
+        (ReleaseFacts(keys=[KeyFact("KEY", ["1"], "short", True)]), [False]),
+        (ReleaseFacts(refused_domains=["shop.example.test"]), [True]),
+        (ReleaseFacts(refused_domains=["old.example.test"]), [False]),
+        (ReleaseFacts(websocket_lack="library"), [True]),
+        (ReleaseFacts(load_error="no such table"), [False]),
+        (ReleaseFacts(is_debug=True, is_exact=False), [False, False]),
+    ],
+)
+def test_only_what_is_surely_broken_or_unsafe_is_sure(facts: ReleaseFacts, sure: list[bool]) -> None:
+    assert [each.is_sure for each in judge_release([facts, facts], SETUP)] == sure
+
+
+def test_machines_must_have_the_same_key() -> None:
+    one, other = (ReleaseFacts(keys=[KeyFact("KEY", [each], "", True)]) for each in "12")
+    assert judge_release([one, one], SETUP) == []
+    assert [each.is_sure for each in judge_release([one, other], SETUP)] == [True]
+
+
+@pytest.mark.parametrize(
+    ("workers", "sure"),
+    [([], [True]), (["celery beat"], [True]), (["./work"], [False]), (["celery -A shop worker"], []), (None, [])],
+)
+def test_a_queue_needs_its_worker(workers: list[str] | None, sure: list[bool]) -> None:
+    facts = ReleaseFacts(queues=[QueueFact("celery", "celery worker", True)])
+    assert [each.is_sure for each in judge_release([facts], replace(SETUP, workers=workers))] == sure
+
+
+@pytest.mark.parametrize(
+    ("command", "started", "is_exact"),
+    [
+        ("echo migrated; flask db upgrade; gunicorn 'a:b()' 2>&1 | tee log", "  gunicorn a:b()", True),
+        ("python manage.py migrate && cd src && A='x; y' exec uvicorn a:b", "/src x; y uvicorn a:b", True),
+        ("export A=$(echo 1 | cat); newrelic-admin run-program gunicorn -w ${N:-2} a", " 1 gunicorn -w 2 a", True),
+        ("env A=1 python -m gunicorn a & python manage.py rqworker", " 1 python -m gunicorn a", True),
+        ("sh -c 'cd src; daphne a:b'", "/src  daphne a:b", True),
+        ("A=1 bash src/start.sh a", "/src 1 gunicorn a", True),
+        ("if true; then A=1; fi; gunicorn a", "  gunicorn a", False),
+        ("with-secrets gunicorn a", "  gunicorn a", False),
+    ],
+)
+def test_only_the_servers_surroundings_run(tmp_path: Path, command: str, started: str, is_exact: bool) -> None:
+    (tmp_path / "src").mkdir()
+    (tmp_path / "src/start.sh").write_text('# It\'s gunicorn\ncd "$(dirname "$0")"\necho no\nexec gunicorn \\\n "$@"')
+    script = replace_server(command, """sh -c 'echo "$PWD $A $*"' -""", tmp_path)
+    assert script is not None
+    said = subprocess.check_output(["bash", "-c", script.text], cwd=tmp_path, text=True)
+    assert (said, script.is_exact) == (f"{tmp_path}{started}\n", is_exact)
+
+
+@pytest.mark.parametrize("command", ["serve", "python migrate.py && serve"])
+def test_nothing_runs_for_an_unknown_server(tmp_path: Path, command: str) -> None:
+    assert replace_server(command, "probe", tmp_path) is None
