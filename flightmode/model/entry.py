@@ -24,6 +24,11 @@ PROBE_LABEL: Final = "flightmode-probe"
 """It takes the place of the `*` wherever a request needs a host."""
 
 
+def mark_as_probe(path: str) -> str:
+    """Mark a probe of an ordinary page.  Most access logs have no User-Agent to tell it from a customer's visit."""
+    return f"{path}{'&' if '?' in path else '?'}flightmode-probe=1"
+
+
 def entry_common_name(machine: str) -> str:
     """Return the common name on the certificate of that machine's entry."""
     return f"{_PREFIX}{machine}"

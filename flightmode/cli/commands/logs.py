@@ -64,6 +64,9 @@ def logs(
     cache: Annotated[bool, _make_flag("cache", "the cache")] = False,
     etcd: Annotated[bool, _make_flag("etcd", "etcd")] = False,
     wal: Annotated[bool, _make_flag("wal", "the copy of the WAL to the witness")] = False,
+    probes: Annotated[
+        bool, typer.Option("--probes", help="Like --app, with our health probes that have passed.")
+    ] = False,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Show new lines until Ctrl-C.")] = False,
     since: Since = None,
     lines: Lines = None,
@@ -75,7 +78,7 @@ def logs(
     object for each line. On one of the machines, it shows that machine's log.
     Exit status: 69 the lines of a machine are missing.
     """
-    flags = {"app": app or staging or worker is not None, "jobs": jobs, "postgres": postgres}
+    flags = {"app": app or probes or staging or worker is not None, "jobs": jobs, "postgres": postgres}
     flags |= {"fence": fence, "steward": steward, "entry": entry, "proxy": proxy}
     flags |= {"cache": cache, "etcd": etcd, "wal": wal}
     chosen = [name for name, is_set in flags.items() if is_set] or ["agent"]
@@ -83,7 +86,9 @@ def logs(
         text = f"choose only one of these logs: {', '.join(chosen)}"
         raise RequestWrong(text, hint=_HELP)
     period, here = _parse_period(since, lines), load_cluster_dir(config)
-    source = find_source((select_staging_site(here) if staging else here).config, chosen[0], worker)
+    source = find_source(
+        (select_staging_site(here) if staging else here).config, chosen[0], worker, shows_probes=probes
+    )
     if not local.is_operator_machine(here, source, node):
         _show_local_log(here, source, node, period, follow=follow, json=json)
         return
@@ -113,7 +118,7 @@ def _show_local_log(
     else:
         local.refuse_missing_log(cluster_dir, source, node)
     if path is None:
-        local.exec_journalctl(source.filters, period, follow=follow, json=json)
+        local.exec_journalctl(source, period, follow=follow, json=json)
     elif follow:
         for line in local.follow_file(path, period):
             if json:

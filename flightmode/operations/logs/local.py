@@ -6,6 +6,7 @@ import signal
 import subprocess
 from collections import deque
 from collections.abc import Iterator, Sequence
+from json import loads
 from pathlib import Path
 from typing import IO, Final
 
@@ -120,16 +121,43 @@ def follow_file(path: Path, period: LogPeriod) -> Iterator[str]:
             ran.terminate()
 
 
-def exec_journalctl(filters: Sequence[str], period: LogPeriod, *, follow: bool, json: bool) -> None:
+def exec_journalctl(source: LogSource, period: LogPeriod, *, follow: bool, json: bool) -> None:
     """Replace this process with journalctl.  Raises ProgramMissing."""
     if shutil.which("journalctl") is None:
         text = "there is no log file in the state directory, and no journalctl on this machine"
         raise ProgramMissing(text, hint="flightmode check")
-    argv = ["journalctl", "--no-pager", *filters]
-    argv += _add_journalctl_limit(argv, period)
+    argv = ["journalctl", "--no-pager", *source.filters]
+    argv += (
+        _add_grep_limit(argv, source.grep, period, follow=follow)
+        if source.grep
+        else _add_journalctl_limit(argv, period)
+    )
     argv += ["--follow"] if follow else []
     argv += ["--output=json"] if json else []
     os.execvp(argv[0], argv)
+
+
+def _add_grep_limit(argv: Sequence[str], grep: Sequence[str], period: LogPeriod, *, follow: bool) -> list[str]:
+    """Start at the oldest wanted match.  `--lines` would count the hidden lines, or reverse the order."""
+    search = [
+        *argv,
+        *grep,
+        "--reverse",
+        f"--lines={period.count or 1}",
+        "--quiet",
+        "--output=json",
+        "--output-fields=_PID",
+    ]
+    ran = subprocess.run(search, capture_output=True, check=False)
+    if ran.returncode != 0 and ran.stderr:
+        # The real run then shows all lines, or the error.
+        return _add_journalctl_limit(argv, period)
+    found = [e for e in map(loads, ran.stdout.splitlines()) if int(e["__REALTIME_TIMESTAMP"]) >= period.since_s * 1e6]
+    if not found and not follow:
+        # Without a match, --grep would exit with 1.
+        return ["--lines=0"]
+    start = f"--cursor={found[-1]['__CURSOR']}" if found and period.count else f"--since=@{max(1, int(period.since_s))}"
+    return [*grep, start, "--no-tail"]
 
 
 def _add_journalctl_limit(argv: Sequence[str], period: LogPeriod) -> list[str]:

@@ -14,7 +14,8 @@ from flightmode.model import cache, nginx_paths
 from flightmode.model.app_paths import STAGING
 from flightmode.model.entry_controller_settings import CONTROLLER, HAPROXY
 from flightmode.model.member import NodeKind
-from flightmode.operations.logs import postgres_file
+from flightmode.operations.logs import journal_grep, postgres_file
+from flightmode.operations.logs.probe_lines import build_shown_pattern
 from flightmode.provision.desired_state import AGENT, ETCD, FENCE, PROXY, STEWARD, WAL_UNITS
 from flightmode.remote.system_python import module_source_argv
 
@@ -36,6 +37,8 @@ class LogSource:
     machines: tuple[str, ...]
     filters: tuple[str, ...]
     """Options for journalctl.  Empty for PostgreSQL, which writes a file."""
+    grep: tuple[str, ...] = ()
+    """More options for journalctl, which hide our probes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,10 +50,10 @@ class LogPeriod:
     since_s: float = 0.0
 
 
-def find_source(config: Config, name: str, worker: str | None = None) -> LogSource:
+def find_source(config: Config, name: str, worker: str | None = None, *, shows_probes: bool = False) -> LogSource:
     """Return the log of that name, such as `agent`.  Raises RequestWrong, NoEntry."""
     if name == "app":
-        return _find_app_source(config, worker)
+        return _find_app_source(config, worker, shows_probes=shows_probes)
     nodes, apps = tuple(config.nodes), app_machines(config)
     databases = tuple(each for each in nodes if config.nodes[each].kind is NodeKind.DATABASE)
     proxies = (*config.provision.apps, *apps, *entry_machines(config))
@@ -80,7 +83,7 @@ def _unit_filters(units: Iterable[str]) -> tuple[str, ...]:
     return tuple(f"--unit={each}" for each in units)
 
 
-def _find_app_source(config: Config, worker: str | None) -> LogSource:
+def _find_app_source(config: Config, worker: str | None, *, shows_probes: bool) -> LogSource:
     machines, workers = app_machines(config), config.app.workers
     if not machines:
         raise RequestWrong("flightmode.toml has no [app]", hint="flightmode deploy --help")
@@ -88,7 +91,10 @@ def _find_app_source(config: Config, worker: str | None) -> LogSource:
     site = " --staging" if at == STAGING else ""
     if worker is None:
         units = (at.web_unit, *map(at.worker_unit_name, workers))
-        return LogSource("app", f"--app{site}", machines, _unit_filters(units))
+        if shows_probes:
+            return LogSource("app", f"--app{site} --probes", machines, _unit_filters(units))
+        grep = ("--case-sensitive=true", f"--grep={build_shown_pattern(config)}")
+        return LogSource("app", f"--app{site}", machines, _unit_filters(units), grep)
     if worker not in workers:
         there = f"choose from: {', '.join(workers)}" if workers else "there are none"
         raise RequestWrong(f"there is no worker {worker!r}; {there}", hint="flightmode logs --app")
@@ -115,6 +121,9 @@ def past_lines_command(config: Config, source: LogSource, machine: str, period: 
     limit = f"--since=@{max(1, int(period.since_s))}"
     limit = limit if period.count is None else f"--lines={period.count}"
     anchor = f'printf "{ANCHOR.decode()}%s\\n" "$({join([*_JOURNAL, "--lines=1"])})"'
+    if source.grep:
+        command = _journalctl_command(source, limit, *(() if period.count is None else ("--reverse",)))
+        return f"{anchor}\nexec {join(module_source_argv(journal_grep))} {command}"
     return f"{anchor}\nexec {_journalctl_command(source, limit)}"
 
 
@@ -131,7 +140,7 @@ def follow_command(config: Config, source: LogSource, machine: str, cursor: str)
 
 
 def _journalctl_command(source: LogSource, *options: str) -> str:
-    return join([*_JOURNAL, *source.filters, *options])
+    return join([*_JOURNAL, *source.filters, *source.grep, *options])
 
 
 def _log_file_command(config: Config, node: str, asked: object) -> str:

@@ -12,6 +12,7 @@ import structlog
 
 from flightmode.config.derive_entry_site import health_check_path, site_of
 from flightmode.machine.live_app_settings import AppSettingsFollower
+from flightmode.model.entry import mark_as_probe
 from flightmode.parts.app.rules.hung_web_server import WebProbe, WebSilence, extend_silence, is_restart_due
 from flightmode.parts.app.workers.local_app_state import AppWatcher
 from flightmode.timeouts import limit_time
@@ -70,7 +71,8 @@ class WebServerGuard:
             return
         began_s, site = watcher.read_uptime_s(), site_of(config)
         host = site.host if site else "localhost"
-        is_answered = await is_page_answered(config.entry.port, host, health_check_path(config))
+        path = mark_as_probe(config.app.check_path) if config.app.check_path else health_check_path(config)
+        is_answered = await is_page_answered(config.entry.port, host, path)
         looks, self._database_looks = self._database_looks, set()
         probe = WebProbe(began_s, process if process == watcher.web_process else None, is_answered, looks == {True})
         self._silence = extend_silence(self._silence, probe)

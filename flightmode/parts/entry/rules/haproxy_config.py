@@ -22,7 +22,7 @@ from ipaddress import ip_network
 from typing import Final
 
 from flightmode.errors import HaproxyRefuses
-from flightmode.model.entry import EntryMachine, EntryRequests, entry_common_name
+from flightmode.model.entry import EntryMachine, EntryRequests, entry_common_name, mark_as_probe
 from flightmode.model.entry_controller_settings import EntrySettings
 from flightmode.model.haproxy import ROUTER_SOCKET, HaproxyPlan
 from flightmode.parts.entry.rules.haproxy_client_limits import (
@@ -346,8 +346,9 @@ frontend router
 def _render_health_check(settings: EntrySettings, of_ordinary_page: str) -> str:
     site = settings.site
     host = quote_word(site.host.replace("%", "%%"))
+    path = site.health_path if site.has_health_page else mark_as_probe(site.health_path)
     return f"""option httpchk
-    http-check send meth GET uri {quote_word(site.health_path)} ver HTTP/1.1 hdr Host {host} \
+    http-check send meth GET uri {quote_word(path)} ver HTTP/1.1 hdr Host {host} \
 hdr X-Forwarded-Proto https hdr User-Agent Flightmode-probe hdr {_CHECK_HEADER} 1
     http-check expect status {site.health_status if site.has_health_page else of_ordinary_page}"""
 
