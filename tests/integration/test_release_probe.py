@@ -219,6 +219,12 @@ def test_no_remedy_names_a_variable_that_the_code_overrules(release: Release) ->
     assert 'in the code: SECRET_KEY = os.environ["SECRET_KEY"]' in sure
 
 
+def test_a_missing_module_is_sure_and_a_committed_password_warns(release: Release) -> None:
+    sure, others = release.check_django('ADMIN_PASSWORD = "hats"', "import caps")
+    assert "imports caps" in sure
+    assert "ADMIN_PASSWORD is in git" in others
+
+
 def test_an_error_shows_no_secret(release: Release) -> None:
     _, others = release.check_django('raise ValueError(SECRET_KEY, at.password, os.environ["DATABASE_URL"])')
     assert "ValueError: ('$SECRET_KEY'" in others

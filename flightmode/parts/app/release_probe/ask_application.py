@@ -77,6 +77,11 @@ def _note_failure(process: LoadedProcess, error: BaseException) -> None:
     where = f" ({process.shorten_path(own[-1].filename)}, line {own[-1].lineno})" if own else ""
     facts.load_error = process.describe_error(error) + where
     facts.missing = find_missing_variables(process, error)
+    if any(frame.f_code.co_name == "create_async_engine" for frame, _ in traceback.walk_tb(error.__traceback__)):
+        facts.lacks_async_url = "psycopg" in str(error)
+    # Without a frame of the project, the probe itself may have looked in the wrong place.
+    if isinstance(error, ModuleNotFoundError) and own and not facts.lacks_async_url:
+        facts.missing_module = error.name or ""
     for cause in (error, error.__cause__):
         # Linux checks the mode of an existing file before it sees the read-only mount.
         if isinstance(cause, OSError) and cause.errno in (errno.EROFS, errno.EACCES):

@@ -13,6 +13,7 @@ from .loaded_process import LoadedProcess, find_class
 from .variable_names import SIGNING_KEY
 
 _PLACEHOLDER = re.compile(rb"(?i)(change|replace)[-_ ]?(me|this|it)\b|your[-_ ]secret|^(secret|none|password)$")
+_FIRST_PASSWORD = re.compile(r"(?i)(\w+_)?(admin|superuser)_password")
 _SHORTEST = 16
 _CHUNK_BYTES = 2**22
 
@@ -32,6 +33,10 @@ def ask_keys(process: LoadedProcess) -> None:
             facts.keys.append(KeyFact(each.name, [], "empty", False))
     if not keys and not facts.keys:
         facts.unasked.append("the signing key: none was found in the settings")
+    for name, value in process.settings.items():
+        is_password = _FIRST_PASSWORD.fullmatch(name) and isinstance(value, str) and value
+        if is_password and _is_committed(os.fsencode(value), process.request.archive):
+            facts.keys.append(KeyFact(name, [], "committed", False))
     for key, name in keys.items():
         variable = next((each for each, value in process.given.items() if os.fsencode(value) == key), "")
         digest = hmac.new(process.request.salt.encode(), key, "sha256").hexdigest()[:8]

@@ -102,6 +102,8 @@ class ReleaseFacts:
     load_error: str = ""
     missing: list[str] = field(default_factory=list)
     """The variables without which the application does not load."""
+    missing_module: str = ""
+    lacks_async_url: bool = False
     refused_write: FolderFact | None = None
     """The write that has stopped the load."""
     given_names: list[str] = field(default_factory=list)

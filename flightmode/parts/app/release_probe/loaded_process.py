@@ -100,7 +100,9 @@ class LoadedProcess:
 
     def is_own_file(self, path: str) -> bool:
         """Whether the file belongs to the project, and not to a package that it needs."""
-        return path.endswith(".py") and os.path.abspath(path).startswith(f"{self._root}/") and "/.venv/" not in path
+        is_inside = os.path.abspath(path).startswith(f"{self._root}/") and "/.venv/" not in path
+        # A compiled package names its sources by relative paths.
+        return is_inside and os.path.isfile(path)
 
     def list_own_modules(self) -> dict[str, dict[str, Any]]:
         """Return the globals of the project's modules.  It does not wake a lazy module."""
@@ -111,7 +113,9 @@ class LoadedProcess:
         """Note all objects.  This also finds those that a wrapper, a factory or a failed import hides."""
         gc.unfreeze()
         for each in gc.get_objects():
-            if type(type(each)).__hash__ is type.__hash__:
+            # A metaclass can make its classes unhashable.
+            metaclass: Any = type(type(each))
+            if metaclass.__hash__ is type.__hash__:
                 self._objects.setdefault(type(each), []).append(each)
 
     def find_instances(self, module: str, name: str) -> list[Any]:

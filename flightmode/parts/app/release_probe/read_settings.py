@@ -89,7 +89,7 @@ def _read_pydantic(process: LoadedProcess, values: dict[str, Any]) -> None:
             (values if is_clear else process.constants)[name] = value
 
 
-def _list_leaves(kind: type) -> list[Any]:
+def _list_leaves(kind: Any) -> list[Any]:
     return [leaf for each in kind.__subclasses__() for leaf in _list_leaves(each)] or [kind]
 
 
@@ -135,6 +135,9 @@ def find_missing_variables(process: LoadedProcess, error: BaseException) -> list
     """Return the variables that the error may be about.  Only a load with them proves it."""
     frames = list(traceback.walk_tb(error.__traceback__))
     kinds = [type(each) for frame, _ in frames for each in frame.f_locals.values() if _is_settings_class(type(each))]
+    # pydantic 1 is compiled, so its frames have no variables.
+    if isinstance(model := getattr(error, "model", None), type) and _is_settings_class(model):
+        kinds.append(model)
     if kinds and hasattr(error, "errors"):
         paths = [tuple(map(str, each["loc"])) for each in error.errors() if each["type"].endswith("missing")]
         return [

@@ -27,6 +27,7 @@ _KEY_FLAWS: Final = {
     "random": "differs between processes or machines, so customers lose their logins",
 }
 _STAGE: Final = r"((DJANGO|FLASK|APP)_)?(ENV|ENVIRONMENT|MODE|STAGE|CONFIG|SETTINGS)|\w*(PROD|PRODUCTION|HEROKU)|DYNO"
+_PACKAGES: Final = {"psycopg2": "psycopg2-binary", "psycopg": "psycopg[binary]", "pkg_resources": "setuptools<81"}
 _NEEDS_CACHE: Final = "[cache] memory_mb = 256"
 
 
@@ -126,6 +127,16 @@ def _judge_load(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[ReleaseFin
         switches = _find_variables(facts, "", r"\w*LOG\w*_(STDOUT|STDERR|CONSOLE)") if "log" in place.path else []
         remedy = _format_variable(switches[0], "1") if switches else _suggest_folder(place, facts, setup)
         yield ReleaseFinding(text, (remedy,), True)
+    if module := facts.missing_module:
+        package = json.dumps(_PACKAGES[module]) if module in _PACKAGES else "its package"
+        remedies = (f"[app] add {package} to python_packages, or commit the module", *_list_stage_hints(facts))
+        yield ReleaseFinding(f"The application imports {module}, which the release lacks.", remedies, True)
+    if facts.lacks_async_url:
+        urls = [each.name for each in facts.variables if find_address_part(each.name) == ("database", "url")]
+        remedy = '[app] begin command and migrate with: export DATABASE_URL="postgresql+asyncpg:${DATABASE_URL#*:}";'
+        if urls and "DATABASE_URL" not in urls:
+            remedy = _format_variable(urls[0], "postgresql+asyncpg://{database.location}")
+        yield ReleaseFinding("SQLAlchemy's async engine needs the driver's name in its URL.", (remedy,), True)
     if facts.load_error:
         how = "with stand-ins for the missing variables" if facts.missing else "before its migration"
         text = f"Could not ask everything, because the application did not load {how}: {facts.load_error}."
