@@ -140,32 +140,45 @@ def install_catalog(store: Path, digest: str) -> None:
 
 
 def publish_files(store: Path, catalog: list[dict[str, Any]]) -> None:
-    """Build a new tree, and switch to it in one step.
+    """Build a new tree, and switch to it in one step, unless the served one is right.
 
     The machine's current release wins a URL, and otherwise the release that was used last.  The
     tree before stays, because nginx may be in the middle of a look-up there.
     """
     current = os.path.basename(os.path.realpath(store.parent / "current"))
-    served = store / "served"
-    tree = store / ("tree.b" if os.path.realpath(served).endswith(".a") else "tree.a")
-    if tree.exists():
-        shutil.rmtree(tree)
-    tree.mkdir()
+    served, files = store / "served", dict[str, str]()
     for entry in sorted(catalog, key=lambda each: (each["release"] != current, -each["used"])):
         for url, digest in entry["files"].items():
             if not url.startswith("/") or "/." in url:
                 sys.exit(f"the catalog of static files has the URL {url!r}")
-            path = tree / url.lstrip("/")
-            try:
-                path.parent.mkdir(parents=True, exist_ok=True)
-                os.link(object_path(store, digest), path)
-            except (FileExistsError, NotADirectoryError):
-                continue  # An earlier release has this name.
+            files.setdefault(url, digest)
+    if is_published(store, files):
+        return
+    tree = store / ("tree.b" if os.path.realpath(served).endswith(".a") else "tree.a")
+    if tree.exists():
+        shutil.rmtree(tree)
+    tree.mkdir()
+    for url, digest in files.items():
+        path = tree / url.lstrip("/")
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            os.link(object_path(store, digest), path)
+        except (FileExistsError, NotADirectoryError):
+            continue  # This name is a file in one release, and a folder in another.
     draft = store / "served.new"
     draft.unlink(missing_ok=True)
     draft.symlink_to(tree.name)
     sync_disk(store)
     draft.replace(served)
+
+
+def is_published(store: Path, files: dict[str, str]) -> bool:
+    """Whether the served tree has just these URLs, each as a hard link to its object."""
+    served = str(store / "served")
+    digests = {each.stat().st_ino: each.name for each in os.scandir(store / "objects")}
+    paths = (f"{folder}/{name}" for folder, _, names in os.walk(served) for name in names)
+    found = {path.removeprefix(served): digests.get(os.lstat(path).st_ino) for path in paths}
+    return os.path.isdir(served) and found == files
 
 
 def read_catalog(store: Path) -> list[dict[str, Any]]:

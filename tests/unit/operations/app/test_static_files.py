@@ -9,7 +9,7 @@ from flightmode.config import parse_config
 from flightmode.errors import BuildFailed
 from flightmode.model.app_paths import PROJECT_LINK, ROOT
 from flightmode.operations.local.progress_events import News
-from flightmode.parts.app.operations import lock_scripts
+from flightmode.parts.app.operations import lock_scripts, static_store
 from flightmode.parts.app.operations.deploy_connections import DeployMachines
 from flightmode.parts.app.operations.deploy_rules import DeployMachineState, DeployRecord
 from flightmode.parts.app.operations.distribute_static_files import StaticFiles
@@ -20,7 +20,7 @@ from flightmode.parts.app.operations.static_catalog import (
     merge_catalogs,
 )
 from flightmode.parts.app.operations.static_scripts import publish_current_release
-from flightmode.parts.app.operations.static_store import collect_release
+from flightmode.parts.app.operations.static_store import collect_release, publish_files
 from tests.unit.operations.app.scratch import Scratch
 from tests.unit.operations.app.two_machines import WITH_ENTRY, Site
 
@@ -123,6 +123,22 @@ async def test_a_missing_folder_fails_a_deploy_and_no_rollback(site: Site, monke
     await site.deploys().rollback()
     assert (site.events[0], site.releases) == ("share", ["a", "a"])
     assert 'no static folder "files"' in site.cautions
+
+
+def test_the_served_tree_is_built_again_only_if_it_differs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(static_store, "sync_disk", lambda _: None)
+    write_files(tmp_path / "objects", {each * 64: each for each in "12"})
+    served = tmp_path / "served"
+
+    def publish(**files: str) -> str:
+        digests = {f"/s/{name}": text * 64 for name, text in files.items()}
+        publish_files(tmp_path, [{"release": "a", "used": 1, "files": digests}])
+        assert {each.name: each.read_text() for each in (served / "s").iterdir()} == files
+        return served.readlink().name
+
+    assert publish(a="1", b="1") == publish(a="1", b="1") != publish(a="2", b="1") != publish(a="2")
+    (served / "s/a").unlink()
+    publish(a="2")
 
 
 def test_no_dot_file_and_nothing_outside_the_folder_is_collected(tmp_path: Path) -> None:
