@@ -414,6 +414,8 @@ class EntryOrders:
     """The fault that a drill wants on this entry now.  It is made once."""
     fault_ended: str = ""
     """The drill whose fault must end now."""
+    is_awaited: bool = False
+    """Whether a command is about to drain or undrain, so that the entry must ask again soon."""
 
 
 @frozen
@@ -427,6 +429,8 @@ class AppState:
     under_way: int = 0
     """This entry's requests and WebSockets there, with those of workers from before a reload."""
     evidence: str = ""
+    is_unsettled: bool = False
+    """Whether it is up, but another check may still turn requests away, as after a restart."""
 
 
 @frozen

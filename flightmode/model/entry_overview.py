@@ -16,6 +16,9 @@ from flightmode.model.floating_address import FloatingRecord
 from flightmode.model.frozen import frozen
 
 PATH: Final = "/entry"
+HURRY_QUERY: Final = "hurry"
+AWAITED_S: Final = 30.0
+"""How long the entries hurry after that query.  It covers a short build, or an application's start."""
 DRAIN_PATH: Final = "/entry/drain"
 UNDRAIN_PATH: Final = "/entry/undrain"
 MAINTENANCE_PATH: Final = "/entry/maintenance"

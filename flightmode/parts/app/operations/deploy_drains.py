@@ -226,7 +226,7 @@ class DeployTraffic:
         if self._cluster is None:
             return None
         try:
-            seen = await fetch_overview(self._cluster)
+            seen = await fetch_overview(self._cluster, hurries=True)
         except NoEntry:
             return None
         return seen if not machine or machine in seen.site.machine_by_address.values() else None

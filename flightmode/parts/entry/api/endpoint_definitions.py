@@ -85,6 +85,12 @@ GET_OVERVIEW: Final = GET(
     "The web entries' reports, the nodes' probes, the DNS records and the certificate.",
     {200: "What this node knows. It does not need etcd.", **_NO_ENTRY},
     EntryAnswer,
+    queries=(
+        (
+            entry_overview.HURRY_QUERY,
+            f"If the owner sends it, the entries report more often for {entry_overview.AWAITED_S:g} seconds.",
+        ),
+    ),
     live=True,
     admits=OWNER_OR_DEPUTY | WITNESS,
 )

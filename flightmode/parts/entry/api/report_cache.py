@@ -15,7 +15,7 @@ import structlog
 from flightmode.errors import StoreError
 from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
 from flightmode.model.entry import EntryOrders, EntryProbes, EntryReport, EntrySite
-from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
+from flightmode.model.entry_overview import AWAITED_S, EntryOverview, LatestEntryReport
 from flightmode.parts.entry.rules.address_health import ProbeFreshness
 from flightmode.parts.entry.rules.drain_requests import drop_stale_drains
 from flightmode.parts.entry.rules.overview_queries import RECORDS_FRESH_S, REPORT_FRESH_S
@@ -53,7 +53,7 @@ class EntryReportCache:
         self._copy: _CachedState | None = None
         self._freshness = ProbeFreshness()
         self._problem = ""
-        self._orders_s = self._began_s
+        self._orders_s = self._awaited_until_s = self._began_s
         self._maintenance_s: float | None = None
 
     def store_report(self, heard: LatestEntryReport) -> None:
@@ -68,13 +68,18 @@ class EntryReportCache:
         since_s = self._now_s() - REPORT_FRESH_S / 2
         return sum(at_s > since_s for at_s, _ in self._reports.values()) < len(self.site.machines)
 
+    def hurry_entries(self) -> None:
+        """Have the entries ask more often for a while.  A node can't call them when a drain comes."""
+        self._awaited_until_s = self._now_s() + AWAITED_S
+
     def orders_for(self, report: EntryReport) -> EntryOrders | None:
         """Return the orders, or None without a fresh copy.  They may hold the site's key."""
         copy = self._copy
         if copy is None or self._now_s() - copy.read_s > RECORDS_FRESH_S:
             return None
         requests, certificate = copy.state.wishes, copy.state.certificate.value
-        orders = EntryOrders(copy.state.revision, requests.revision, requests.value)
+        is_awaited = self._now_s() < self._awaited_until_s
+        orders = EntryOrders(copy.state.revision, requests.revision, requests.value, is_awaited=is_awaited)
         fault = copy.state.fault
         if fault.machine == report.machine and fault.is_due(self.wall_s()):
             order = FaultOrder(DrillFaultKind.ENTRY, fault.drill, round(fault.seconds))

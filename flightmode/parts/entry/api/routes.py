@@ -14,11 +14,11 @@ from flightmode.api.endpoint import Route
 from flightmode.api.fetch_missing_proxy_reports import poll_peers
 from flightmode.api.hooks import ApiContext, ApiPart
 from flightmode.api.routes import bodies
-from flightmode.api.server.auth import caller_of
+from flightmode.api.server.auth import OWNER, caller_of
 from flightmode.errors import NotAllowed, RequestWrong, StoreUnknown
 from flightmode.model.audit_log import AuditEntry
 from flightmode.model.entry import EntryRequests, MachineDrain, MaintenanceMode, entry_common_name
-from flightmode.model.entry_overview import PATH, LatestEntryReport
+from flightmode.model.entry_overview import HURRY_QUERY, PATH, LatestEntryReport
 from flightmode.parts.entry.api import endpoint_definitions
 from flightmode.parts.entry.api.endpoint_definitions import (
     DrainBody,
@@ -57,7 +57,9 @@ class EntryRoutes:
             (endpoint_definitions.REQUEST_DNS_TRIAL, self.request_dns_trial),
         ]
 
-    async def get_overview(self, _: Request) -> Response:
+    async def get_overview(self, request: Request) -> Response:
+        if HURRY_QUERY in request.query_params and caller_of(request).kind in OWNER:
+            self.entries.hurry_entries()
         return JSONResponse(codec.to_data(self.entries.overview()))
 
     async def receive_report(self, request: Request) -> Response:

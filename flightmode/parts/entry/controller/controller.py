@@ -26,7 +26,12 @@ from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
 from flightmode.parts.entry.rules import haproxy_state
 from flightmode.parts.entry.rules.haproxy_config import CUSTOMERS, plan_marker_backend
 from flightmode.parts.entry.rules.haproxy_routes_to_nginx import BODIES
-from flightmode.parts.entry.rules.order_acceptance import OrdersRevision, have_orders_changed, report_interval_s
+from flightmode.parts.entry.rules.order_acceptance import (
+    OrdersRevision,
+    have_orders_changed,
+    is_still_awaited,
+    report_interval_s,
+)
 from flightmode.pki.validate_site_certificate import describe_certificate
 from flightmode.timeouts import limit_time
 
@@ -64,7 +69,7 @@ class EntryController:
         self._woken = asyncio.Event()
         self._orders: EntryOrders | None = None
         self._heard: OrdersRevision | None = None
-        self._news_s = now_s()
+        self._news_s, self._awaited_s = now_s(), -math.inf
         self._counts, self._process = haproxy_state.RequestCounts(), secrets.token_hex(4)
         self._failed_reload = "", -math.inf, ""
         """The plan's stamp, the time and the reason."""
@@ -79,7 +84,7 @@ class EntryController:
                 try:
                     report = await self.reconcile_once()
                     self._nodes.post_to_nodes(self._settings.nodes, report, self._settings.witnesses)
-                    every_s = report_interval_s(report, self._now_s() - self._news_s)
+                    every_s = report_interval_s(report, self._now_s() - self._news_s, self._now_s() - self._awaited_s)
                 except Exception:
                     _log.exception("internal error in the entry's controller")
                 with suppress(TimeoutError):
@@ -100,6 +105,10 @@ class EntryController:
     def accept_orders(self, orders: EntryOrders) -> None:
         """Take one node's answer."""
         now_s = self._now_s()
+        if orders.is_awaited:
+            if not is_still_awaited(now_s - self._awaited_s):
+                self.wake()
+            self._awaited_s = now_s
         if self._heard is not None and not self._heard.should_accept(orders, now_s):
             return
         if have_orders_changed(self._orders, orders):

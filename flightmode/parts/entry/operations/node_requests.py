@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from flightmode.errors import FlightmodeError, NoEntry, RequestUnknown, RequestWrong, StoreError, StoreUnknown
-from flightmode.model.entry_overview import PATH, AddressChange, EntryOverview
+from flightmode.model.entry_overview import HURRY_QUERY, PATH, AddressChange, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.local.progress_events import Report
 from flightmode.parts.entry.rules.drain_progress import PendingCondition, list_readiness_waits
@@ -42,10 +42,13 @@ class EntryWaitResult:
         return "".join(f"\n  {each.text}" for each in self.left)
 
 
-async def fetch_overview(cluster: ClusterClient) -> EntryOverview:
-    """Return what the nodes know together.  Raises NoEntry, NodeUnreachable."""
+async def fetch_overview(cluster: ClusterClient, *, hurries: bool = False) -> EntryOverview:
+    """Return what the nodes know together.  Raises NoEntry, NodeUnreachable.
+
+    With `hurries`, the entries follow the next drains sooner.  Older nodes ignore that.
+    """
     try:
-        answers, _ = await cluster.get_from_all(PATH)
+        answers, _ = await cluster.get_from_all(f"{PATH}?{HURRY_QUERY}" if hurries else PATH)
     except RequestUnknown:
         text = "the nodes don't have the [entry] of flightmode.toml yet"
         raise NoEntry(text, hint="flightmode provision") from None

@@ -214,6 +214,8 @@ def _waits_for_routing(name: str, report: EntryReport, machine: str) -> Iterator
     elif not app.is_up:
         text = f"the application on {machine} fails the health check of {name}"
         yield PendingCondition("application", machine, append_reason(text, app.evidence))
+    elif app.is_unsettled:
+        yield PendingCondition("application", machine, f"the application on {machine} just failed a check of {name}")
 
 
 def _waits_for_dns_removal(seen: EntryOverview, machine: str) -> Iterator[PendingCondition]:

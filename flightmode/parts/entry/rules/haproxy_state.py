@@ -94,8 +94,16 @@ def read_app_states(
             evidence = known[machine].evidence
         others = (LAST_RESORT, LOCAL) if machine == settings.machine else ()
         count = count_active_requests(workers, server_name(machine), *others)
-        apps.append(AppState(machine, not evidence, row.weight == 0, count, evidence))
+        # The other entries' requests depend on a second check, which has its own rhythm.
+        checked = (row, workers.current.rows.get(LOCAL, row)) if machine == settings.machine else (row,)
+        is_unsettled = not evidence and any(map(_has_recent_failure, checked))
+        apps.append(AppState(machine, not evidence, row.weight == 0, count, evidence, is_unsettled))
     return tuple(apps)
+
+
+def _has_recent_failure(row: HaproxyStatsRow) -> bool:
+    """Whether the server is down, or on its way there, as in "UP 1/2"."""
+    return row.status not in ("UP", "DRAIN") and row.check != _UNCHECKED
 
 
 def _describe_down_reason(row: HaproxyStatsRow) -> str:

@@ -10,6 +10,7 @@ LOWER_AFTER_S: Final = 15.0
 counts once no node has confirmed the higher one for this long."""
 HURRY_S: Final = 10.0
 HURRY_EVERY_S: Final = 1.0
+AWAITED_EVERY_S: Final = 0.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +35,15 @@ def _comparable_fields(orders: EntryOrders) -> tuple[object, ...]:
     return orders.wishes_revision, orders.wishes, orders.thumbprint, orders.pem, drill
 
 
-def report_interval_s(report: EntryReport, news_ago_s: float) -> float:
+def is_still_awaited(awaited_ago_s: float) -> bool:
+    """Whether a node's word that a command waits still counts.  The other nodes may not know of it."""
+    return awaited_ago_s < REPORT_EVERY_S
+
+
+def report_interval_s(report: EntryReport, news_ago_s: float, awaited_ago_s: float) -> float:
     """Return the time until the next report.  It is short while a command may be waiting."""
+    if is_still_awaited(awaited_ago_s):
+        return AWAITED_EVERY_S
     drained = [each for each in report.apps if each.is_drained]
-    is_awaited = news_ago_s < HURRY_S or any(each.under_way for each in drained)
-    return HURRY_EVERY_S if is_awaited else REPORT_EVERY_S
+    may_be_awaited = news_ago_s < HURRY_S or any(each.under_way for each in drained)
+    return HURRY_EVERY_S if may_be_awaited else REPORT_EVERY_S

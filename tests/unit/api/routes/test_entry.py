@@ -105,6 +105,17 @@ async def test_an_entry_can_not_report_about_another() -> None:
     assert (reply.status, (await node.overview()).entries) == (403, ())
 
 
+async def test_the_entries_hurry_for_a_while_only_if_the_owner_asks_for_it() -> None:
+    node = Node()
+    for query, passed_s, is_awaited in (("", 0, False), ("hurry", 29, True), ("", 1, False)):
+        await call(node.app, "GET", "/entry", query=query, certificate="operator")
+        node.now_s += passed_s
+        await node.entries.refresh_from_etcd()
+        orders = await node.read_report("web1")
+        assert orders is not None
+        assert orders.is_awaited == is_awaited
+
+
 async def test_orders_need_a_fresh_copy() -> None:
     node = Node()
     assert await node.read_report("web1") is None

@@ -119,6 +119,7 @@ def test_a_drain_that_leaves_the_address_says_that_customers_still_come() -> Non
         ({"entries": heard(report("web1"), report("web2", obeys=-1))}, "web2 has not followed"),
         ({"entries": heard(report("web1"), report("web2", apps=()))}, "does not know web1"),
         ({"entries": heard(report("web1", AppState("web1", False)), report("web2"))}, "health"),
+        ({"entries": heard(report("web1", AppState("web1", True, is_unsettled=True)), report("web2"))}, "just failed"),
         ({"entries": heard(report("web2")), "probes": probes(DEAD)}, "web1 is down"),
         ({"entries": heard(report("web1")), "probes": probes(DEAD_TWO)}, ""),
         ({"dns": ledger(TWO)}, f"{ONE} is not in DNS"),

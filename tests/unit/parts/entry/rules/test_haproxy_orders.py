@@ -28,9 +28,13 @@ def test_only_the_content_of_orders_is_news() -> None:
 def test_reports_hurry_after_news_and_until_a_drain_is_quiet() -> None:
     def after(ago_s: float, *, is_drained: bool, under_way: int) -> float:
         app = AppState("a", is_up=True, is_drained=is_drained, under_way=under_way)
-        return report_interval_s(EntryReport("a", apps=(app,)), ago_s)
+        return report_interval_s(EntryReport("a", apps=(app,)), ago_s, 60)
 
     assert after(9, is_drained=False, under_way=0) == 1
     assert after(11, is_drained=True, under_way=1) == 1
     assert after(11, is_drained=True, under_way=0) == 5
     assert after(11, is_drained=False, under_way=1) == 5
+
+
+def test_reports_hurry_before_any_news_while_a_node_says_that_a_command_waits() -> None:
+    assert [report_interval_s(EntryReport("a"), 60, ago_s) for ago_s in (0, 4, 5)] == [0.5, 0.5, 5]

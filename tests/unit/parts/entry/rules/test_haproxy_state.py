@@ -89,7 +89,12 @@ def test_requests_under_way_include_old_workers_and_those_from_other_entries() -
 )
 def test_an_application_is_up_only_if_a_check_has_passed(row: HaproxyStatsRow, evidence: str) -> None:
     app, _ = read_app_states(SETTINGS, HaproxyWorkers(worker({"apps/on.a": row})), ())
-    assert app == AppState("a", not evidence, row.weight == 0, 0, evidence)
+    assert app == AppState("a", not evidence, row.weight == 0, 0, evidence, is_unsettled=row.check == "L7TOUT")
+
+
+def test_an_application_is_unsettled_while_the_requests_of_other_entries_are_turned_away() -> None:
+    rising = worker({"local/app": HaproxyStatsRow("DOWN 1/2", 1, check="L7OK")})
+    assert [each.is_unsettled for each in read_app_states(SETTINGS, HaproxyWorkers(rising), ())] == [True, False]
 
 
 def test_a_reload_does_not_change_what_is_known_of_an_application() -> None:
