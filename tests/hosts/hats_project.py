@@ -63,10 +63,10 @@ PROJECT = {
 }
 
 
-def describe_project(site: Shop, project: Path, *machines: str) -> None:
+def describe_project(site: Shop, project: Path, *machines: str, domain: str = f"https://{DOMAIN}/") -> None:
     """Type `init` with these options for the machines.  Then replace the public servers by the lab's."""
     me = site.me
-    words = [*machines, f"--app={project}", f"--domain=https://{DOMAIN}/", "--dns=cloudflare"]
+    words = [*machines, f"--app={project}", f"--domain={domain}", "--dns=cloudflare"]
     assert me.types("init", str(me.home), *words, f"--dns-zone={site.knot.zone}").status == 0
     settings = tomlkit.parse(me.toml.read_text())
     settings["entry"]["acme_directory"] = site.pebble.directory
