@@ -98,7 +98,8 @@ class DeployBench:
             until_served(customers)
         timing = Timing(case, lines, own_s, restarted, customers.since(began_s) if customers else [])
         self.timings.append(timing)
-        print(f"{case}: {timing.took_s:.1f} s, own starts {own_s:.1f} s; {summary(timing.requests)}")
+        print(f"{case}: {timing.took_s:.1f} s, own starts {own_s:.1f} s", end="")
+        print(f"; {summary(timing.requests)}" if customers else "")
 
     def read_unit_starts(self) -> UnitStarts:
         """Ask systemd on each host."""

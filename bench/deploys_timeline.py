@@ -13,7 +13,7 @@ _FIRST: Final = "pack, connect, lock"
 _PHASES: Final = {
     r"\w+: building ": "build",
     r"\w+: built$": "static files",
-    r"\w+: (checking|asking) ": "check the release",
+    r"checking the settings of ": "check the settings",
     r"\w+: migrating": "migrate, check health",
     r"(\w+): draining": r"\1: drain",
     r"(\w+): starting ": r"\1: stop, start, check",

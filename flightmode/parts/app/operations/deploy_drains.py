@@ -70,6 +70,10 @@ class DeployTraffic:
             return None
         return StoreUnknown("etcd, which stores the drains, does not answer", hint="flightmode status")
 
+    async def hurry_entries(self) -> None:
+        """Have the entries expect a drain, as each look at them does.  The drain reports silent nodes."""
+        await self._find_node_failure()
+
     async def list_user_drains(self) -> frozenset[str]:
         """Return the machines whose drains must stay."""
         seen = await self._read_entry_overview()

@@ -65,6 +65,8 @@ class DeployRollout:
         while True:
             step = deploy_rules.next_step(machines.record, machines.present, given, self.memory)
             if step.do is not DeployStepKind.BUILD and self.memory.failure is None and not has_shared:
+                if is_new:
+                    await self.traffic.hurry_entries()
                 problems = await StaticFiles(machines).sync_to_machines(release, is_new=is_new)
                 self.memory, has_shared = (
                     deploy_rules.record_step_result(self.memory, DeployStep(DeployStepKind.BUILD), problems),
