@@ -34,7 +34,7 @@ _DAY_S = 86400
 _WHEELS = "opt/wheels"
 _SETTINGS = {
     "etc/pip.conf": f"[global]\nno-index = true\nfind-links = /{_WHEELS}\n",
-    "etc/uv/uv.toml": f'no-index = true\nfind-links = ["/{_WHEELS}"]\n',
+    "etc/uv/uv.toml": f'python-downloads = "never"\nno-index = true\nfind-links = ["/{_WHEELS}"]\n',
 }
 
 

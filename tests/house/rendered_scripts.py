@@ -16,7 +16,13 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.logs import sources
 from flightmode.operations.nodes import uninstall_cluster
 from flightmode.operations.rollout import initial_os_updates, rolling_update
-from flightmode.parts.app.operations import deploy_scripts, lock_scripts, one_off_scripts, staging_install_scripts
+from flightmode.parts.app.operations import (
+    deploy_scripts,
+    install_scripts,
+    lock_scripts,
+    one_off_scripts,
+    staging_install_scripts,
+)
 from flightmode.parts.app.project.build_plan import BuildPlan, PackageInstaller
 from flightmode.parts.app.project.python_version import PythonRange
 from flightmode.parts.app.provision import unit_change_commands as app_commands
@@ -185,6 +191,10 @@ def _render_deploy(config: Config) -> Iterator[str]:
     ]
     steps = (
         *(deploy_scripts.build_release(config, RELEASE, plan) for plan in (None, *plans)),
+        deploy_scripts.survey_wheels(config, RELEASE, replace(plans[0], needs_old_setuptools=True)),
+        install_scripts.list_pythons({"live": at.current_link}),
+        install_scripts.HAS_BUILD_TOOLS,
+        install_scripts.INSTALL_BUILD_TOOLS,
         deploy_scripts.find_changed_files({"/etc/one": b"text"})[0],
         deploy_scripts.save_record(at, "{}"),
         deploy_scripts.prune_releases(at, [RELEASE]),

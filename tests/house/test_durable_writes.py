@@ -44,6 +44,7 @@ EXCEPTIONS = {
         "agent/other_copies.py": 1,
         "operations/backups/fetch_witness_log.py": 1,
         "operations/nodes/cluster_move_precheck.py": 1,
+        "parts/app/operations/wheel_survey.py": 2,
         "parts/dashboard/operations/local_server.py": 1,
         "parts/imports/postgres/dump_archive.py": 2,
         "parts/imports/postgres/locales.py": 1,
@@ -65,6 +66,7 @@ EXCEPTIONS = {
         "parts/history/operations/publish_status_page.py": 1,
     },
     "flushed later, before anything depends on it": {
+        "parts/app/operations/reuse_bytecode.py": 1,
         "parts/cache/repair_data_files.py": 2,
         "postgres/datadir/swap_in_restored_dir.py": 5,
         "postgres/datadir/system_identifier.py": 1,

@@ -1,13 +1,14 @@
 """A machine in a directory that builds releases with the real tools, and a package index for it."""
 
 import hashlib
+import platform
 import shutil
 import subprocess
 import sys
 import tempfile
 import threading
 import zipfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -22,6 +23,7 @@ from flightmode.parts.app.operations import deploy_rules
 from flightmode.parts.app.operations.deploy_connections import DeployMachines
 from flightmode.parts.app.operations.install_scripts import get_locked_uv
 from flightmode.parts.app.operations.pack_git_commit import pack_release
+from flightmode.parts.app.operations.release_builder import ReleaseBuilder
 from flightmode.parts.app.operations.rollout import DeployRollout
 from flightmode.parts.app.provision.units import RUN_SCRIPT
 from flightmode.provision.release.binaries_and_platforms import HostPlatform
@@ -46,6 +48,7 @@ status=$?
 [ -z "$bound" ] || {{ mv $to $from && mv $to.hidden $to; }}
 exit $status
 """
+BUILD_SYSTEM = '[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n'
 TOOLS = ("poetry", "pdm", "pipenv")
 _PACKAGES = {
     ("hats", "1.0"): 'Provides-Extra: box\nRequires-Dist: boxes; extra == "box"\n',
@@ -95,6 +98,23 @@ class BuildBed:
             with (home / "index.html").open("a") as page:
                 page.write(f'<a href="{wheel.name}#sha256={digest}">{wheel.name}</a>\n')
 
+    def publish_files(self, name: str, tags: Sequence[str], backend: str = "raise SystemExit(1)") -> None:
+        """Put version 1.0 on the index: a wheel for each tag, and a source with this build backend."""
+        home, source = self.base / "index" / name, self.base / f"{name}-1.0"
+        home.mkdir()
+        source.mkdir()
+        wheel = write_wheel(source, name, {f"{name}.py": b""}, "1.0")
+        for tag in tags:
+            shutil.copy(wheel, home / f"{name}-1.0-{tag}-{tag}-manylinux2014_{platform.machine()}.whl")
+        (source / "PKG-INFO").write_text(f"Metadata-Version: 2.2\nName: {name}\nVersion: 1.0\n")
+        (source / "pyproject.toml").write_text(BUILD_SYSTEM)
+        (source / "backend.py").write_text(backend)
+        shutil.make_archive(str(home / source.name), "gztar", self.base, source.name)
+
+    def switch_to(self, release: str) -> None:
+        (self.machine.root / "current").unlink(missing_ok=True)
+        (self.machine.root / "current").symlink_to(self.machine.root / "releases" / release)
+
     def commit(self, files: Mapping[str, str]) -> None:
         commit(self.shop, {name: text.replace("INDEX", self.index) for name, text in files.items()})
 
@@ -121,12 +141,14 @@ class BuildBed:
 
     async def build(self, settings: str = "", directory: str = ".") -> str:
         """Build the newest commit, and return the release's name.  Raises what a deploy would."""
+        if "python_mirror" not in settings:
+            settings += f'\npython_mirror = "{self.index}/no-pythons"'
         config = parse_config(WITHOUT_ENTRY.replace('migrate = "migrate"', settings), name="it")
         packed = pack_release(self.shop / directory, "HEAD", config.app)
         machines = DeployMachines(config, {"ams": self.machine}, self.news.append)
         async with machines.hold_lock():
             rollout = DeployRollout(machines, None, packed.archive)  # type: ignore[arg-type]
-            if problem := await rollout._build_release("ams", packed.release):
+            if problem := (await ReleaseBuilder(machines, ["ams"], packed.release).build(packed.archive))["ams"]:
                 failure = deploy_rules.DeployFailure(
                     do=deploy_rules.DeployStepKind.BUILD, machine="ams", problem=problem
                 )
@@ -173,6 +195,8 @@ def _set_up(bed: BuildBed) -> None:
     machine.environment |= {"HOME": f"{base}/home", "LANG": "C.UTF-8", "PDM_CHECK_UPDATE": "false"}
     machine.program("bin/systemd-run", SYSTEMD_RUN)
     machine.program("bin/systemctl", "#!/bin/sh\necho inactive")
+    # No test may install Debian's packages on this computer.
+    machine.program("bin/dpkg-query", "#!/bin/sh\nprintf 'Status: %s ok installed\\n' \"$@\"")
     machine.program("etc/run", RUN_SCRIPT)
     place_uv(machine)
     bed.publish("1.0")

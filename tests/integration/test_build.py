@@ -11,12 +11,20 @@ from flightmode.config.app import Application
 from flightmode.errors import BuildFailed, LockStale
 from flightmode.model.app_paths import PRODUCTION
 from flightmode.parts.app.operations import deploy_scripts
-from flightmode.parts.app.operations.install_scripts import get_locked_uv
-from flightmode.parts.app.operations.pack_git_commit import check_project
+from flightmode.parts.app.operations.install_scripts import ask_for_wheels, get_locked_uv
+from flightmode.parts.app.operations.pack_git_commit import check_project, pack_release
 from hosts.python_mirror import serve_pythons
-from tests.integration.build_bed import AS_USER, BuildBed, fetch_tool_wheels, list_pins, open_bed, write_wheel
+from tests.integration.build_bed import (
+    AS_USER,
+    BUILD_SYSTEM,
+    BuildBed,
+    fetch_tool_wheels,
+    list_pins,
+    open_bed,
+    write_wheel,
+)
 from tests.unit.operations.app.projects import commit, git
-from tests.unit.parts.app.project.samples import SAMPLES, STANDARD
+from tests.unit.parts.app.project.samples import SAMPLES, STANDARD, read_sample
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -26,7 +34,6 @@ def build_wheel(to, config_settings=None, metadata_directory=None):
     shutil.copy("boxes-1.0-py3-none-any.whl", to)
     return "boxes-1.0-py3-none-any.whl"
 """
-BUILD_SYSTEM = '[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n'
 
 
 @pytest.fixture
@@ -153,7 +160,7 @@ async def test_a_member_of_a_workspace_gets_its_lock_python_and_front_end(bed: B
 
 async def test_a_python_is_fetched_when_needed_and_kept_while_it_is_used(bed: BuildBed) -> None:
     pythons = bed.machine.root / "pythons"
-    with serve_pythons() as mirror:
+    with serve_pythons(minors=["3.12"]) as mirror:
         settings = f'python_mirror = "{mirror}"'
         bed.commit({"requirements.txt": "modern==1.0\n"})
         needed = await bed.build(settings)
@@ -165,12 +172,12 @@ async def test_a_python_is_fetched_when_needed_and_kept_while_it_is_used(bed: Bu
 
         (bed.machine.root / "current").symlink_to(bed.machine.root / "releases" / needed)
         bed.commit({"runtime.txt": "python-3.11"})
-        with pytest.raises(BuildFailed, match=r"^FM822.*a package needs Python 3\.12"):
+        with pytest.raises(BuildFailed, match=r"^FM822.*the packages fit Python 3\.14, but not 3\.11"):
             await bed.build(settings)
         bed.commit({".python-version": "3.13"})
         with pytest.raises(BuildFailed, match=r"^FM822.*no Python .* ==3\.13\.\* \(\.python-v"):
             await bed.build(settings)
-    bed.commit({".python-version": ">=3.9", "requirements.txt": "hats"})
+    bed.commit({".python-version": ">=3.9,<3.12", "requirements.txt": "hats"})
     debian = await bed.build()
     assert bed.run_in(debian, "realpath .venv/bin/python").startswith("/usr/bin/")
     assert bed.machine.sh(deploy_scripts.prune_releases(PRODUCTION, [debian])).status == 0
@@ -178,6 +185,33 @@ async def test_a_python_is_fetched_when_needed_and_kept_while_it_is_used(bed: Bu
     (bed.machine.root / "current").unlink()
     assert bed.machine.sh(deploy_scripts.prune_releases(PRODUCTION, [debian])).status == 0
     assert not home.exists()
+
+
+async def test_the_wheels_choose_the_python_once(bed: BuildBed) -> None:
+    bed.publish_files("fast", ["cp311", "cp312"])
+    bed.publish_files("plain", [], BACKEND.replace("boxes", "plain"))
+    with serve_pythons() as mirror:
+        settings = f'python_mirror = "{mirror}"'
+        bed.commit({"requirements.txt": "fast==1.0\nplain==1.0\n"})
+        bed.switch_to(first := await bed.build(settings))
+        assert bed.run_in(first, VERSION) == "3.12"
+        bed.commit({"requirements.txt": "hats"})
+        assert bed.run_in(await bed.build(settings), VERSION) == "3.12"
+        bed.commit({"requirements.txt": "fast==1.0", ".python-version": "3.14"})
+        with pytest.raises(BuildFailed) as failed:
+            await bed.build(settings)
+    assert failed.value.hint_text == "echo 3.12 > .python-version"
+
+
+@pytest.mark.parametrize("tool", SAMPLES)
+async def test_uv_is_asked_about_the_versions_of_each_kind_of_lock(bed: BuildBed, tool: str) -> None:
+    bed.commit({"pyproject.toml": "[tool.ruff]\n", **read_sample(tool)})
+    bed.publish("2.0")
+    packed = pack_release(bed.shop, "HEAD", Application())
+    (bed.base / "archive").write_bytes(packed.archive)
+    ran = bed.machine.sh(ask_for_wheels(PRODUCTION.root, check_project(bed.shop, Application()), f"{bed.base}/archive"))
+    newest = json.loads(ran.out)["resolved"][-1]
+    assert (newest["minor"], [(e["name"], e["version"]) for e in newest["packages"]]) == (14, [("hats", "1.0")])
 
 
 async def test_a_missing_package_is_named(bed: BuildBed) -> None:

@@ -117,7 +117,9 @@ def bed() -> Iterator[Bed]:
         (base / "shared").chmod(0o777)
         write_wheel(base / "wheels", "hats", {"hats.py": b""})
         (base / "pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {fetch_tool_wheels()}\n")
-        (base / "uv/uv.toml").write_text(f'no-index = true\nfind-links = ["{base}/wheels"]\n')
+        (base / "uv/uv.toml").write_text(
+            f'python-downloads = "never"\nno-index = true\nfind-links = ["{base}/wheels"]\n'
+        )
         made = Bed(base, {each: machine_in(base, each) for each in ("ams", "fra")}, [])
         # One installation of uv is enough to show that it works.
         place_uv(made.machines["fra"])

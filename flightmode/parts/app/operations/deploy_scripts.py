@@ -4,7 +4,7 @@ import base64
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from shlex import join, quote
 from typing import Final
 
@@ -20,9 +20,16 @@ from flightmode.model.durable_shell import (
 )
 from flightmode.parts.app.operations import health_check, static_scripts
 from flightmode.parts.app.operations.build_command_wrapper import wrap_command
-from flightmode.parts.app.operations.install_scripts import install_packages, install_tools, prune_pythons
+from flightmode.parts.app.operations.install_scripts import (
+    ask_for_wheels,
+    compile_modules,
+    install_packages,
+    install_tools,
+    prune_pythons,
+)
 from flightmode.parts.app.project.build_failures import OLD_RUN_SCRIPT
 from flightmode.parts.app.project.build_plan import BuildPlan
+from flightmode.parts.app.project.python_version import PythonRange
 from flightmode.parts.app.provision.unit_change_commands import list_units_command
 from flightmode.parts.app.provision.units import render_sandbox
 from flightmode.parts.app.release_probe.facts import ANSWER_BYTES, ReleaseProbeRequest
@@ -30,6 +37,10 @@ from flightmode.provision.desired_state import UNITS
 from flightmode.remote.system_python import module_source_argv
 
 BUILD_S: Final = 1800
+_BUILD_LIMITS: Final = (
+    *(f"TimeoutStartSec={BUILD_S}", "Nice=19", "CPUWeight=10", "OOMScoreAdjust=1000"),
+    *("IOSchedulingClass=best-effort", "IOSchedulingPriority=7"),
+)
 STEADY_S: Final = 5.0
 """How long workers must stay up."""
 _CACHE_MB: Final = 2048
@@ -134,9 +145,7 @@ def build_release(config: Config, release: str, plan: BuildPlan | None = None) -
     """Unpack and build a release as the application's user, and then make it read-only."""
     at = config.app.instance
     home = f"{at.releases_dir}/{release}"
-    lines = [f"ReadWritePaths={home} {at.cache_dir}", f"TimeoutStartSec={BUILD_S}", "Nice=19"]
-    lines += ["CPUWeight=10", "IOSchedulingClass=best-effort", "IOSchedulingPriority=7"]
-    lines += ["OOMScoreAdjust=1000"]
+    lines = [f"ReadWritePaths={home} {at.cache_dir}", *_BUILD_LIMITS]
     script = _render_build(config, release, plan)
     # If the application's own code has failed, the probe can say what it lacks.  The next deploy prunes the folder.
     clean_up = f"if [ $free -lt {SPARE_MB} ] || ! grep -q ^Traceback {at.log_file}; then rm -rf {home}; fi"
@@ -154,6 +163,16 @@ chmod -R u=rwX,g=rX,o= {home}
 {render_durable_write(f"cat {at.last_python_file}", f"{at.built_markers_dir}/{release}", f"{at.root}/draft")}"""
 
 
+def survey_wheels(config: Config, release: str, plan: BuildPlan) -> str:
+    """Ask uv which Pythons fit the release's packages.  The answer is the last line of the log file."""
+    at = config.app.instance
+    script = ask_for_wheels(at.root, plan, f"{at.archives_dir}/{release}")
+    return f"""{install_tools(at, replace(plan, python=PythonRange()), None)}
+{render_open_cache(at.cache_dir)}
+install -d -m 750 -o {at.user} -g {at.user} {at.cache_dir}
+{_run_in_sandbox(config, at.build_unit, ".", script, [f"ReadWritePaths={at.cache_dir}", *_BUILD_LIMITS], ":")}"""
+
+
 def _refuse_old_run_script(at: AppInstance) -> str:
     """The script of an older Flightmode would start a workspace's member in the wrong directory."""
     return f"grep -qF {PROJECT_LINK} {at.run_script} || {{ echo {quote(OLD_RUN_SCRIPT)}; exit 1; }}"
@@ -165,9 +184,10 @@ def _render_build(config: Config, release: str, plan: BuildPlan | None) -> str:
 tar -xzf {at.archives_dir}/{release}
 python=$(cat {at.last_python_file})
 {install_packages(at.root, plan)}
+{compile_modules(at.current_link)}
 (cd -P {quote(f"./{plan.directory if plan else ''}")} && {join(wrap_command(config.app.build))})
-# The application can't write its own bytecode.  A file that is no Python 3 does no harm here.
-.venv/bin/python -I -m compileall -qq -x '/[.]venv/' . || :"""
+# `app.build` may have written modules.
+find . -name .venv -prune -o -name '*.py' -exec .venv/bin/python -IS -m compileall -qq {{}} + || :"""
 
 
 def run_migration(config: Config, release: str, attempt: str) -> str:

@@ -4,24 +4,40 @@
 uv nor anything that uv has downloaded.
 """
 
-from shlex import join, quote
+import json
+from collections.abc import Mapping
+from shlex import join, quote, split
 from typing import Final
 
 from packaging.specifiers import SpecifierSet
 
 from flightmode.model.app_paths import AppInstance
 from flightmode.model.durable_shell import render_durable_move, render_durable_write
+from flightmode.parts.app.operations import reuse_bytecode, wheel_survey
 from flightmode.parts.app.project import build_failures
 from flightmode.parts.app.project.build_plan import BuildPlan, PackageInstaller
 from flightmode.parts.app.project.lock_files import LOCK_FILES
+from flightmode.parts.app.project.python_ranking import SURVEYED
 from flightmode.parts.app.project.python_version import PythonRange
 from flightmode.provision.apt_install import install_command
 from flightmode.provision.release.package_lock import LockedPackage, read_own_lock
 from flightmode.provision.throwaway_user import render_systemd_run
-from flightmode.remote.system_python import SYSTEM_PYTHON
+from flightmode.remote.system_python import SYSTEM_PYTHON, module_source_argv
 
 _PYTHON_S: Final = 1800
 _LOCKED: Final = '--only-binary :all: --no-deps --require-hashes -r "$scratch/locked.txt"'
+
+HAS_BUILD_TOOLS: Final = (
+    f"""[ "$(dpkg-query --status {join(build_failures.BUILD_TOOLS)} | grep -c '^Status: .* ok installed')" """
+    f"-ge {len(build_failures.BUILD_TOOLS)} ]"
+)
+INSTALL_BUILD_TOOLS: Final = install_command(["--no-remove", "--no-upgrade", *build_failures.BUILD_TOOLS])
+
+
+def list_pythons(releases: Mapping[str, str]) -> str:
+    """Print `key …/python3.N` for each of these directories that has a release, and for the key `debian`."""
+    lines = (f"echo {key} {path}/.venv/lib/python3.*" for key, path in releases.items())
+    return "\n".join((f'echo debian "$(realpath {SYSTEM_PYTHON})"', *lines))
 
 
 def get_locked_uv() -> LockedPackage:
@@ -139,11 +155,43 @@ def install_packages(root: str, plan: BuildPlan | None) -> str:
     """
     uv = f"{root}/uv"
     steps = _install_without_plan(uv) if plan is None else _install_by_plan(uv, plan)
-    return f"""rm -rf .venv
-(
+    return f"rm -rf .venv\n{_render_installer_shell(root, plan, steps)}"
+
+
+def ask_for_wheels(root: str, plan: BuildPlan, archive: str) -> str:
+    """Print an archive's `WheelSurvey`, as the application's user.  uv may run a package's setup.py for it."""
+    asked = {
+        "uv": split(_choose_uv(f"{root}/uv", plan.uv_version)),
+        "minors": list(SURVEYED),
+        "files": plan.survey.files,
+        "wanted": (*plan.survey.wanted, *plan.additions),
+        "pins": plan.survey.pins,
+    }
+    steps = f"""mkdir "$scratch/source"
+cd "$scratch/source"
+tar -xzf {archive}
+cd {quote(f"./{plan.directory}")}
+{join([*module_source_argv(wheel_survey), json.dumps(asked)])}"""
+    return f"set -e\npython={SYSTEM_PYTHON}\n{_render_installer_shell(root, plan, steps)}"
+
+
+def compile_modules(earlier_release: str) -> str:
+    """Give each module its bytecode, which the application can't write.  A file that is no Python 3 does no harm."""
+    return f"""tag=$(.venv/bin/python -IS -c 'import sys; print(sys.implementation.cache_tag)')
+{join(module_source_argv(reuse_bytecode))} {earlier_release} "$tag" > .venv/uncompiled
+xargs -0r -n 400 -P "$(nproc)" .venv/bin/python -IS -W ignore -m compileall -qq < .venv/uncompiled || :
+rm .venv/uncompiled"""
+
+
+def _render_installer_shell(root: str, plan: BuildPlan | None, steps: str) -> str:
+    if plan and plan.needs_old_setuptools:
+        steps = f"""echo 'setuptools<81' > "$scratch/old.txt"
+export UV_BUILD_CONSTRAINT="$scratch/old.txt" PIP_BUILD_CONSTRAINT="$scratch/old.txt"
+{steps}"""
+    return f"""(
 cache={root}/cache
 case $python in {root}/pythons/*) cache=$cache/$(basename "${{python%/bin/*}}") ;; esac
-export UV_CACHE_DIR="$cache" UV_LINK_MODE=copy UV_COMPILE_BYTECODE=1 UV_NO_PROGRESS=1
+export UV_CACHE_DIR="$cache" UV_LINK_MODE=copy UV_COMPILE_BYTECODE=0 UV_NO_PROGRESS=1
 export UV_PYTHON_DOWNLOADS=never XDG_CONFIG_HOME=/nonexistent GIT_CONFIG_GLOBAL=/dev/null
 export VIRTUAL_ENV="$PWD/.venv" UV_PROJECT_ENVIRONMENT="$PWD/.venv" GIT_TERMINAL_PROMPT=0
 unset PYTHONPATH
@@ -179,6 +227,9 @@ def _install_by_plan(own_uv: str, plan: BuildPlan) -> str:
             lines.append(_install_setuptools(pip))
         lines.append(f"{pip} -r {quote(plan.package_list)}")
     else:
+        if plan.installer is PackageInstaller.PIPENV:
+            # Older Pipenvs left it out of their locks.
+            lines.append(_install_setuptools(pip))
         lines.append(_run_package_manager(own_uv, plan))
     if plan.expected:
         lines.append(
@@ -200,15 +251,12 @@ fi""")
 
 
 def _install_setuptools(pip: str) -> str:
-    """Install `pkg_resources` up to Python 3.12, as Heroku does.  Newer setuptools lack it.
+    """Install `pkg_resources`, as Heroku long did.  Newer setuptools lack it.
 
     Many older packages import it, and `pip freeze` never lists it.  A requirements file can still
     ask for another version, and an index of one's own need not have it.
     """
-    return f"""if "$python" -I -c 'import sys; sys.exit(sys.version_info >= (3, 13))'; then
-    {_write_requirements("setuptools")}
-    {pip} --quiet {_LOCKED} 2>/dev/null || :
-fi"""
+    return f"{_write_requirements('setuptools')}\n{pip} --quiet {_LOCKED} 2>/dev/null || :"
 
 
 def _choose_uv(uv: str, specifier: str) -> str:
@@ -230,7 +278,7 @@ def _install_package_manager(uv: str, python: str, installer: PackageInstaller) 
 
     uv runs in `/`, so that it does not read the project's settings.
     """
-    uv = f"UV_COMPILE_BYTECODE=0 {uv} --quiet --directory /"
+    uv = f"{uv} --quiet --directory /"
     return f"""rm -rf "$cache/installer"
 {uv} venv --no-project --python {python} "$cache/installer"
 {_write_requirements(installer)}
@@ -259,4 +307,4 @@ def _run_package_manager(uv: str, plan: BuildPlan) -> str:
     else:
         lines += ["export PIPENV_DONT_LOAD_ENV=1 PIPENV_NOSPIN=1 PIPENV_VERBOSITY=-1"]
         lines += [f"{tool} {'sync' if plan.package_list == 'Pipfile.lock' else 'install'}"]
-    return "\n".join([*lines, 'python -I -m compileall -qq "$VIRTUAL_ENV/lib" || :'])
+    return "\n".join(lines)

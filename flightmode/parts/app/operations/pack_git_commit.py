@@ -21,6 +21,7 @@ from flightmode.parts.app.operations.frontend import build_frontend
 from flightmode.parts.app.operations.release_archive import write_archive
 from flightmode.parts.app.project.build_plan import BuildPlan, is_default_plan, plan_build
 from flightmode.parts.app.project.committed_files import ProjectFiles
+from flightmode.parts.app.project.heroku_hooks import describe_unused_hooks
 from flightmode.parts.app.project.lock_files import LOCK_FILES
 from flightmode.parts.app.project.requirements import drop_editable_marks
 from flightmode.parts.app.project.uv_workspace import is_member
@@ -211,7 +212,8 @@ def pack_release(project: Path, revision: str, app: Application) -> PackedReleas
         recipe += _hash_words(*app.python_packages, folder, *sums)[:8]
     subject = _read_git_text(project, f"{what} can't be read", "log", "-1", "--format=%s", commit, "--")
     archive = write_archive(export.tar, plan, folder, files, drop_editable_marks(export.project))
-    caution = _describe_uncommitted(_find_repository_root(project, export.project.directory))
+    uncommitted = _describe_uncommitted(_find_repository_root(project, export.project.directory))
+    caution = "\n".join((uncommitted, *describe_unused_hooks(export.project, app.build, app.migrate))).strip()
     return PackedRelease(f"{commit[:12]}-{recipe}", commit, subject, archive, caution)
 
 

@@ -12,6 +12,7 @@ from flightmode.parts.app.project.committed_files import ProjectFiles
 from flightmode.parts.app.project.detect.describe_project import describe_project
 from flightmode.parts.app.project.detect.django import SETTINGS_VARIABLE
 from flightmode.parts.app.project.detect.extra_packages import find_missing_programs
+from flightmode.parts.app.project.heroku_hooks import describe_unused_hooks
 from flightmode.parts.app.project.lock_files import LOCK_FILES
 from flightmode.parts.app.project.requirements import parse_requirements
 from flightmode.parts.app.provision.environment import read_app_secrets
@@ -28,7 +29,7 @@ def check_app(config: Config, home: Path) -> list[str]:
     check_project(app.project, app)
     project = read_project(app.project)
     refuse_missing_programs(config, project)
-    return list(_find_warnings(config, project, home))
+    return [*_find_warnings(config, project, home), *describe_unused_hooks(project, app.build, app.migrate)]
 
 
 def refuse_missing_programs(config: Config, project: ProjectFiles) -> None:

@@ -1,7 +1,7 @@
 """Carries out the steps of `deploy_rules.py`, until all machines have the release or have gone back."""
 
 import base64
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from shlex import join
 from typing import Final
@@ -20,7 +20,7 @@ from flightmode.operations.local.logins import format_ssh_arguments
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.operations import deploy_rules, deploy_scripts
 from flightmode.parts.app.operations.check_release import check_release
-from flightmode.parts.app.operations.deploy_connections import LONG_S, DeployMachines, failure_output, run_on_each
+from flightmode.parts.app.operations.deploy_connections import LONG_S, DeployMachines, run_on_each
 from flightmode.parts.app.operations.deploy_drains import DeployTraffic
 from flightmode.parts.app.operations.deploy_rules import (
     DeployFailure,
@@ -31,13 +31,13 @@ from flightmode.parts.app.operations.deploy_rules import (
 )
 from flightmode.parts.app.operations.distribute_static_files import StaticFiles
 from flightmode.parts.app.operations.release_archive import list_paths, read_plan
+from flightmode.parts.app.operations.release_builder import ReleaseBuilder
 from flightmode.parts.app.operations.trusted_release_digests import compute_digest
 from flightmode.parts.app.project import build_failures
 
 CHECK_S: Final = 10.0
 """How long an application that runs already may take to answer."""
 _SHOWN_LINES: Final = 20
-_UPLOAD_S: Final = 3600.0
 
 
 @dataclass(slots=True)
@@ -117,6 +117,8 @@ class DeployRollout:
             return {step.machines[0]: await self._ask_release(step)}
         if step.do is DeployStepKind.BUILD:
             await self._fetch_archive(step.release)
+            assert self.archive is not None
+            return await ReleaseBuilder(self.machines, step.machines, step.release).build(self.archive)
         return await run_on_each(step.machines, lambda name: self._run_step_on_machine(name, step))
 
     async def _ask_release(self, step: DeployStep) -> str:
@@ -144,8 +146,6 @@ class DeployRollout:
         machines, memory, release = self.machines, self.memory, step.release
         is_up = memory.problems.get(name) == ""
         match step.do:
-            case DeployStepKind.BUILD:
-                return await self._build_release(name, release)
             case DeployStepKind.MIGRATE:
                 machines.report(f"{name}: migrating: {machines.config.app.migrate}")
                 self.has_migrated = True
@@ -164,29 +164,6 @@ class DeployRollout:
             case _:
                 await self.traffic.drain_skipped_machine(name)
         return ""
-
-    async def _build_release(self, name: str, release: str) -> str:
-        machines, archive = self.machines, self.archive
-        assert archive is not None
-        machines.report(f"{name}: building {release}")
-        keep = (*machines.record.history, release)
-        if problem := await machines.try_step(
-            name, deploy_scripts.free_disk_space(machines.instance, keep, len(archive))
-        ):
-            return problem
-        # This is no step: an upload that hangs must not hold up the next deploy.
-        receive = deploy_scripts.receive_archive(machines.instance, release, compute_digest(archive))
-        sent = await machines.remotes[name].run(receive, stdin=archive, within_s=_UPLOAD_S)
-        if sent.status != 0:
-            return failure_output(sent)
-        plan = read_plan(archive)
-        while problem := await machines.try_step(name, deploy_scripts.build_release(machines.config, release, plan)):
-            if plan is None or not (newer := build_failures.require_newer_python(plan.python, problem)):
-                break
-            machines.report(f"{name}: the packages need Python 3.{newer.choose_minor()}")
-            plan = replace(plan, python=newer)
-        machines.report(f"{name}: {'the build has failed' if problem else 'built'}")
-        return problem
 
     async def _fetch_archive(self, release: str) -> None:
         """Get the source if a machine lacks the release.  Raises DeployUnfinished."""

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.errors.base import shell_quote
-from flightmode.parts.app.project.python_version import PythonRange
 from flightmode.parts.app.project.stale_locks import RENEW
 
 NO_UV: Final = "pip could not install uv"
@@ -15,7 +14,15 @@ CHANGES_LOCK: Final = "app.python_packages would change the installed version of
 LACKS_EXTRA: Final = "pylock.toml lacks something that pyproject.toml asks for"
 NO_STATIC_FOLDER: Final = "the project has no static folder"
 OLD_RUN_SCRIPT: Final = "this machine was set up by a Flightmode that knows no uv workspaces"
-"""The build's own script prints these four."""
+FITS_PYTHON: Final = "the packages fit Python"
+"""The build itself adds these to the output."""
+
+BUILD_TOOLS: Final = (
+    *("build-essential", "pkg-config", "python3-dev", "libpq-dev", "libffi-dev", "libssl-dev", "zlib1g-dev"),
+    *("libjpeg-dev", "libfreetype-dev", "libxml2-dev", "libxslt1-dev", "libyaml-dev", "libldap-dev", "libsasl2-dev"),
+    "default-libmysqlclient-dev",
+)
+"""A machine gets these when a package first fails to compile there."""
 
 _DEBIAN_PACKAGES: Final = {
     **dict.fromkeys(("cc", "gcc", "g++", "c++", "clang", "make", "stdio.h"), "build-essential"),
@@ -47,10 +54,13 @@ _MISSING: Final = (
 _NOT_FOUND: Final = re.compile(r"\b([\w+.-]+): (?:command )?not found$", re.MULTILINE)
 _LAST_LINES: Final = 3
 """A tool that stops for a missing program prints at most this many further lines."""
-_NEEDS_PYTHON: Final = (
-    r"does not satisfy Python ?>=? ?3\.(\d+)",
-    r"\S requires Python ?>=? ?3\.(\d+)",
-    r"only found wheels for \S+ .{0,40}with the following Python \w+ tags?: `cp3(\d+)",
+_NOT_COMPILED: Final = re.compile(
+    r"(?im)^.*(?:Failed (?:to (?:download and )?build|building)|PEP ?517 build"
+    r"|Build ?(?:backend|Error)|exited-with-error).*"
+)
+_NOT_RESOLVED: Final = re.compile(
+    r"No solution found|source distribution or wheel|installation candidates|No matching distribution|requires Python"
+    r"|No candidate is found"
 )
 _NO_PACKAGE: Final = (
     r"Because ([\w.-]+) was not found in the",
@@ -80,12 +90,24 @@ class FailureExplanation:
     """A command that leads to the remedy.  Empty if only the whole output can tell."""
 
 
-def require_newer_python(python: PythonRange, output: str) -> PythonRange | None:
-    """Return a narrower range, if the packages need a newer Python and the project allows one."""
-    if not (minor := _find_first_match(_NEEDS_PYTHON, _unwrap_uv_output(output))):
-        return None
-    newer = PythonRange(f"{python.specifier},>=3.{minor}".lstrip(","), python.source)
-    return newer if [] != newer.list_minors() != python.list_minors() else None
+def needs_build_tools(output: str) -> bool:
+    """Say whether `BUILD_TOOLS` may help a failed build."""
+    return bool(_NOT_COMPILED.search(output)) or _DEBIAN_PACKAGES.get(_find_missing_tool(output)) in BUILD_TOOLS
+
+
+def needs_old_setuptools(output: str) -> bool:
+    """Say whether a package's own build imports what setuptools has dropped."""
+    return bool(_NOT_COMPILED.search(output)) and "No module named 'pkg_resources'" in _unwrap_uv_output(output)
+
+
+def may_depend_on_python(output: str) -> bool:
+    """Say whether a build has failed at its packages, so that uv should be asked about other Pythons."""
+    return bool(_NOT_COMPILED.search(output) or _NOT_RESOLVED.search(_unwrap_uv_output(output)))
+
+
+def has_failed_on(output: str, package: str) -> bool:
+    """Say whether the package with this normalized name did not compile."""
+    return any(package in re.sub(r"[_.]", "-", line.lower()) for line in _NOT_COMPILED.findall(output))
 
 
 def explain_build(output: str, package_list: str) -> FailureExplanation:
@@ -110,10 +132,10 @@ def explain_build(output: str, package_list: str) -> FailureExplanation:
         return FailureExplanation(line, "Write the lock again with these packages, and commit.", edit)
     if re.search(r"needs to be updated, but|changed significantly|Lockfile (hash )?doesn't", text):
         return FailureExplanation(f"{package_list} is stale", "Write it again, and commit.", edit)
-    if minor := _find_first_match(_NEEDS_PYTHON, text):
-        remedy = "Allow it in .python-version or requires-python, and commit."
-        cause = f"a package needs Python 3.{minor}, but the project asks for an older one"
-        return FailureExplanation(cause, remedy, f"echo 3.{minor} > .python-version")
+    if fits := re.search(rf"(?m)^{FITS_PYTHON} (3\.\d+), .*", output):
+        remedy = f"Name {fits[1]} in .python-version, allow it in any requires-python, and commit."
+        remedy += " Or change the package's version."
+        return FailureExplanation(fits[0], remedy, f"echo {fits[1]} > .python-version")
     if missing := _explain_missing_tool(output):
         return missing
     if package := _find_first_match(_NO_PACKAGE, text):
@@ -159,9 +181,7 @@ def _find_failed_migration(output: str) -> tuple[str, tuple[str, ...]]:
 
 def _explain_missing_tool(output: str) -> FailureExplanation | None:
     """Explain a program or a header that the machine lacks."""
-    needs_compiler = re.search(r"need a C compiler|C compiler cannot|[Nn]o C compiler", output)
-    name = "gcc" if needs_compiler else _find_first_match(_MISSING, output).replace("Git", "git")
-    if not (name := name or _find_missing_program(output)):
+    if not (name := _find_missing_tool(output)):
         return None
     package = _DEBIAN_PACKAGES.get(name)
     what = "compiler" if package == "build-essential" else "program"
@@ -173,6 +193,12 @@ def _explain_missing_tool(output: str) -> FailureExplanation | None:
     else:
         remedy = f'Add "{package}" to `app.packages` in flightmode.toml.'
     return FailureExplanation(cause, remedy, "flightmode provision")
+
+
+def _find_missing_tool(output: str) -> str:
+    if re.search(r"need a C compiler|C compiler cannot|[Nn]o C compiler", output):
+        return "gcc"
+    return _find_first_match(_MISSING, output).replace("Git", "git") or _find_missing_program(output)
 
 
 def _find_missing_program(output: str) -> str:

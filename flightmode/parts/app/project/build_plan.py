@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, Final
 
@@ -16,6 +16,7 @@ from flightmode.parts.app.project.committed_files import ProjectFiles, find_nest
 from flightmode.parts.app.project.lock_files import LOCK_FILES, read_versions
 from flightmode.parts.app.project.python_version import PythonRange, choose_python
 from flightmode.parts.app.project.stale_locks import find_unmet_requirements, has_old_pdm_hash, refuse_stale_lock
+from flightmode.parts.app.project.survey_inputs import SurveyInputs, read_survey_inputs
 
 _FROM_GIT: Final = re.compile(r"""git\+\w+://|\b(git|vcs)["']?\s*[=:]\s*["'{]|type = "git\"""")
 _DEBIAN_PYTHONS: Final = ("3.11.2", "3.13.5")
@@ -57,6 +58,9 @@ class BuildPlan:
     """The project's `required-version`.  Any other uv refuses to work in its directory."""
     has_old_hash: bool = False
     """Whether pdm.lock is fresh by a hash that today's PDM does not know."""
+    survey: SurveyInputs = field(default_factory=SurveyInputs)
+    needs_old_setuptools: bool = False
+    """Whether a package's setup.py imports `pkg_resources`.  Only a build finds that out."""
 
 
 def plan_build(project: ProjectFiles, python_packages: Sequence[str] = ()) -> BuildPlan:
@@ -74,6 +78,7 @@ def plan_build(project: ProjectFiles, python_packages: Sequence[str] = ()) -> Bu
             needs_git=bool(_FROM_GIT.search("\n".join([*_read_package_list(project, file), *python_packages]))),
             additions=tuple(python_packages),
             uv_version=_read_uv_version(project.root),
+            survey=read_survey_inputs(project, file),
         )
         if file in LOCK_FILES:
             return _apply_lock(project, plan)
@@ -129,8 +134,7 @@ def _apply_lock(project: ProjectFiles, plan: BuildPlan) -> BuildPlan:
         plan = replace(plan, has_old_hash=has_old_pdm_hash(project.root))
     if lock == "pylock.toml":
         expected = [str(each) for each in requirements.read_dependencies(project) if not each.url]
-    pins = (f"{name}=={min(each)}" for name, each in versions.items() if len(each) == 1)
-    locked = tuple(pins) if additions else ()
+    locked = plan.survey.pins if additions else ()
     return replace(plan, expected=tuple(expected), additions=tuple(additions), locked=locked)
 
 

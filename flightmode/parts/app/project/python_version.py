@@ -13,6 +13,8 @@ from flightmode.parts.app.project.uv_workspace import list_members
 
 _MINORS: Final = range(8, 30)
 """uv has no Python before 3.8."""
+OLD_ENOUGH: Final = 11
+"""Python 3.11 still has the modules that old packages import, such as distutils."""
 _PATCHES: Final = range(40)
 _VERSION: Final = re.compile(r"(?:c?python[-@]?)?(\d+(?:\.\d+){0,2})(?:\.x|[/-].*)?", re.IGNORECASE)
 _OTHER_KIND: Final = re.compile(r"\d+\.\d.*|(pypy|graalpy|pyodide|jython)[-@\d].*")
@@ -33,9 +35,15 @@ class PythonRange:
         return [n for n in _MINORS if any(f"3.{n}.{patch}" in allowed for patch in _PATCHES)]
 
     def choose_minor(self) -> int:
-        """Return the one to download.  The oldest has the most wheels, but 3.11 is old enough."""
+        """Return the one to take if nothing is known about the packages.  The oldest has the most wheels."""
         minors = self.list_minors()
-        return min((n for n in minors if n >= 11), default=minors[-1])
+        return min((n for n in minors if n >= OLD_ENOUGH), default=minors[-1])
+
+    def narrow_to(self, minor: int) -> "PythonRange":
+        """Return the allowed versions of Python 3.`minor`."""
+        if self.list_minors() == [minor]:
+            return self
+        return PythonRange(f"{self.specifier},==3.{minor}.*".lstrip(","), self.source)
 
 
 def choose_python(project: ProjectFiles) -> PythonRange:
@@ -95,19 +103,19 @@ def _read_ranges(project: ProjectFiles) -> list[PythonRange]:
         poetry = find_nested_table(document, "tool", "poetry", "dependencies").get("python", "")
         if find_lock_files(project)[:1] == ["poetry.lock"]:
             # Poetry takes its own notation there too, and `poetry init` writes it.
-            standard = _convert_poetry_range(str(standard))
+            standard = convert_poetry_range(str(standard))
         ranges += [PythonRange(str(standard).strip(), source)]
-        ranges += [PythonRange(_convert_poetry_range(str(poetry)), source)]
+        ranges += [PythonRange(convert_poetry_range(str(poetry)), source)]
     for lock in find_lock_files(project)[:1]:
         if lock in ("uv.lock", "pylock.toml"):
             ranges += [PythonRange(project.root.read_toml(lock).get("requires-python", ""), lock)]
     return ranges
 
 
-def _convert_poetry_range(constraint: str) -> str:
+def convert_poetry_range(constraint: str) -> str:
     """Return Poetry's `^3.12`, `~3.12` or `3.11.* || 3.12.*` as a standard range."""
     if "|" in constraint:
-        choices = (PythonRange(_convert_poetry_range(each)) for each in re.split(r"\|+", constraint))
+        choices = (PythonRange(convert_poetry_range(each)) for each in re.split(r"\|+", constraint))
         minors = {n for each in choices for n in each.list_minors()}
         return ",".join(f"!=3.{n}.*" for n in _MINORS if n not in minors)
     parts = []

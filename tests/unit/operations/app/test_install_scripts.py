@@ -1,7 +1,9 @@
 """Tests the shell around a build.  tests/integration/test_build.py has the real installers."""
 
+import compileall
 import hashlib
 import io
+import os
 import subprocess
 import sys
 import tarfile
@@ -10,21 +12,19 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.errors import BuildFailed
+from flightmode.config.app import Application
 from flightmode.model.app_paths import PRODUCTION
 from flightmode.parts.app.operations import deploy_scripts
 from flightmode.parts.app.operations.build_command_wrapper import wrap_command
-from flightmode.parts.app.operations.deploy_connections import DeployMachines
 from flightmode.parts.app.operations.install_scripts import get_locked_uv, install_packages, install_tools
 from flightmode.parts.app.operations.pack_git_commit import pack_release
 from flightmode.parts.app.operations.release_archive import read_plan
+from flightmode.parts.app.operations.reuse_bytecode import reuse_bytecode
 from flightmode.parts.app.project.build_plan import plan_build
 from flightmode.provision.release.package_lock import read_own_lock
 from tests.unit.operations.app.projects import commit
 from tests.unit.operations.app.scratch import Scratch
-from tests.unit.operations.app.two_machines import Site
 from tests.unit.parts.app.project.samples import make_project, read_sample
-from tests.unit.parts.app.project.test_failures import TOO_OLD
 
 
 @pytest.mark.parametrize("signals", ["", "trap '' PIPE;"], ids=["default", "as under systemd"])
@@ -113,22 +113,21 @@ def test_a_project_gets_the_uv_that_it_requires(tmp_path: Path) -> None:
 
 def test_requirements_come_after_the_setuptools_that_heroku_gives(tmp_path: Path) -> None:
     calls = record_uv_calls(tmp_path, {"requirements.txt": "gunicorn==20.1.0"})
-    offered = [True] if sys.version_info < (3, 13) else []
-    assert ["--require-hashes" in each for each in calls[1:]] == [*offered, False]
+    assert ["--require-hashes" in each for each in calls[1:]] == [True, False]
     assert calls[-1].endswith("requirements.txt")
     assert "setuptools==80." in install_packages("/app", plan_build(make_project({"requirements.txt": ""})))
 
 
 def test_a_tool_that_runs_in_the_environment_must_fit_its_python(tmp_path: Path) -> None:
     calls = record_uv_calls(tmp_path, read_sample("pipenv"))
-    assert calls[1].endswith(f"--python {sys.executable} {tmp_path}/cache/installer")
+    assert calls[2].endswith(f"--python {sys.executable} {tmp_path}/cache/installer")
 
 
 @pytest.mark.parametrize("sample", ["poetry-2", "pdm", "pipenv"])
 def test_an_installer_comes_only_with_the_hashes_of_the_lock(tmp_path: Path, sample: str) -> None:
     tool, calls = sample.partition("-")[0], record_uv_calls(tmp_path, read_sample(sample))
-    assert "--only-binary :all: --no-deps --require-hashes" in calls[2]
-    assert calls[3].startswith(f"{tmp_path}/cache/installer/bin/{tool} ")
+    assert "--only-binary :all: --no-deps --require-hashes" in calls[-2]
+    assert calls[-1].startswith(f"{tmp_path}/cache/installer/bin/{tool} ")
     script = install_packages("/app", plan_build(make_project(read_sample(sample))))
     assert all(h in script for e in read_own_lock().installers[tool] for h in e.wheels.values())
     # Linux limits one argument to 128 kB, and the whole build is one.
@@ -154,18 +153,27 @@ def test_an_archive_of_an_older_flightmode_is_built_as_it_was() -> None:
     assert "-r requirements.txt" in install_packages("/app", None)
 
 
-async def test_a_build_takes_the_python_that_its_packages_need_and_names_a_failure(
-    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    attempt = DeployMachines.try_step
+def test_only_an_unchanged_module_takes_over_its_bytecode(tmp_path: Path) -> None:
+    old, new = tmp_path / "old", tmp_path / "new"
+    for home, value in ((old, 1), (new, 2)):
+        home.mkdir()
+        (home / "same.py").write_text("def f(): ...")
+        for name in ("changed.py", "stale.py"):
+            (home / name).write_text(f"a = {value}")
+            os.utime(home / name, (5, 5))
+    os.utime(old / "same.py", (5, 5))
+    compileall.compile_dir(old, quiet=2)
+    (old / "stale.py").write_text("a = 2")
+    assert {each.stem for each in reuse_bytecode(old, new, sys.implementation.cache_tag)} == {"changed", "stale"}
+    code = "import same, changed, stale; print(changed.a, stale.a, same.f.__code__.co_filename)"
+    done = subprocess.run([sys.executable, "-vESc", code], cwd=new, capture_output=True, text=True, check=True)
+    assert done.stdout == f"2 2 {new}/same.py\n"
+    assert f".pyc matches {new}/same.py" in done.stderr
 
-    async def fail_build(machines: DeployMachines, name: str, script: str) -> str:
-        if "--unit=flightmode-build" not in script:
-            return await attempt(machines, name, script)
-        return "you need a C compiler" + "\nmore" * 50 if "==3.12.*" in script else TOO_OLD
 
-    monkeypatch.setattr(DeployMachines, "try_step", fail_build)
-    commit(tmp_path, {"requirements.txt": "django==6.1"})
-    with pytest.raises(BuildFailed, match=r"^FM822.*lacks the compiler") as failed:
-        await site.deploys().deploy_commit(pack_release(tmp_path, "HEAD", site.cluster_dir.config.app))
-    assert failed.value.hint_text == "flightmode provision"
+@pytest.mark.parametrize("hook", ["bin/pre_compile", "bin/post_compile"])
+def test_a_script_for_heroku_is_named_until_a_command_names_it(tmp_path: Path, hook: str) -> None:
+    commit(tmp_path, {"requirements.txt": "", hook: "false"})
+    assert f"`bash {hook}`" in pack_release(tmp_path, "HEAD", Application()).caution
+    assert not pack_release(tmp_path, "HEAD", Application(build=f"# {hook}")).caution
+    subprocess.run(wrap_command(f"# {hook}"), check=True)

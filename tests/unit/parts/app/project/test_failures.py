@@ -2,8 +2,7 @@
 
 import pytest
 
-from flightmode.parts.app.project.build_failures import explain_build, explain_migration, require_newer_python
-from flightmode.parts.app.project.python_version import PythonRange
+from flightmode.parts.app.project.build_failures import explain_build, explain_migration
 
 TOO_OLD = """error: No solution found when resolving dependencies
   cause: Because the current Python version (3.11.2) does not satisfy
@@ -13,19 +12,10 @@ ERROR = 'django.db.utils.ProgrammingError: column "a" does not exist'
 PATHS = ["a/migrations/0002_x.py", "shop/migrations/0002_x.py", "db/versions/9c0a_add_hats.py"]
 
 
-def test_packages_raise_the_python_only_within_what_the_project_allows() -> None:
-    newer = require_newer_python(PythonRange(), TOO_OLD)
-    assert newer is not None
-    assert newer.choose_minor() == 12
-    assert require_newer_python(newer, TOO_OLD) is None
-    assert require_newer_python(PythonRange("==3.11.*"), TOO_OLD) is None
-    assert require_newer_python(PythonRange(), "error: no network") is None
-
-
 @pytest.mark.parametrize(
     ("output", "cause", "remedy"),
     [
-        (TOO_OLD, "needs Python 3.12", ".python-version"),
+        (f"{TOO_OLD}\nthe packages fit Python 3.14, but not 3.11", "fit Python 3.14", ".python-version"),
         ("Exception: you need a C compiler to build uWSGI", "compiler gcc", "build-essential"),
         ("error: command 'x86_64-linux-gnu-gcc' failed: No such file", "gcc", "build-essential"),
         ("a.h:3:10: fatal error: libpq-fe.h: No such file", "header libpq-fe.h", "libpq-dev"),

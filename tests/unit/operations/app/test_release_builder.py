@@ -1,0 +1,145 @@
+"""Tests which Python and tools two machines build with.  tests/integration/test_build.py has the real uv."""
+
+import json
+import re
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+
+import pytest
+
+from flightmode.config import parse_config
+from flightmode.parts.app.operations import install_scripts
+from flightmode.parts.app.operations.deploy_connections import DeployMachines
+from flightmode.parts.app.operations.deploy_rules import DeployMachineState
+from flightmode.parts.app.operations.pack_git_commit import pack_release
+from flightmode.parts.app.operations.release_builder import ReleaseBuilder
+from flightmode.parts.app.project.build_failures import NO_PYTHON
+from flightmode.parts.app.project.python_ranking import SURVEYED, SurveyedPackage, SurveyedPython, WheelSurvey
+from flightmode.remote.port import RemoteCommandResult
+from tests.unit.operations.app.projects import commit
+from tests.unit.operations.app.two_machines import WITHOUT_ENTRY
+from tests.unit.parts.app.project.test_failures import TOO_OLD
+
+CONFIG = parse_config(WITHOUT_ENTRY, name="it")
+NOT_COMPILED = "error: Failed to build `fast==1`"
+
+
+def make_survey(last_wheel: int = 12, unfit: tuple[int, ...] = (), uploaded: str = "") -> WheelSurvey:
+    plain = SurveyedPackage("plain", "1", has_wheel=False)
+    packages = {n: (plain, SurveyedPackage("fast", "1", n <= last_wheel, uploaded)) for n in SURVEYED if n not in unfit}
+    return WheelSurvey(tuple(SurveyedPython(*each) for each in packages.items()), unfit)
+
+
+@dataclass
+class BuildingHost:
+    debian: int = 13
+    has: dict[str, int] = field(default_factory=dict)
+    can_download: bool = True
+    survey: WheelSurvey = field(default_factory=make_survey)
+    failure: str = ""
+    done: list[int | str] = field(default_factory=list)
+
+    async def run(self, command: str, **_: object) -> RemoteCommandResult:
+        if command.startswith("echo debian"):
+            places = {"debian": self.debian, **self.has}
+            return RemoteCommandResult(0, "".join(f"{key} /python3.{n}\n" for key, n in places.items()), "")
+        if command.startswith("tail"):
+            self.done.append("survey")
+            return RemoteCommandResult(0, json.dumps(asdict(self.survey)), "")
+        problem = self._step(command)
+        return RemoteCommandResult(int(bool(problem)), problem, "")
+
+    def _step(self, command: str) -> str:
+        if command.endswith(install_scripts.HAS_BUILD_TOOLS):
+            return "" if "tools" in self.done else "no"
+        if command.endswith(install_scripts.INSTALL_BUILD_TOOLS):
+            self.done.append("tools")
+        if "def reuse_bytecode" not in command:
+            return ""
+        minor = int(found[1]) if (found := re.search(r"==3\.(\d+)\.\*", command)) else self.debian
+        if minor != self.debian and not self.can_download:
+            return f"{NO_PYTHON} 3.{minor}"
+        self.done.append(minor)
+        return TOO_OLD if minor in self.survey.unfit else self.failure * ("setuptools<81" not in command)
+
+    async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None: ...
+
+    async def close(self) -> None: ...
+
+
+async def build(home: Path, ams: BuildingHost, fra: BuildingHost, python: str = "") -> str:
+    commit(home, {"requirements.txt": "fast==1", ".python-version": python})
+    hosts = {"ams": ams, "fra": fra}
+    machines = DeployMachines(CONFIG, hosts, lambda _: None)
+    machines.seen = {name: DeployMachineState(name, built=frozenset(each.has)) for name, each in hosts.items()}
+    builder = ReleaseBuilder(machines, [name for name in hosts if "release" not in hosts[name].has], "release")
+    return max((await builder.build(pack_release(home, "HEAD", CONFIG.app).archive)).values())
+
+
+@pytest.mark.parametrize(("python", "minor"), [("", 12), (">=3.9", 12), ("<3.12", 11), (">=3.13", 14)])
+async def test_all_machines_get_the_newest_python_with_wheels(tmp_path: Path, python: str, minor: int) -> None:
+    ams, fra = BuildingHost(), BuildingHost(11)
+    assert not await build(tmp_path, ams, fra, python)
+    assert (ams.done, fra.done) == (["survey", minor], [minor])
+
+
+async def test_all_take_debians_python_if_one_cannot_download(tmp_path: Path) -> None:
+    ams, fra = BuildingHost(11), BuildingHost(11, can_download=False)
+    assert not await build(tmp_path, ams, fra)
+    assert ams.done[-1] == fra.done[-1] == 11
+
+
+async def test_a_running_application_keeps_its_python_without_a_survey(tmp_path: Path) -> None:
+    ams, fra = BuildingHost(), BuildingHost(11, {"live": 11})
+    assert not await build(tmp_path, ams, fra)
+    assert ams.done == fra.done == [11]
+
+
+@pytest.mark.parametrize(("can_download", "minor"), [(True, 10), (False, 13)])
+async def test_a_new_machine_follows_the_release(tmp_path: Path, can_download: bool, minor: int) -> None:
+    ams, fra = BuildingHost(can_download=can_download), BuildingHost(has={"release": 10, "live": 12})
+    assert not await build(tmp_path, ams, fra)
+    assert (ams.done, fra.done) == ([minor], [])
+
+
+async def test_a_machine_that_had_to_take_its_own_python_does_not_lead(tmp_path: Path) -> None:
+    ams, fra = BuildingHost(has={"live": 13}), BuildingHost(has={"live": 14})
+    assert not await build(tmp_path, ams, fra)
+    assert ams.done == fra.done == [14]
+
+
+@pytest.mark.parametrize(("python", "minor"), [("", 12), ("3.11", 11)])
+async def test_packages_raise_the_python_only_if_the_project_allows(tmp_path: Path, python: str, minor: int) -> None:
+    ams, fra = (BuildingHost(11, {"live": 11}, survey=make_survey(unfit=(11,))) for _ in range(2))
+    problem = await build(tmp_path, ams, fra, python)
+    assert (fra.done[-1], problem.endswith("fit Python 3.12, but not 3.11")) == (minor, bool(python))
+
+
+@pytest.mark.parametrize("package", ["fast", "plain"])
+async def test_a_failed_compilation_gets_tools_and_then_a_hint(tmp_path: Path, package: str) -> None:
+    ams, fra = (BuildingHost(has={"live": 13}, failure=NOT_COMPILED.replace("fast", package)) for _ in range(2))
+    problem = await build(tmp_path, ams, fra)
+    assert fra.done == [13, "tools", 13]
+    assert ("fit Python 3.12" in problem) == (package == "fast")
+
+
+async def test_no_hint_names_a_python_that_could_not_be_downloaded(tmp_path: Path) -> None:
+    ams, fra = (BuildingHost(can_download=False, failure=NOT_COMPILED) for _ in range(2))
+    assert (await build(tmp_path, ams, fra)).endswith(f"{NO_PYTHON} ==3.12.* (its packages)")
+
+
+def test_only_a_pin_leads_to_a_very_old_python() -> None:
+    assert [make_survey(9).rank_minors(SURVEYED, pinned)[0] for pinned in (["fast"], [])] == [9, 14]
+
+
+async def test_an_old_setup_py_gets_pkg_resources(tmp_path: Path) -> None:
+    ams = BuildingHost(failure=f"{NOT_COMPILED}\nNo module named 'pkg_resources'")
+    assert not await build(tmp_path, ams, BuildingHost(), "3.13")
+    assert ams.done == [13, 13]
+
+
+@pytest.mark.parametrize(("day", "minor"), [("2021-04-06", 11), ("2024-09-30", 12), ("2024-10-08", 13), ("", 14)])
+def test_pure_wheels_do_not_vouch_for_a_later_python(day: str, minor: int) -> None:
+    survey = make_survey(14, uploaded=day)
+    assert survey.rank_minors(SURVEYED, ["fast"])[0] == minor
+    assert survey.rank_minors(SURVEYED, [])[0] == 14
