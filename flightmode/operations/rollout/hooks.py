@@ -57,6 +57,8 @@ class RolloutHooks:
     """Move the part's data off a node that is being replaced.  The node may be lost."""
     end_drain: Callable[[ClusterDir, str, str, float, Report], Awaitable[object]] = _do_nothing
     """Let customers return, if the machine is still there.  The number is the time to wait."""
+    prepare_update: Callable[[ClusterDir, Sequence[HostPlan]], Awaitable[object]] = _do_nothing
+    """Start what `update_services` would have to wait for.  It raises nothing, and may be left out."""
     update_services: Callable[[Rollout], Awaitable[int]] = _do_nothing
     """Update what serves customers.  Like the next two, it returns its number of steps."""
     remove_routes: Callable[[Rollout], Awaitable[int]] = _do_nothing

@@ -252,6 +252,8 @@ async def execute_plans(
     if any(each.steps or _restarts_or_removes_app(each) for each in plans):
         is_new = not any(each.has_database for each in plans)
         await require_no_flight(cluster_dir, during_flight=during_flight, is_new=is_new)
+    for part in load_all_hooks(RolloutHooks):
+        await part.prepare_update(cluster_dir, plans)
     halves = [split_off_restarts(each) for each in await install_on_standbys_first(cluster_dir, plans, does)]
     await does([at_once for at_once, _ in halves])
     if joining:

@@ -2,6 +2,7 @@
 
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks
 from flightmode.parts.app.operations.apply_app_settings import AppUpdate
+from flightmode.parts.app.operations.restart import announce_drains
 
 
 def _app_update(run: Rollout) -> AppUpdate:
@@ -14,6 +15,7 @@ async def _update_machines(run: Rollout) -> int:
 
 
 HOOKS = RolloutHooks(
+    prepare_update=announce_drains,
     update_services=_update_machines,
     remove_services=lambda run: _app_update(run).remove_from_old_machines(keep=run.kept),
     list_next_steps=lambda run: _app_update(run).suggest_next_commands(),

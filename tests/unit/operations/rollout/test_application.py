@@ -20,7 +20,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
 from flightmode.operations.rollout import provision, rolling_update
 from flightmode.operations.rollout.hooks import Rollout, finish_rollout
-from flightmode.parts.app.operations import apply_app_settings
+from flightmode.parts.app.operations import apply_app_settings, restart
 from flightmode.parts.app.operations.apply_app_settings import AppUpdate
 from flightmode.parts.app.operations.restart import Act
 from flightmode.parts.app.provision import firewall, unit_change_commands, worker_monitoring
@@ -248,11 +248,17 @@ async def test_provision_brings_the_application_and_says_what_is_next(
         remotes = {each.name: world.link(each.name) for each in hosts}
         yield SimpleNamespace(hosts=hosts, plans=plans, remotes=remotes, release=NOTHING_NEW)
 
+    async def hurry(_: object, *, hurries: bool) -> None:
+        world.events.append("hurry" if hurries else "look")
+        raise DeployUnfinished("no node answers")
+
     async def nobody_flies(*_: object, **__: object) -> None:
         world.events.append("no-flight")
 
     monkeypatch.setattr(provision, "_plan_with_os_updates", updated)
     monkeypatch.setattr(provision, "require_no_flight", nobody_flies)
+    monkeypatch.setattr(restart, "connect_to_nodes", lambda _: store())
+    monkeypatch.setattr(restart, "fetch_overview", hurry)
     for name in WAITS:
         monkeypatch.setattr(provision, name, returning(0))
     monkeypatch.setattr(provision, "wait_until_healthy", returning(StatusAnswer("ams", Status(), {})))
@@ -266,7 +272,7 @@ async def test_provision_brings_the_application_and_says_what_is_next(
         report=world.news.append,
     )
     restarts = "" if replaces else f" {turn('ams')} catch-up"
-    assert world.told == f"no-flight catch-up{restarts} stop"
+    assert world.told == f"no-flight hurry catch-up{restarts} stop"
     assert "flightmode deploy" in str(world.news[-1])
 
 
