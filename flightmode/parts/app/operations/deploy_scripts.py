@@ -148,7 +148,7 @@ def build_release(config: Config, release: str, plan: BuildPlan | None = None) -
     lines = [f"ReadWritePaths={home} {at.cache_dir}", *_BUILD_LIMITS]
     script = _render_build(config, release, plan)
     # If the application's own code has failed, the probe can say what it lacks.  The next deploy prunes the folder.
-    clean_up = f"if [ $free -lt {SPARE_MB} ] || ! grep -q ^Traceback {at.log_file}; then rm -rf {home}; fi"
+    clean_up = f'if [ "$free" -lt {SPARE_MB} ] || ! grep -q ^Traceback {at.log_file}; then rm -rf {home}; fi'
     return f"""{_refuse_old_run_script(at) if plan and plan.directory != "." else ""}
 {install_tools(at, plan, config.app.python_mirror)}
 echo "$python" > {at.last_python_file}
