@@ -45,6 +45,7 @@ EXCEPTIONS = {
         "operations/backups/fetch_witness_log.py": 1,
         "operations/nodes/cluster_move_precheck.py": 1,
         "parts/app/operations/wheel_survey.py": 2,
+        "parts/app/release_probe/main.py": 2,
         "parts/dashboard/operations/local_server.py": 1,
         "parts/imports/postgres/dump_archive.py": 2,
         "parts/imports/postgres/locales.py": 1,

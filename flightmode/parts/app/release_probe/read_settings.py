@@ -84,7 +84,7 @@ def _read_pydantic(process: LoadedProcess, values: dict[str, Any]) -> None:
             made = [each() for each in kinds if len(kinds) == 1 or not re.search(r"Dev|Test|Local|Stag", each.__name__)]
         found = [pair for each in made for pair in _flatten_model(process, type(each), each, ())]
         for name, value in found:
-            # Of a development and a production object, only one is in use.
+            # If there are objects for development and for production, only one is in use.
             is_clear = all(other is value or other == value for each, other in found if each == name)
             (values if is_clear else process.constants)[name] = value
 
