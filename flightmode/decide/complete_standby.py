@@ -169,6 +169,10 @@ def _describe_completion(view: View, completion: StandbyCompletion) -> str:
         said.append("A backup has no logical replication slots: if you had any, see `flightmode explain FM648`.")
     if completion.added_bytes and completion.sources:
         said.append(f"It got {completion.added_bytes:,} bytes of WAL from {' and '.join(completion.sources)}.")
+    # Only added WAL is compared with this node's bytes.
+    is_compared = bool(completion.added_bytes) or completion.old_data is not None
+    if not is_compared:
+        said.append(f"But if {leader} was reset to a snapshot while this node was away, its commits since are lost.")
     said += (f"Given up with --drop-commits: {each}." for each in completion.dropped)
     said += (f"{each}." for each in completion.unknown)
     if witness is None or completion.witness_unused is not None:
@@ -177,7 +181,8 @@ def _describe_completion(view: View, completion: StandbyCompletion) -> str:
         said.append(f"Any later commit of {leader} is lost.")
     else:
         if not (completion.dropped or completion.unknown or completion.silent):
-            said.append(f"It has all that {witness} has, and no commit is known to be lost.")
+            has_all = f"It has all that {witness} has, and no commit is known to be lost."
+            said.append(has_all if is_compared else f"{witness} has no WAL beyond that position.")
         said.append(describe_unproven_copy(leader, witness, is_awaited=view.policy.wait_for_witness))
     return " ".join([*said, describe_unproven_death(leader)])
 

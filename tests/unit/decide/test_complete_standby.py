@@ -145,3 +145,9 @@ def test_no_option_promotes_a_standby_that_was_ahead(is_read: bool) -> None:
             assert verbs(decide(view)) == ["FinishRequest"]
             assert not outcome_of(view).ok
             assert ("FM633" if is_read else "FM605") in outcome_of(view).why
+
+
+def test_a_longer_position_does_not_prove_that_it_has_the_commits_of_the_witness() -> None:
+    why = outcome_of(after_job(StandbyCompletion(HERE))).why
+    assert "if ams was reset to a snapshot" in why
+    assert "known to be lost" not in why
