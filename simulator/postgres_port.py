@@ -34,6 +34,7 @@ from flightmode.model.postgres_state import (
     WalReceiver,
     WalRetention,
 )
+from flightmode.model.wal_samples import WalMatch
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S, StartCommand
 from simulator.data_copy import begin_timeline, clone, initdb, refill, rewind
 from simulator.logins import check_login
@@ -461,6 +462,10 @@ class SimPostgres:
         if (data := self._server.data) is None:
             raise PostgresCommandFailed("there is no data directory")
         return build_node_copy(self._server.name, data.history, data.wal.end), data.wal.end
+
+    async def match_wal(self, standby: str, own: Copy) -> WalMatch:
+        await self._gate()
+        return self._comparison.match_wal(standby, own.end)
 
     async def begin_timeline(self, skipped: tuple[int, ...]) -> bool:
         await begin_timeline(self._server, skipped, self._takes)

@@ -1,8 +1,9 @@
 """Runs the rules of `model/wal_samples.py` for one life of an agent.  A sample is one record."""
 
+from flightmode.errors import SourceNotReady
 from flightmode.model import wal_samples
 from flightmode.model.lsn import Lsn
-from simulator.processes import PRIMARY
+from simulator.processes import PRIMARY, STANDBY
 from simulator.replication import Receiver, Streaming
 from simulator.wal import Wal
 
@@ -36,11 +37,23 @@ class SimWalComparison:
             self._ask(server.peer(member), receiver)
         return data.ahead_until is None
 
+    def match_wal(self, standby: str, end: Lsn) -> wal_samples.WalMatch:
+        """Compare this node's record at `end` with the standby's."""
+        server, peer = self._server, self._server.peer(standby)
+        if server.data is None or peer.data is None or peer.state != STANDBY or not self._can_query(peer):
+            raise SourceNotReady(f"can't query {standby}")
+        if (theirs := _read_digest(peer.data.wal, end)) is None:
+            raise SourceNotReady(f"{standby} no longer has the WAL before {end}")
+        return wal_samples.WalMatch(standby, theirs == _read_digest(server.data.wal, end))
+
+    def _can_query(self, peer: Streaming) -> bool:
+        me, reaches = self._server.name, self._server.network.reaches
+        is_answering = peer.data is not None and not peer.hung and not peer.data.refusal
+        return is_answering and reaches(me, peer.name) and reaches(peer.name, me)
+
     def _ask(self, peer: Streaming, receiver: Receiver | None) -> None:
-        server, data, theirs = self._server, self._server.data, peer.data
-        if data is None or theirs is None or peer.state != PRIMARY or peer.hung or theirs.refusal:
-            return
-        if not (server.network.reaches(server.name, peer.name) and server.network.reaches(peer.name, server.name)):
+        data, theirs = self._server.data, peer.data
+        if data is None or theirs is None or peer.state != PRIMARY or not self._can_query(peer):
             return
         primary = wal_samples.PrimaryWal(theirs.system, theirs.history, theirs.wal.flushed_end)
         ends = {wal_samples.judge_sample(x, primary, _read_digest(theirs.wal, x.end)): x.end for x in data.samples}

@@ -173,7 +173,6 @@ class ActionExecutor:
                 self._start_job(action, counted_s)
 
     def _start_job(self, action: Action, counted_s: float) -> None:
-        """Start a long-running action as a job."""
         postgres = self._postgres
         match action:
             case verbs.Initdb():
@@ -188,8 +187,7 @@ class ActionExecutor:
                 self._steps.start_step(action)
             case verbs.SetSyncNames():
                 self._require_leadership(action.term)
-                work_ = postgres.set_sync_names(action.names)
-                self._jobs.begin(JobKind.SYNC_NAMES, action.term, work_)
+                self._jobs.begin(JobKind.SYNC_NAMES, action.term, postgres.set_sync_names(action.names))
             case verbs.Prepare():
                 self._require_leadership(action.term)
                 self._jobs.begin(JobKind.PREPARE, action.term, postgres.prepare_primary(action.slots))
@@ -208,6 +206,8 @@ class ActionExecutor:
                 self._jobs.begin(JobKind.COMPLETE, action.term, self._complete_standby(action), source=action.leader)
             case verbs.ListCopies():
                 self._jobs.begin(JobKind.COPIES, action.term, list_copies(action, self._wal, self._hands.completer))
+            case verbs.MatchWal():
+                self._jobs.begin(JobKind.MATCH, action.term, self._wal.match_wal(action.standby, action.own))
             case verbs.Rewind():
                 self._require_term(action.term)
                 self._jobs.begin(JobKind.REWIND, action.term, postgres.rewind(action.leader))

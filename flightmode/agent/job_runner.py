@@ -16,6 +16,7 @@ from flightmode.errors import AgentError, FlightmodeError
 from flightmode.model.cluster_state import StandbyCompletion
 from flightmode.model.copy_survey import CopySurvey
 from flightmode.model.view import JobResult, RunningAgentJob
+from flightmode.model.wal_samples import WalMatch
 
 _log = structlog.get_logger("agent.job")
 
@@ -72,8 +73,9 @@ class JobRunner:
         finally:
             completion = value if isinstance(value, StandbyCompletion) else None
             copies = value.copies if isinstance(value, CopySurvey) else ()
+            match = value if isinstance(value, WalMatch) else None
             self._results[job.kind] = JobResult(
-                job.kind, job.term, self._clock.now_s(), error, completion, copies, case, preview
+                job.kind, job.term, self._clock.now_s(), error, completion, copies, case, preview, match
             )
             self.running = None
             self._bell.ring()

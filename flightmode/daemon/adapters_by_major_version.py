@@ -15,6 +15,7 @@ from flightmode.model.longest_history import Copy
 from flightmode.model.lsn import Lsn
 from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import FenceView, PostgresView
+from flightmode.model.wal_samples import WalMatch
 from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.postgres.datadir.wal_end import read_local_copy
 from flightmode.postgres.health.promotion_readiness import ReadinessChecker
@@ -25,6 +26,7 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal.fetch_from_backup import BackupWalRefiller
+from flightmode.postgres.wal.read_samples import match_wal
 from flightmode.witness_wal.commands import locate_secret, witness_source
 
 if TYPE_CHECKING:
@@ -91,6 +93,9 @@ class CurrentMajor:
 
     async def read_local_copy(self) -> tuple[Copy, Lsn]:
         return await read_local_copy(self.config)
+
+    async def match_wal(self, standby: str, own: Copy) -> WalMatch:
+        return await match_wal(self.config, standby, own)
 
     async def begin_timeline(self, skipped: tuple[int, ...]) -> bool:
         return await begin_timeline(self.config, skipped)

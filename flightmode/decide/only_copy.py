@@ -44,6 +44,8 @@ def judge_old_data(
     if own is None:
         return OldDataFate.KEPT
     if name in state.passed_over:
+        if own.history.timeline == state.unmatched_timeline:
+            return OldDataFate.AHEAD
         # Version 0.1.0 skipped no timeline number in a forced failover, and may have repeated one.
         is_older = own.history.timeline < leader.history.timeline
         is_ancestor = is_older and find_shared_end(own.history, leader.history, own.end) == own.end

@@ -65,6 +65,7 @@ def _find_own_record(view: View) -> MemberRecord | None:
 
 def _find_standbys(view: View, state: ClusterState) -> Iterator[StandbyAhead]:
     if view.server.run is not PostgresRunState.PRIMARY:
+        yield from _find_mismatched_standby(view, state)
         return
     own, was_set_back = _find_last_primary_record(view), _does_primary_go_on(view) and _was_set_back(view, state)
     for seen in view.store.members:
@@ -81,6 +82,14 @@ def _find_standbys(view: View, state: ClusterState) -> Iterator[StandbyAhead]:
             yield StandbyAhead(member.name, member.replayed)
         elif own is not None and _is_lost(view, own, own.position) and _may_have_streamed_unseen(view, member, own):
             yield StandbyAhead(member.name, own.position)
+
+
+def _find_mismatched_standby(view: View, state: ClusterState) -> Iterator[StandbyAhead]:
+    """A start's finding counts only until its primary runs: the standby may then make a new copy."""
+    result = view.job_result(JobKind.MATCH) if view.memory.is_wal_unproven else None
+    match = result.match if result is not None and result.term == state.term else None
+    if match is not None and not match.is_equal and (member := view.store.find_member(match.standby)) is not None:
+        yield StandbyAhead(member.name, member.replayed)
 
 
 def _may_have_streamed_unseen(view: View, member: MemberRecord, own: MemberRecord) -> bool:

@@ -190,6 +190,7 @@ def _add_sync_standby(view: View) -> Step:
         return None
     passed_over = tuple(name for name in cluster_state_of(view).passed_over if name != candidate)
     sync = replace(cluster_state_of(view), mode=CommitMode.SYNC, sync=(candidate,), passed_over=passed_over)
+    sync = sync if passed_over else replace(sync, unmatched_timeline=0)
     return (
         f"{candidate} holds every acknowledged commit: it becomes promotable",
         (*fence_actions(view, adding=True), build_swap(view, "add", sync)),

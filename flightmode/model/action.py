@@ -292,6 +292,15 @@ class ListCopies:
 
 
 @frozen
+class MatchWal:
+    """Compare the last bytes of this node's WAL with those of a standby on its timeline (S15); a job."""
+
+    term: int
+    standby: str
+    own: Copy
+
+
+@frozen
 class CompleteStandby:
     """Get the longest history that the witness and the backups give, and prove its replay; a job.
 
@@ -364,6 +373,7 @@ Action = (
     | Clone
     | Refill
     | ListCopies
+    | MatchWal
     | CompleteStandby
     | Rewind
     | UpgradeStep

@@ -116,6 +116,9 @@ class ClusterState:
     """Read it by `term_cause`.  A version without this field drops it with any swap."""
     ahead: tuple[StandbyAhead, ...] = ()
     """The standbys that have yet to mark their data (S15).  A version without this field drops it with any swap."""
+    unmatched_timeline: int = 0
+    """A leader on this timeline gave way to a longer standby, and could not compare their bytes (S15).
+    It ends with `passed_over`.  A version without this field drops it with any swap."""
 
     @property
     def term_cause(self) -> TermCause:

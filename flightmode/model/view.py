@@ -16,6 +16,7 @@ from flightmode.model.postgres_state import NOT_PROBED, FenceView, PostgresView,
 from flightmode.model.restorable_wal import RestorableWal
 from flightmode.model.timeline import StoredTimeline
 from flightmode.model.upgrade_disk_state import UpgradeDiskState
+from flightmode.model.wal_samples import WalMatch
 from flightmode.model.witness_wal import WalSendReport
 
 
@@ -82,6 +83,7 @@ class JobKind:
     REFILL = "refill"
     COMPLETE = "complete"
     COPIES = "compare WAL"
+    MATCH = "match WAL"
     REWIND = "rewind"
     START = "start"
     STOP = "stop"
@@ -117,6 +119,8 @@ class JobResult:
     """What a job of the kind COPIES has found."""
     error_case: str = ""
     error_preview: LossPreview | None = None
+    match: WalMatch | None = None
+    """What a job of the kind MATCH has found.  None: it could not compare."""
 
     @property
     def error_code(self) -> str | None:

@@ -33,6 +33,14 @@ class PrimaryWal:
     flushed: Lsn
 
 
+@frozen
+class WalMatch:
+    """Whether a longer standby has the bytes with which a starting leader's WAL ends."""
+
+    standby: str
+    is_equal: bool
+
+
 class SampleVerdict(Enum):
     """What a primary's answer says about a sample."""
 

@@ -16,6 +16,7 @@ from flightmode.model.longest_history import Copy, LongestHistory, Piece
 from flightmode.model.lsn import Lsn
 from flightmode.model.old_data import OldDataJudge
 from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresView
+from flightmode.model.wal_samples import WalMatch
 from flightmode.model.witness_wal import StandbyWal
 
 PROBE_S: Final = 1.5
@@ -225,6 +226,9 @@ class LocalWal(Protocol):
 
         PostgreSQL need not run.  Raises PostgresError, OSError.
         """
+
+    async def match_wal(self, standby: str, own: Copy) -> WalMatch:
+        """Compare the last bytes of `own` with those of a running standby.  Raises PostgresError, OSError."""
 
     async def begin_timeline(self, skipped: tuple[int, ...]) -> bool:
         """Recover the stopped primary, and begin the timeline after `skipped`.  Raises PostgresError.

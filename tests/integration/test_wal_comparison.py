@@ -5,8 +5,11 @@ import signal
 
 import pytest
 
+from flightmode.errors import SourceNotReady
 from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.postgres.datadir.wal_end import read_local_copy
 from flightmode.postgres.server import PostgresServer
+from flightmode.postgres.wal.read_samples import match_wal
 from flightmode.process import run_program
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import until
@@ -151,3 +154,27 @@ async def test_restarts_switches_and_failovers_mark_nothing(machine: Machine) ->
             await standby.server.rewind(leader.config.name)
         await standby.start(PostgresRole.STANDBY, leader)
         await await_comparison(standby, leader)
+
+
+async def test_a_stopped_leader_learns_whether_a_longer_standby_continues_its_wal(machine: Machine) -> None:
+    async def is_equal() -> bool:
+        # As after a boot.
+        ams.config.passfile.unlink(missing_ok=True)
+        return (await match_wal(ams.config, "fra", (await read_local_copy(ams.config))[0])).is_equal
+
+    ams, fra = await lose_rows(machine, switches=2)
+    assert await is_equal()
+    await fra.stop()
+    with pytest.raises(SourceNotReady, match="can't query fra"):
+        await is_equal()
+    await ams.start(PostgresRole.PRIMARY)
+    await insert(ams, "new", 2)
+    ((segment,),) = await ams.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
+    await ams.stop(signal.SIGQUIT)
+    await fra.start(PostgresRole.STANDBY)
+    end = (await read_local_copy(ams.config))[0].end
+    await fra.until("it is longer", lambda x: x.replayed > end)
+    assert not await is_equal()
+    (fra.config.data_dir / "pg_wal" / segment).unlink()
+    with pytest.raises(SourceNotReady, match="no longer has"):
+        await is_equal()

@@ -1,11 +1,18 @@
 """A standby keeps the commits that its leader has lost on their common timeline, until `reinit` (FM633)."""
 
+from typing import Any
+from unittest.mock import Mock
+
 import pytest
 
+from flightmode.decide.only_copy import judge_old_data
+from flightmode.errors import SourceNotReady
+from flightmode.model.old_data import OldDataFate
 from simulator.conditions import fair
 from simulator.fault import Fault
 from simulator.replication import Receiver
-from simulator.run import Plan, run
+from simulator.run import Plan, Result, run
+from simulator.wal_comparison import SimWalComparison
 from tests.simulation.stories import leaders, states, story
 
 pytestmark = pytest.mark.slow
@@ -102,3 +109,53 @@ def test_it_is_marked_although_its_agent_saw_none_of_the_lost_wal(how: str, monk
     assert (states(result)[-1][1].sync, states(result)[-1][1].ahead) == (("fra",), ())
     # The primary goes on without those rows, although the standby's PostgreSQL could be reached.
     assert [each.invariant for each in result.violations] == ["S14"]
+
+
+def boot_after_unseen_loss(monkeypatch: pytest.MonkeyPatch, *faults: Fault) -> Result:
+    """ams acknowledges rows alone after its reset, and boots beside a standby that has more of the older WAL."""
+    for name in ("_is_lost", "_was_set_back"):
+        monkeypatch.setattr(f"flightmode.decide.standbys_ahead.{name}", lambda *_: False)
+    loss = (
+        Fault(10, "cut storage", lasts_s=35),
+        Fault(12, "forget", "ams", other="memory", amount=30),
+        Fault(38, "power", "fra", 15),
+        Fault(42, "replace witness", lasts_s=1),
+        Fault(52, "power", "ams", 10),
+    )
+    return run(Plan(7, fair(), (*loss, *faults), REINIT_S + 10, witness=True))
+
+
+def test_a_longer_standby_with_other_bytes_does_not_get_the_lead(monkeypatch: pytest.MonkeyPatch) -> None:
+    result = boot_after_unseen_loss(monkeypatch, Fault(REINIT_S, "ask", "fra", other="reinit"))
+    steps = [what for at_s, who, what in result.history.story if who == "fra" and at_s < REINIT_S]
+    assert leaders(result) == ["ams"], story(result)
+    assert steps[-1].startswith("following: ahead"), story(result)
+    assert (states(result)[-1][1].sync, states(result)[-1][1].ahead) == (("fra",), ())
+    assert result.violations == [], story(result)
+
+
+def test_a_leader_that_cannot_compare_keeps_its_data_with_an_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
+    fates = []
+
+    def note_fate(*facts: Any) -> OldDataFate:
+        fates.append(judge_old_data(*facts))
+        return fates[-1]
+
+    monkeypatch.setattr("flightmode.agent.action_executor.judge_old_data", note_fate)
+    monkeypatch.setattr(SimWalComparison, "match_wal", Mock(side_effect=SourceNotReady("it is recycled")))
+    result = boot_after_unseen_loss(monkeypatch)
+    assert (leaders(result), fates) == (["ams", "fra"], [OldDataFate.AHEAD]), story(result)
+    assert (states(result)[-1][1].sync, states(result)[-1][1].unmatched_timeline) == (("ams",), 0)
+
+
+@pytest.mark.parametrize("can_compare", [True, False])
+def test_a_standby_outside_the_sync_set_saves_what_a_disk_forgot(
+    can_compare: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not can_compare:
+        monkeypatch.setattr(SimWalComparison, "match_wal", Mock(side_effect=SourceNotReady("it is recycled")))
+    faults = (Fault(12, "forget", "ams", 10, amount=10), Fault(18, "power", "fra", 6))
+    result = run(Plan(7, fair(), faults, 50, witness=True))
+    assert leaders(result) == ["ams", "fra"], story(result)
+    assert ("could not be compared" in story(result)) != can_compare
+    assert result.violations == []

@@ -1,5 +1,6 @@
-"""Reads the bytes of a `WalSample`, from the local pg_wal and from a primary's."""
+"""Reads the bytes of a `WalSample`, from the local pg_wal and from another node's."""
 
+import asyncio
 import hashlib
 import os
 import re
@@ -8,16 +9,23 @@ from bisect import bisect_left
 from pathlib import Path
 from typing import Final
 
+from flightmode.errors import DataUnreadable, SourceNotReady
 from flightmode.model.backup_archive import WalSegment, segment_in_history
+from flightmode.model.longest_history import Copy
 from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn
 from flightmode.model.timeline import TimelineHistory, history_file_name, parse_history_file
-from flightmode.model.wal_samples import PrimaryWal, SampleVerdict, WalSample, judge_sample
+from flightmode.model.wal_samples import PrimaryWal, SampleVerdict, WalMatch, WalSample, judge_sample
 from flightmode.postgres.datadir.initdb_clone_rewind import connect_to_peer
 from flightmode.postgres.datadir.timeline_history import received_timeline
 from flightmode.postgres.settings import REWIND, PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows
+from flightmode.postgres.system.password_files import OWN, read_password
+from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
+from flightmode.postgres.wal.add_to_standby import read_segment_bytes
 from flightmode.postgres.wal.spanning_record import PAGE_HEADER
 
+_MATCH_TRIES: Final = 3
+_MATCH_S: Final = 3.0
 _PRIMARY: Final = """
 SELECT system_identifier::text, pg_current_wal_flush_lsn()::text,
   ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int,
@@ -98,3 +106,33 @@ async def fetch_verdicts(
                 ((content,),) = await fetch_rows(source, _PIECE, place, within_s=within_s)
                 verdicts[each] = judge_sample(each, PrimaryWal(system, history, Lsn.parse(flushed)), _digest(content))
     return verdicts
+
+
+async def match_wal(config: PostgresConfig, standby: str, own: Copy) -> WalMatch:
+    """Compare the last bytes of `own` with a longer standby's.  Raises PostgresError or OSError if it can't."""
+    size = await read_segment_bytes(config)
+    sample = await run_in_thread(take_sample, config.data_dir, "", own.history, own.end, size)
+    if sample is None:
+        raise DataUnreadable(f"can't read this node's WAL before {own.end}")
+    begin = _find_begin(sample.end, size)
+    name, length = WalSegment(sample.timeline, begin // size).file_name(size), sample.end - begin
+    content = await _fetch_piece(config, standby, (name, begin % size, length))
+    if len(content) != length or not _is_page_at(content, begin):
+        raise SourceNotReady(f"{standby} no longer has the WAL before {own.end}")
+    return WalMatch(standby, _digest(content) == sample.digest)
+
+
+async def _fetch_piece(
+    config: PostgresConfig, member: str, place: tuple[str, int, int], tries: int = _MATCH_TRIES
+) -> bytes:
+    # Just after a boot, the agent has not written pgpass yet.
+    password = await run_in_thread(read_password, config, OWN[REWIND])
+    try:
+        async with connect_to_peer(config, member, REWIND, password=password) as source:
+            ((content,),) = await fetch_rows(source, _PIECE, place, within_s=_MATCH_S)
+    except SourceNotReady:
+        if tries == 1:
+            raise
+        await asyncio.sleep(1)
+        return await _fetch_piece(config, member, place, tries - 1)
+    return content or b""

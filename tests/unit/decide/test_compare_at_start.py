@@ -22,6 +22,7 @@ from flightmode.model.postgres_state import PostgresRole
 from flightmode.model.term_cause import TermCause, TermKind
 from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.view import JobKind, JobResult, View
+from flightmode.model.wal_samples import WalMatch
 from flightmode.model.witness_wal import StandbyWal
 from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.store import codec
@@ -82,7 +83,8 @@ def booted(
         (replace(booted(SYNC, DEAD, EQUAL), server=STOPPED), "reserve timeline"),
         (replace(booted(SOLO, fra(), SILENT), server=STOPPED), "StartPostgres"),
         (booted(SYNC, fra(MORE), EQUAL), "switch over"),
-        (booted(SOLO, fra(MORE), AHEAD), "switch over"),
+        (booted(SOLO, fra(MORE), AHEAD), "MatchWal"),
+        (booted(RESERVED, fra(MORE), EQUAL, was_promotable=("fra",)), "switch over"),
         (booted(RESERVED, fra(), EQUAL, starting_since_s=NOW_S, was_promotable=("fra",)), "switch over"),
         (booted(SYNC, fra(is_final=False), EQUAL), ""),
         (booted(SYNC, fra(MORE, ago_s=99), EQUAL, 59), ""),
@@ -105,7 +107,21 @@ def test_a_leader_whose_wal_was_not_read_replays_it_before_it_yields_to_a_laggin
     before = replace(booted(RESERVED, fra(MORE), EQUAL, new_timeline=5), results=(listed,))
     assert StartPostgres(PostgresRole.STANDBY, 3, None, None) in decide(before).actions
     assert "switch over" not in verbs(decide(replace(before, server=replace(DETACHED, starved=False))))
-    assert verbs(decide(replace(before, server=replace(DETACHED, starved=True)))) == ["switch over"]
+    assert verbs(decide(replace(before, server=replace(DETACHED, starved=True)))) == ["MatchWal"]
+
+
+@pytest.mark.parametrize(
+    ("match", "leader", "listed", "unmatched"),
+    [(WalMatch("fra", True), "fra", [], 0), (WalMatch("fra", False), "ams", ["fra"], 0), (None, "fra", [], 3)],
+)
+def test_the_bytes_decide_about_a_standby_outside_the_sync_set(
+    match: WalMatch | None, leader: str, listed: list[str], unmatched: int
+) -> None:
+    before = booted(SOLO, fra(MORE), EQUAL, 11)
+    before = replace(before, results=(*before.results, replace(result(JobKind.MATCH), match=match)))
+    assert codec.load(View, codec.dump(before)) == before
+    (state,) = (each.state for each in decide(before).actions if isinstance(each, SwapState))
+    assert (state.leader, [each.name for each in state.ahead], state.unmatched_timeline) == (leader, listed, unmatched)
 
 
 @pytest.mark.parametrize(("theirs", "counted"), [(8192, 8000), (16384, 16384), (8200, 8200), (None, None)])
