@@ -107,5 +107,5 @@ def make_wheels_layer(python: str = "3.11") -> Path:
             (draft / name).parent.mkdir(parents=True, exist_ok=True)
             (draft / name).write_text(text)
 
-    digest = hashlib.sha256(f"{wanted}{pins.read_text()}".encode()).hexdigest()
+    digest = hashlib.sha256(f"{wanted}{_SETTINGS}{pins.read_text()}".encode()).hexdigest()
     return made_once(CACHE, f"wheels-{python}-{digest[:8]}", make)
