@@ -25,8 +25,11 @@ PROBE_LABEL: Final = "flightmode-probe"
 
 
 def mark_as_probe(path: str) -> str:
-    """Mark a probe of an ordinary page.  Most access logs have no User-Agent to tell it from a customer's visit."""
-    return f"{path}{'&' if '?' in path else '?'}flightmode-probe=1"
+    """Mark a probe of an ordinary page.  Most access logs have no User-Agent to tell it from a customer's visit.
+
+    The mark adds no parameter, because a strict API answers 400 to one that it does not know.
+    """
+    return f"{path}{'&' if '?' in path else '?'}&"
 
 
 def entry_common_name(machine: str) -> str:

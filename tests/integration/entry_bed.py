@@ -62,7 +62,7 @@ class App:
         is_allowed = "*" not in host and is_covered_by_certificate(host, self._entry.settings.site.domains)
         if not is_allowed or request.headers.get("X-Forwarded-Proto") != "https":
             return web.Response(status=400)
-        if request.raw_path.removesuffix("?flightmode-probe=1") == self._entry.settings.site.health_path:
+        if request.raw_path.removesuffix("?&") == self._entry.settings.site.health_path:
             if self.is_busy:
                 await self.release.wait()
             return web.Response(status=200 if self.is_healthy else 500)

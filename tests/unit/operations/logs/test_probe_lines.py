@@ -1,10 +1,12 @@
 """Which access lines are hidden.  tests/integration/test_hidden_probes.py has the real journal."""
 
 import re
+from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
 from flightmode.config import parse_config
+from flightmode.model.entry import mark_as_probe
 from flightmode.operations.logs.probe_lines import build_shown_pattern
 from tests.unit.operations.app.test_one_off import TOML
 
@@ -16,7 +18,7 @@ FORMATS = {
     "channels": "HTTP {method} {target} {status} [0.01, {ip}:60330]",
     "heroku": 'gunicorn method={method} path="{path}" status={status} duration=1ms fwd="-" user_agent="{agent}"',
 }
-ORDINARY, MARKED = 'check_path = "/"', "/?flightmode-probe=1"
+ORDINARY, MARKED = 'check_path = "/"', "/?&"
 
 
 def format_line(server: str, target: str = MARKED, **changed: object) -> str:
@@ -59,3 +61,8 @@ def test_a_stranger_on_the_health_page_is_shown_and_a_node_is_not() -> None:
     for address in ("127.0.0.22", "203.0.113.9", "2001:db8::1", "2001:db8:1:2:3:4:5:6"):
         assert is_shown(format_line("uvicorn", "/health", ip=address), "")
         assert is_shown(format_line("uvicorn", ip=address))
+
+
+@pytest.mark.parametrize(("path", "parameters"), [("/", {}), ("/hats?size=7", {"size": ["7"]})])
+def test_the_mark_gives_a_page_no_further_parameter(path: str, parameters: dict[str, list[str]]) -> None:
+    assert parse_qs(urlsplit(mark_as_probe(path)).query, keep_blank_values=True) == parameters

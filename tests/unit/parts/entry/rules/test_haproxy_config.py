@@ -120,6 +120,6 @@ def test_an_ordinary_page_that_fails_leaves_the_machine_as_the_last_resort() -> 
     assert (preferred, patient) == ("200-399,401-499", "200-599")
     assert lines_of(plan, "acl health")[0].endswith(" '/.well-known/flightmode-probe'")
     assert lines_of(plan, "http-request return status 200 if health !staging { nbsrv(apps) gt 0 }")
-    assert ["uri '/?flightmode-probe=1' " in each for each in lines_of(plan, "http-check send")] == [True, True]
-    assert "flightmode-probe=1" not in render_haproxy_config(plan_of())
+    assert ["uri '/?&' " in each for each in lines_of(plan, "http-check send")] == [True, True]
+    assert "?&" not in render_haproxy_config(plan_of())
     assert "if health" not in render_haproxy_config(plan_of())
