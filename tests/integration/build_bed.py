@@ -38,12 +38,12 @@ from tests.unit.operations.app.two_machines import WITHOUT_ENTRY
 AS_USER = f"setpriv --reuid={UID} --regid={GID} --clear-groups" if UID == NOBODY else ""
 SYSTEMD_RUN = f"""#!/bin/sh
 while [ "${{1#--}}" != "$1" ]; do
-    case $1 in --property=BindPaths=*) bound=${{1##*=}};; esac
+    case $1 in --property=BindPaths=*) bound=${{1##*=}};; --property=StandardOutput=*) log=${{1#*:}};; esac
     shift
 done
 from=${{bound%:*}} to=${{bound#*:}}
 [ -z "$bound" ] || {{ mv $to $to.hidden && mv $from $to; }}
-{AS_USER} "$@" >> $MACHINE/app/output.log 2>&1 9>&-
+{AS_USER} "$@" >> $log 2>&1 9>&-
 status=$?
 [ -z "$bound" ] || {{ mv $to $from && mv $to.hidden $to; }}
 exit $status

@@ -201,6 +201,7 @@ async def test_the_wheels_choose_the_python_once(bed: BuildBed) -> None:
         with pytest.raises(BuildFailed) as failed:
             await bed.build(settings)
     assert failed.value.hint_text == "echo 3.12 > .python-version"
+    assert "fast==1.0" in (bed.machine.root / "output.log").read_text()
 
 
 @pytest.mark.parametrize("tool", SAMPLES)

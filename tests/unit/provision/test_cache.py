@@ -2,12 +2,14 @@
 
 import os
 import subprocess
+from collections import defaultdict
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from flightmode.config import parse_config
+from flightmode.config.cache import CacheTable
 from flightmode.errors import ConfigInvalid
 from flightmode.model.cache import DIRECTORY, PROXY, PROXY_CONF, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
 from flightmode.model.host_process_releases import CURRENT
@@ -22,6 +24,7 @@ from flightmode.parts.app.provision.environment import (
 )
 from flightmode.parts.cache.provision import facts as cache_facts
 from flightmode.parts.cache.provision import units as cache_units
+from flightmode.parts.cache.provision.conf import render_server_conf
 from flightmode.parts.cache.provision.credentials import account_password, cache_tls_dir
 from flightmode.parts.cache.provision.plan import STEP_DOWN, STOPS_SAFELY
 from flightmode.pki import write_private
@@ -306,3 +309,9 @@ def test_an_older_release_never_starts_with_the_settings_of_a_newer_one() -> Non
     assert {"/etc/flightmode/flightmode.toml", "/etc/flightmode/cache/server.conf"} <= later
     assert not later & {file.path for step in steps[:at] for file in step.files}
     assert [bool(step.files) for step in steps[at + 1 : at + 3]] == [True, True], "before restarts"
+
+
+def test_of_the_administration_the_application_may_only_look() -> None:
+    lines = render_server_conf(CacheTable(memory_mb=64), "10.0.0.1", defaultdict(lambda: "secret")).splitlines()
+    added = [{e for e in line.split("-@admin")[1].split() if e[0] == "+"} for line in lines if "-@admin" in line]
+    assert added == [{"+client|list", "+role", "+lastsave", "+module|list", "+slowlog|len"}] * 2

@@ -164,13 +164,16 @@ chmod -R u=rwX,g=rX,o= {home}
 
 
 def survey_wheels(config: Config, release: str, plan: BuildPlan) -> str:
-    """Ask uv which Pythons fit the release's packages.  The answer is the last line of the log file."""
+    """Ask uv which Pythons fit the release's packages.
+
+    The answer is the last line of the check's log, because the user still needs the log of a failed build.
+    """
     at = config.app.instance
     script = ask_for_wheels(at.root, plan, f"{at.archives_dir}/{release}")
     return f"""{install_tools(at, replace(plan, python=PythonRange()), None)}
 {render_open_cache(at.cache_dir)}
 install -d -m 750 -o {at.user} -g {at.user} {at.cache_dir}
-{_run_in_sandbox(config, at.build_unit, ".", script, [f"ReadWritePaths={at.cache_dir}", *_BUILD_LIMITS], ":")}"""
+{_run_in_sandbox(config, at.check_unit, ".", script, [f"ReadWritePaths={at.cache_dir}", *_BUILD_LIMITS], ":")}"""
 
 
 def _refuse_old_run_script(at: AppInstance) -> str:
@@ -184,10 +187,10 @@ def _render_build(config: Config, release: str, plan: BuildPlan | None) -> str:
 tar -xzf {at.archives_dir}/{release}
 python=$(cat {at.last_python_file})
 {install_packages(at.root, plan)}
-{compile_modules(at.current_link)}
+{compile_modules(at.current_link, ".venv")}
 (cd -P {quote(f"./{plan.directory if plan else ''}")} && {join(wrap_command(config.app.build))})
-# `app.build` may have written modules.
-find . -name .venv -prune -o -name '*.py' -exec .venv/bin/python -IS -m compileall -qq {{}} + || :"""
+# `app.build` may have written or moved modules.
+{compile_modules(at.current_link, ".")}"""
 
 
 def run_migration(config: Config, release: str, attempt: str) -> str:

@@ -175,11 +175,14 @@ cd {quote(f"./{plan.directory}")}
     return f"set -e\npython={SYSTEM_PYTHON}\n{_render_installer_shell(root, plan, steps)}"
 
 
-def compile_modules(earlier_release: str) -> str:
-    """Give each module its bytecode, which the application can't write.  A file that is no Python 3 does no harm."""
+def compile_modules(earlier_release: str, folder: str) -> str:
+    """Give the modules in `.` or in `.venv` their bytecode, which the application can't write.
+
+    A file that is no Python 3 does no harm.  Bytecode that is there already may be of another file with the same time.
+    """
     return f"""tag=$(.venv/bin/python -IS -c 'import sys; print(sys.implementation.cache_tag)')
-{join(module_source_argv(reuse_bytecode))} {earlier_release} "$tag" > .venv/uncompiled
-xargs -0r -n 400 -P "$(nproc)" .venv/bin/python -IS -W ignore -m compileall -qq < .venv/uncompiled || :
+(cd {folder} && {join(module_source_argv(reuse_bytecode))} {earlier_release}/{folder} "$tag") > .venv/uncompiled
+xargs -0r -n 400 -P "$(nproc)" .venv/bin/python -IS -W ignore -m compileall -fqq < .venv/uncompiled || :
 rm .venv/uncompiled"""
 
 

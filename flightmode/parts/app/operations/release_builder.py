@@ -67,7 +67,10 @@ class ReleaseBuilder:
         minor = allowed[0] if len(allowed) == 1 else await self._find_kept_minor(allowed)
         if minor is None:
             minor, problems = await self._build_with_best(plan, await self._rank_minors(plan, allowed))
+            if all(map(build_failures.may_depend_on_python, problems.values())):
+                minor, problems = await self._try_debians(plan, minor) or (minor, problems)
         else:
+            self._warn_of_changes(minor)
             problems = await run_on_each(self.names, lambda name: self._build_with_kept(name, plan, minor))
             if "release" not in self._minors and all(map(build_failures.may_depend_on_python, problems.values())):
                 newer = await self._rank_minors(plan, [each for each in allowed if each > minor])
@@ -102,6 +105,13 @@ class ReleaseBuilder:
                 return min(found)[-1]
         return None
 
+    def _warn_of_changes(self, minor: int) -> None:
+        """A machine that follows the others may leave a Python that the project still allows."""
+        for name, own in self._minors.get("own", {}).items():
+            if name in self.names and own != minor:
+                text = f"{name} goes from Python 3.{own} to 3.{minor}, which the application has elsewhere."
+                self.machines.report(Caution(f"{text} To choose one, name it in .python-version."))
+
     def _is_debians(self, name: str, minor: int) -> bool:
         return self._minors.get("debian", {}).get(name) == minor
 
@@ -129,6 +139,19 @@ class ReleaseBuilder:
         default = min(own.intersection(plan.python.list_minors()), default=plan.python.choose_minor())
         self.machines.report(f"No Python was found by the packages' wheels, so the build tries 3.{default}.")
         return default, await run_on_each(self.names, lambda name: self._build_with_kept(name, plan, default))
+
+    async def _try_debians(self, plan: BuildPlan, failed: int | None) -> tuple[int, dict[str, str]] | None:
+        """Return a build with Debian's Python, if that gets past the packages.
+
+        Wheels don't tell where a source compiles.  And uv ignores a package's upper limit, which pip and Poetry obey.
+        """
+        own = {*self._minors.get("debian", {}).values()} - {failed, *(await self._ask_uv(plan)).unfit}
+        if not failed or not (minor := min(own.intersection(plan.python.list_minors()), default=0)):
+            return None
+        self.machines.report(f"The packages have failed with Python 3.{failed}, so the build tries Debian's 3.{minor}.")
+        problems = await self._build_on_all(plan, minor)
+        is_no_better = any(NO_PYTHON in each or build_failures.may_depend_on_python(each) for each in problems.values())
+        return None if is_no_better else (minor, problems)
 
     async def _build_on_all(self, plan: BuildPlan, minor: int) -> dict[str, str]:
         return await run_on_each(self.names, lambda name: self._build_on(name, plan, minor))
@@ -174,7 +197,7 @@ class ReleaseBuilder:
                 name, plan, lambda e: deploy_scripts.survey_wheels(config, self.release, e)
             )
             if not problem:
-                ran = await machines.remotes[name].run(f"tail -n 1 {machines.instance.log_file}")
+                ran = await machines.remotes[name].run(f"tail -n 1 {machines.instance.check_log_file}")
                 try:
                     self._survey = codec.from_data(WheelSurvey, json.loads(ran.out))
                 except (ValueError, FlightmodeError):

@@ -11,8 +11,9 @@ from pathlib import Path
 
 
 def reuse_bytecode(old: Path, new: Path, tag: str) -> Iterator[Path]:
-    """Yield the modules in `new` that remain to be compiled.  `tag` is like `cpython-313`."""
-    for directory, _, names in os.walk(new):
+    """Yield the modules in `new` that remain to be compiled, except in its `.venv`.  `tag` is like `cpython-313`."""
+    for directory, folders, names in os.walk(new):
+        folders[:] = (each for each in folders if each != ".venv")
         if modules := [name for name in names if name.endswith(".py")]:
             ours = Path(directory)
             theirs = old / ours.relative_to(new)

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.config import parse_config
 from flightmode.config.app import Application
 from flightmode.model.app_paths import PRODUCTION
 from flightmode.parts.app.operations import deploy_scripts
@@ -24,6 +25,7 @@ from flightmode.parts.app.project.build_plan import plan_build
 from flightmode.provision.release.package_lock import read_own_lock
 from tests.unit.operations.app.projects import commit
 from tests.unit.operations.app.scratch import Scratch
+from tests.unit.operations.app.two_machines import WITHOUT_ENTRY
 from tests.unit.parts.app.project.samples import make_project, read_sample
 
 
@@ -177,3 +179,19 @@ def test_a_script_for_heroku_is_named_until_a_command_names_it(tmp_path: Path, h
     assert f"`bash {hook}`" in pack_release(tmp_path, "HEAD", Application()).caution
     assert not pack_release(tmp_path, "HEAD", Application(build=f"# {hook}")).caution
     subprocess.run(wrap_command(f"# {hook}"), check=True)
+
+
+def test_a_module_that_the_build_replaces_has_no_stale_bytecode(tmp_path: Path) -> None:
+    """All files of a commit have the same time, and Python compares only that and the size."""
+    config = parse_config(f'{WITHOUT_ENTRY}build = "mv live.py mode.py"')
+    commit(tmp_path / "shop", {"requirements.txt": "", "mode.py": "DEBUG = 1", "live.py": "DEBUG = 0"})
+    machine = Scratch(tmp_path)
+    (machine.root / "archives").mkdir(parents=True)
+    (machine.root / "archives/a").write_bytes(pack_release(tmp_path / "shop", "HEAD", config.app).archive)
+    machine.program("app/uv", "#!/bin/sh\nmkdir -p .venv/bin; ln -sf /usr/bin/python3 .venv/bin/python; : > .venv/a.py")
+    script = f"""mkdir {PRODUCTION.built_markers_dir} {tmp_path}/new && cd {tmp_path}/new || exit
+touch {PRODUCTION.last_python_file}
+{deploy_scripts._render_build(config, "a", None)}
+.venv/bin/python -BSc 'import mode; print(mode.DEBUG)'"""
+    assert machine.sh(script).out == "0\n"
+    assert {each.name.partition(".")[0] for each in (tmp_path / "new").rglob("*.pyc")} == {"a", "mode"}

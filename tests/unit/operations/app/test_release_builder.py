@@ -2,22 +2,28 @@
 
 import json
 import re
+import shutil
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 import pytest
+from uv import find_uv_bin
 
 from flightmode.config import parse_config
-from flightmode.parts.app.operations import install_scripts
+from flightmode.parts.app.operations import deploy_scripts, install_scripts
 from flightmode.parts.app.operations.deploy_connections import DeployMachines
 from flightmode.parts.app.operations.deploy_rules import DeployMachineState
 from flightmode.parts.app.operations.pack_git_commit import pack_release
 from flightmode.parts.app.operations.release_builder import ReleaseBuilder
+from flightmode.parts.app.operations.wheel_survey import survey_wheels
 from flightmode.parts.app.project.build_failures import NO_PYTHON
+from flightmode.parts.app.project.build_plan import plan_build
 from flightmode.parts.app.project.python_ranking import SURVEYED, SurveyedPackage, SurveyedPython, WheelSurvey
 from flightmode.remote.port import RemoteCommandResult
+from tests.integration.build_bed import write_wheel
 from tests.unit.operations.app.projects import commit
 from tests.unit.operations.app.two_machines import WITHOUT_ENTRY
+from tests.unit.parts.app.project.samples import SAMPLES, make_project, read_sample
 from tests.unit.parts.app.project.test_failures import TOO_OLD
 
 CONFIG = parse_config(WITHOUT_ENTRY, name="it")
@@ -37,6 +43,10 @@ class BuildingHost:
     can_download: bool = True
     survey: WheelSurvey = field(default_factory=make_survey)
     failure: str = ""
+    fails_from: int = 0
+    current: str = ""
+    is_half_built: bool = False
+    news: list[object] = field(default_factory=list)
     done: list[int | str] = field(default_factory=list)
 
     async def run(self, command: str, **_: object) -> RemoteCommandResult:
@@ -60,6 +70,8 @@ class BuildingHost:
         if minor != self.debian and not self.can_download:
             return f"{NO_PYTHON} 3.{minor}"
         self.done.append(minor)
+        if minor < self.fails_from:
+            return ""
         return TOO_OLD if minor in self.survey.unfit else self.failure * ("setuptools<81" not in command)
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None: ...
@@ -70,9 +82,10 @@ class BuildingHost:
 async def build(home: Path, ams: BuildingHost, fra: BuildingHost, python: str = "") -> str:
     commit(home, {"requirements.txt": "fast==1", ".python-version": python})
     hosts = {"ams": ams, "fra": fra}
-    machines = DeployMachines(CONFIG, hosts, lambda _: None)
-    machines.seen = {name: DeployMachineState(name, built=frozenset(each.has)) for name, each in hosts.items()}
-    builder = ReleaseBuilder(machines, [name for name in hosts if "release" not in hosts[name].has], "release")
+    machines = DeployMachines(CONFIG, hosts, ams.news.append)
+    built = {name: frozenset(() if each.is_half_built else each.has) for name, each in hosts.items()}
+    machines.seen = {name: DeployMachineState(name, each.current, built=built[name]) for name, each in hosts.items()}
+    builder = ReleaseBuilder(machines, [name for name in hosts if "release" not in built[name]], "release")
     return max((await builder.build(pack_release(home, "HEAD", CONFIG.app).archive)).values())
 
 
@@ -143,3 +156,58 @@ def test_pure_wheels_do_not_vouch_for_a_later_python(day: str, minor: int) -> No
     survey = make_survey(14, uploaded=day)
     assert survey.rank_minors(SURVEYED, ["fast"])[0] == minor
     assert survey.rank_minors(SURVEYED, [])[0] == 14
+
+
+@pytest.mark.parametrize(("python", "minor"), [("", 11), (">=3.12", 14)])
+async def test_a_source_that_compiles_only_on_debians_python_gets_that(tmp_path: Path, python: str, minor: int) -> None:
+    failure = NOT_COMPILED.replace("fast", "plain")
+    ams, fra = (BuildingHost(11, survey=make_survey(14), failure=failure, fails_from=13) for _ in range(2))
+    assert await build(tmp_path, ams, fra, python) == failure * bool(python)
+    assert ams.done[-1] == fra.done[-1] == minor
+
+
+async def test_no_machine_changes_its_python_in_silence(tmp_path: Path) -> None:
+    ams, fra = (BuildingHost(each, {"live": each, "own": each}) for each in (11, 13))
+    assert not await build(tmp_path, ams, fra)
+    assert re.findall(r"(\w+) goes from Python (.*?),", str(ams.news)) == [("fra", "3.13 to 3.11")]
+
+
+def test_a_survey_leaves_the_log_of_the_failed_build() -> None:
+    plan = plan_build(make_project({"requirements.txt": ""}))
+    assert CONFIG.app.instance.log_file not in deploy_scripts.survey_wheels(CONFIG, "a", plan)
+
+
+async def test_a_python_that_the_project_no_longer_allows_is_left(tmp_path: Path) -> None:
+    ams, fra = (BuildingHost(has={"live": 11}) for _ in range(2))
+    assert not await build(tmp_path, ams, fra, ">=3.12")
+    assert fra.done == [12]
+
+
+async def test_a_machine_that_has_missed_a_deploy_does_not_lead(tmp_path: Path) -> None:
+    ams, fra = BuildingHost(has={"live": 10}, current="older"), BuildingHost(has={"live": 12})
+    assert not await build(tmp_path, ams, fra)
+    assert ams.done == fra.done == [12]
+
+
+async def test_the_remains_of_a_failed_build_do_not_choose(tmp_path: Path) -> None:
+    ams, fra = (BuildingHost(has={"release": 14, "live": 12}, is_half_built=True) for _ in range(2))
+    assert not await build(tmp_path, ams, fra)
+    assert ams.done == fra.done == [12]
+
+
+@pytest.mark.parametrize("tool", SAMPLES)
+def test_a_lock_pins_its_packages(tool: str) -> None:
+    survey = plan_build(make_project(read_sample(tool))).survey
+    assert "hats" in survey.pinned
+    assert "hats==1.0" in survey.pins
+
+
+def test_uv_tells_for_which_python_a_package_has_a_wheel(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    write_wheel(tmp_path, "fast", {}, "1").rename(tmp_path / "fast-1-cp312-none-any.whl")
+    (tmp_path / "fast-1").mkdir()
+    (tmp_path / "fast-1/PKG-INFO").write_text("Metadata-Version: 2.2\nName: fast\nVersion: 1\n")
+    shutil.make_archive(str(tmp_path / "fast-1"), "gztar", tmp_path, "fast-1")
+    uv = [find_uv_bin(), "--offline", "--no-config", f"--cache-dir={tmp_path}/cache"]
+    assert survey_wheels(uv, [12, 13], [], ["--no-index", f"--find-links={tmp_path}", "fast"], []) == 0
+    resolved = json.loads(capsys.readouterr().out)["resolved"]
+    assert [each["packages"][0]["has_wheel"] for each in resolved] == [True, False]
