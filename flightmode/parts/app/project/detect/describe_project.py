@@ -42,6 +42,9 @@ def describe_project(
         describe_django(project, django, modules, packages, found)
     if not read_procfile(project):
         describe_workers(project, modules, packages, found)
+    if not found.workers and packages & {"celery", "rq", "django-rq", "dramatiq", "huey", "arq"}:
+        # `deploy` does not see a queue that is first used in a request.
+        found.guesses.append("The project has a task queue. Add its worker to [app.workers].")
 
     settings = list(modules.values() if django is None else django.settings)
     source = "\n".join(each.text for each in settings)

@@ -163,3 +163,8 @@ def test_a_wildcard_is_an_allowed_host_but_not_the_site_s_address() -> None:
     project = ProjectFiles({path: text.encode() for path, text in DJANGO.items()}, ".")
     found = describe_project(project, ("*.a.test", "a.test")).environment
     assert (found["HOSTS"], found["SITE_ROOT"]) == (".a.test a.test", "https://a.test")
+
+
+def test_a_declared_queue_without_a_worker_is_named() -> None:
+    found = describe({"Procfile": "web: uvicorn main:app", "requirements.txt": "arq"})
+    assert "Add its worker" in " ".join(found.guesses)
