@@ -203,6 +203,7 @@ def test_pydantic_names_its_variables_and_an_async_engine_connects(release: Rele
     assert "without SHOP_DB_URL, SHOP_SEATS." in sure
     assert "app.env: SHOP_AUTH__JWT_SECRET_KEY=" in sure
     remedies = {"SHOP_DB_URL": release.url, "SHOP_AUTH__JWT_SECRET_KEY": KEY}
+    remedies["DATABASE_URL"] = release.url.replace(":", "+asyncpg:", 1)
     assert release.check(f"SHOP_SEATS=3 {command}", files, **remedies) == ("", "")
     assert "valid integer" in release.check(command, files, SHOP_SEATS=KEY, **remedies)[1]
 

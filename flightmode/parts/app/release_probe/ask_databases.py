@@ -38,7 +38,8 @@ def ask_databases(process: LoadedProcess) -> None:
     found = [each for each in found if each[1] == "postgresql"]
     for fact in facts.databases if found and not is_django else ():
         fact.is_main = False
-    ours = _identify_url(process.given["DATABASE_URL"]) if found else ""
+    # [app.environment] may have given it the scheme of a driver.
+    ours = _identify_url("postgresql:" + process.given["DATABASE_URL"].partition(":")[2]) if found else ""
     for name, kind, is_main, identify in found:
         try:
             facts.databases.append(DatabaseFact(name, kind, "ours" if identify() == ours else "other", is_main))

@@ -15,13 +15,21 @@ from .loaded_process import LoadedProcess, list_django_models
 _FOLDER = re.compile(
     r"(?i)(.*[_.])?(upload\w*|media|storage|attachments?|session_file)[_.](folder|dir|directory|dest|root|path)"
 )
+_UPLOAD_HELPERS = {"UploadFile", "FileField", "secure_filename", "FileSystemStorage"}
 
 
 def ask_folders(process: LoadedProcess) -> None:
     """Note whether each folder takes a file."""
     if process.facts.framework == "django":
         _ask_django_storages(process)
-        return
+    else:
+        _ask_named_folders(process)
+    is_named = process.facts.folders or any(each.startswith("uploads") for each in process.facts.unasked)
+    if not is_named and any(_UPLOAD_HELPERS & {*each} for each in process.list_own_modules().values()):
+        process.facts.unasked.append("uploads: no setting names their folder, and the project's folders are read-only")
+
+
+def _ask_named_folders(process: LoadedProcess) -> None:
     for name, value in {**process.constants, **process.settings}.items():
         if _FOLDER.fullmatch(name) and isinstance(value, (str, Path)) and value and "://" not in str(value):
             # The value may also be a prefix in a bucket, or a part of a URL.
@@ -45,9 +53,9 @@ def _ask_django_storages(process: LoadedProcess) -> None:
             _try_folder(process, name, storage.location, is_used=is_used)
         elif is_used:
             process.facts.unasked.append(f"uploads: no file was sent to {storage.__class__.__name__}")
-    for cache in process.settings["CACHES"].values():
+    for alias, cache in process.settings["CACHES"].items():
         if cache["BACKEND"].endswith(".FileBasedCache") and not _takes_file(cache["LOCATION"]):
-            _try_folder(process, "CACHES", cache["LOCATION"], is_used=False)
+            _try_folder(process, f'CACHES["{alias}"]["LOCATION"]', cache["LOCATION"], is_used=False)
 
 
 def _try_folder(process: LoadedProcess, setting: str, path: str, *, is_used: bool) -> None:

@@ -22,7 +22,7 @@ def ask_keys(process: LoadedProcess) -> None:
     """Note each key's flaw, and a digest by which two processes can be compared."""
     facts = process.facts
     keys = _select_keys(process.settings)
-    constants = {} if facts.framework and keys else _select_keys(process.constants)
+    constants = _select_keys({name: each for name, each in process.constants.items() if name not in keys.values()})
     # A constant may be a default that a setting replaces.
     used = set(keys or (constants if {"jwt", "jose", "itsdangerous"} & {*sys.modules} and not facts.framework else ()))
     keys = {**constants, **keys}

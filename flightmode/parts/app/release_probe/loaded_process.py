@@ -9,6 +9,7 @@ import re
 import sys
 from types import FrameType
 from typing import Any
+from urllib.parse import unquote
 
 from .facts import ReleaseFacts, ReleaseProbeRequest, VariableFact
 
@@ -137,7 +138,10 @@ class LoadedProcess:
         hidden += [each for each in (*self.given.items(), *os.environ.items()) if each[0] not in _PUBLIC]
         values = {value: name for name, value in hidden if type(value) is str and len(value) > 3}
         for value, name in list(values.items()):
-            values.update(dict.fromkeys([repr(value)[1:-1], *re.findall(r"://[^:]*:(.+)@|$", value)[:1]], name))
+            password = re.findall(r"://[^:]*:(.+)@|$", value)[0]
+            # A parser cuts a password at a character that is not escaped, and then quotes the piece.
+            pieces = [password, *re.findall(r"[^/?#@:]{3,}", password)]
+            values.update(dict.fromkeys([repr(value)[1:-1], *pieces, *map(unquote, pieces)], name))
             values.update(dict.fromkeys(re.findall(r"[\w+=-]{16,}", value), name))
         pattern = "|".join(map(re.escape, sorted(filter(None, values), key=len, reverse=True)))
         text = re.sub(pattern, lambda found: f"${values[found[0]]}", re.sub(r"://\S*@", "://", text))

@@ -41,6 +41,8 @@ def replace_server(command: str, probe: str, directory: Path, depth: int = 0) ->
         )
         while words and words[0] in ("then", "else", "do", "{"):
             words = words[1:]
+        # What follows a test may depend on it.
+        is_exact &= not {"[", "[[", "test"} & {*words[:1]}
         count = next((at for at, each in enumerate(words) if not _ASSIGNMENT.match(each)), len(words))
         assigned, rest = words[:count], [each for each in words[count:] if each != "exec"]
         if not rest or rest[0] in _SHELL_STATE or re.match(r"set [-+](\w*a|o allexport)", " ".join(rest)):

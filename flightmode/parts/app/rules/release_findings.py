@@ -133,9 +133,8 @@ def _judge_load(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[ReleaseFin
         yield ReleaseFinding(f"The application imports {module}, which the release lacks.", remedies, True)
     if facts.lacks_async_url:
         urls = [each.name for each in facts.variables if find_address_part(each.name) == ("database", "url")]
-        remedy = '[app] begin command and migrate with: export DATABASE_URL="postgresql+asyncpg:${DATABASE_URL#*:}";'
-        if urls and "DATABASE_URL" not in urls:
-            remedy = _format_variable(urls[0], "postgresql+asyncpg://{database.location}")
+        name = urls[0] if urls and "DATABASE_URL" not in urls else "DATABASE_URL"
+        remedy = _format_variable(name, "postgresql+asyncpg://{database.location}")
         yield ReleaseFinding("SQLAlchemy's async engine needs the driver's name in its URL.", (remedy,), True)
     if facts.load_error:
         how = "with stand-ins for the missing variables" if facts.missing else "before its migration"
@@ -199,8 +198,9 @@ def _judge_keys(facts: ReleaseFacts, answers: Sequence[ReleaseFacts], setup: Rel
         ]
         flaw = "random" if len(set(digests)) > 1 else key.flaw
         if not flaw:
-            if len(digests) < 2 and not key.variable:
-                yield ReleaseFinding(f"Could not ask a second process whether it has the same {key.setting}.")
+            # The search in the commit misses a key that the code joins, escapes or computes.
+            if not key.variable:
+                yield ReleaseFinding(f"Could not ask whether {key.setting} is secret, because no variable holds it.")
             continue
         plain = key.setting.upper().replace(".", "_")
         read = _find_variables(facts, key.setting, rf"((DJANGO|FLASK|APP)_)?{re.escape(plain)}")
@@ -234,8 +234,8 @@ def _judge_debug_and_hosts(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator
     if refused := [each for each in setup.domains if each in facts.refused_domains]:
         setting = {"django": "ALLOWED_HOSTS", "flask": "TRUSTED_HOSTS"}.get(facts.framework, "allowed_hosts")
         names = _find_variables(facts, setting, r"\w*(ALLOWED|TRUSTED)_HOSTS?|\w*EXTERNAL_HOSTNAME")
-        listed = json.dumps([each.lstrip("*") if facts.framework else each for each in refused])
-        line = _format_hosts(names[0], facts, setup) if names else f"in the settings: {setting} += {listed}"
+        listed = json.dumps([each.lstrip("*") if facts.framework else each for each in setup.domains])
+        line = _format_hosts(names[0], facts, setup) if names else f"in the settings: {setting} = {listed}"
         text = f"{setting} refuses {', '.join(refused)}, so visitors get status 400."
         yield ReleaseFinding(text, (line, *_list_stage_hints(facts)), setup.domains[0] in refused)
 
@@ -272,12 +272,16 @@ def _judge_folders(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[Release
 def _suggest_folder(place: FolderFact, facts: ReleaseFacts, setup: ReleaseSetup) -> str:
     name = place.path.rpartition("/")[2].strip(".") or "media"
     pattern = re.escape(place.setting) or rf"{re.escape(name.rstrip('s'))}s?_(DIR|FOLDER|ROOT|PATH)"
+    # Only Django's storage is known to make its folder.
+    make = (
+        f"\n    [app] add to build: mkdir -p ~/{quote(name)}" if place.setting and facts.framework != "django" else ""
+    )
     if names := _find_variables(facts, place.setting, rf"(\w+_)?{pattern}"):
-        return _format_variable(names[0], f"{setup.home}/{name}")
+        return _format_variable(names[0], f"{setup.home}/{name}") + make
     if place.path.startswith("/") or not place.path.strip("./") or place.has_code:
-        return f'in the settings: {place.setting or "that path"} = "{setup.home}/{name}"'
+        return f'in the settings: {place.setting or "that path"} = "{setup.home}/{name}"{make}'
     old, new = quote(place.path), f"~/{quote(name)}"
-    move = "" if place.is_file else f"mkdir -p {old} && cp -rT {old} {new} && rm -r {old} && "
+    move = "" if place.is_file else f"mkdir -p {old} && cp -rnT {old} {new} && rm -r {old} && "
     return f"[app] add to the end of build: {move}ln -sf {new} {old}"
 
 
@@ -299,7 +303,7 @@ def _judge_workers(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[Release
         return
     commands = "\n".join((setup.command, *setup.workers, *setup.jobs))
     # A script of the user's may start any worker.
-    has_unknown = ".sh" in setup.command or any(
+    has_unknown = re.search(r"\.sh|^(ba)?sh [^-]|^[\w.]*/", setup.command) or any(
         not re.search(r"\b(beat|flower|rqscheduler)\b", e) for e in setup.workers
     )
     for each in facts.queues:

@@ -84,7 +84,7 @@ def test_only_what_is_surely_broken_or_unsafe_is_sure(facts: ReleaseFacts, sure:
 
 
 def test_machines_must_have_the_same_key() -> None:
-    one, other = (ReleaseFacts(keys=[KeyFact("KEY", [each], "", True)]) for each in "12")
+    one, other = (ReleaseFacts(keys=[KeyFact("KEY", [each], "", True, "KEY")]) for each in "12")
     assert judge_release([one, one], SETUP) == []
     assert [each.is_sure for each in judge_release([one, other], SETUP)] == [True]
 

@@ -1,0 +1,126 @@
+"""Tests the probe's questions on a process that is filled by hand, and the remedies for their answers."""
+
+import gzip
+import json
+import os
+import subprocess
+import sys
+from dataclasses import asdict, replace
+from pathlib import Path
+
+import pytest
+
+from flightmode.parts.app.operations.check_release import pack_probe, parse_facts
+from flightmode.parts.app.release_probe import ask_databases
+from flightmode.parts.app.release_probe.ask_folders import ask_folders
+from flightmode.parts.app.release_probe.ask_keys import ask_keys
+from flightmode.parts.app.release_probe.facts import FolderFact, QueueFact, ReleaseFacts, ReleaseProbeRequest
+from flightmode.parts.app.release_probe.loaded_process import LoadedProcess
+from flightmode.parts.app.release_probe.server_command import replace_server
+from flightmode.parts.app.rules.release_findings import ReleaseSetup, judge_release
+
+SETUP = ReleaseSetup(["shop.test", "old.test"], "/home", "app.env")
+KEY, COMMITTED = "5f0c1e7a9b3d4c68a2e1", "a-key-that-all-can-read"
+
+
+@pytest.fixture
+def process(tmp_path: Path) -> LoadedProcess:
+    (tmp_path / "archive").write_bytes(gzip.compress(f"KEY = {COMMITTED!r}".encode()))
+    request = ReleaseProbeRequest("python web.py", [], str(tmp_path / "archive"), "salt", False, 120)
+    return LoadedProcess(request, {"VIRTUAL_ENV": f"{tmp_path}/.venv", "PWD": str(tmp_path), "SIGNER": KEY})
+
+
+def judge(facts: ReleaseFacts, setup: ReleaseSetup = SETUP) -> str:
+    return "\n".join(f"{'stop' if each.is_sure else 'warn'}: {each}" for each in judge_release([facts, facts], setup))
+
+
+@pytest.mark.parametrize(
+    ("key", "constants", "said"),
+    [
+        (KEY, {"SECRET_KEY": COMMITTED}, ""),
+        (COMMITTED, {}, "stop: The key SECRET_KEY is in git"),
+        (KEY, {"JWT_SECRET": COMMITTED}, "warn: The key JWT_SECRET is in git"),
+        (COMMITTED.upper(), {}, "warn: Could not ask whether SECRET_KEY is secret"),
+    ],
+)
+def test_only_a_key_from_a_variable_passes(
+    process: LoadedProcess, key: str, constants: dict[str, str], said: str
+) -> None:
+    process.facts.framework, process.settings, process.constants = "flask", {"SECRET_KEY": key}, constants
+    ask_keys(process)
+    assert judge(process.facts).partition(",")[0] == said
+    assert key[:8] not in repr(process.facts)
+
+
+@pytest.mark.parametrize("part", [KEY, "hunter", "tw@nty"])
+def test_an_error_shows_no_part_of_a_password(process: LoadedProcess, part: str) -> None:
+    process.given["MAIL_URL"] = "smtp://me:hunter/tw%40nty@mail.test"
+    assert part not in process.describe_error(ValueError(f"Port could not be cast to integer value as {part!r}"))
+
+
+@pytest.mark.parametrize(("host", "outcome"), [("here", "ours"), ("there", "other")])
+def test_the_clusters_url_may_name_a_driver(
+    process: LoadedProcess, monkeypatch: pytest.MonkeyPatch, host: str, outcome: str
+) -> None:
+    monkeypatch.setattr(ask_databases, "_identify_url", {"postgresql://here": "1", "postgresql://there": "2"}.get)
+    process.given["DATABASE_URL"], process.settings["url"] = "postgresql+asyncpg://here", f"postgres://{host}"
+    ask_databases.ask_databases(process)
+    assert [each.outcome for each in process.facts.databases] == [outcome]
+
+
+def test_uploads_to_an_unknown_folder_are_named(process: LoadedProcess, tmp_path: Path) -> None:
+    (tmp_path / "web.py").touch()
+    process.lost_modules = [{"__name__": "web", "__file__": f"{tmp_path}/web.py", "UploadFile": object}]
+    ask_folders(process)
+    assert "warn: Could not ask about uploads" in judge(process.facts)
+
+
+def test_a_folder_that_takes_no_file_stops(process: LoadedProcess) -> None:
+    process.settings["UPLOAD_FOLDER"] = f"{process.request.archive}/photos"
+    ask_folders(process)
+    assert [each.is_writable for each in process.facts.folders] == [False]
+    assert judge(ReleaseFacts(folders=[replace(process.facts.folders[0], is_used=True)])).startswith("stop")
+
+
+def test_the_remedy_for_a_folder_keeps_what_the_application_has_written(tmp_path: Path) -> None:
+    said = judge(ReleaseFacts(folders=[FolderFact("STORAGE_DIR", "data", False, True)]))
+    for folder, text in (("home", "written"), ("release", "committed")):
+        (tmp_path / folder / "data").mkdir(parents=True)
+        (tmp_path / folder / "data/orders").write_text(text)
+    words = ["bash", "-c", said.rpartition("build: ")[2]]
+    subprocess.run(words, cwd=tmp_path / "release", env={"HOME": f"{tmp_path}/home"}, check=True)
+    assert (tmp_path / "release/data/orders").read_text() == "written"
+
+
+@pytest.mark.parametrize(
+    ("facts", "line"),
+    [
+        (ReleaseFacts(lacks_async_url=True), 'DATABASE_URL = "postgresql+asyncpg://{database.location}"'),
+        (ReleaseFacts(framework="django", refused_domains=["old.test"]), 'ALLOWED_HOSTS = ["shop.test", "old.test"]'),
+        (ReleaseFacts(folders=[FolderFact("UPLOAD_FOLDER", "/srv/photos", False, True)]), "mkdir -p ~/photos"),
+    ],
+)
+def test_a_remedy_is_complete(facts: ReleaseFacts, line: str) -> None:
+    assert line in judge(facts)
+
+
+@pytest.mark.parametrize("command", ["bin/start", "bash start"])
+def test_a_start_script_may_run_the_worker(command: str) -> None:
+    facts = ReleaseFacts(queues=[QueueFact("rq", "rq worker", True)])
+    assert judge(facts, replace(SETUP, command=command)).startswith("warn")
+
+
+def test_an_assignment_behind_a_test_is_not_exact(tmp_path: Path) -> None:
+    script = replace_server('[ "$STAGE" = dev ] && export DEBUG=1; gunicorn a', "probe", tmp_path)
+    assert script is not None
+    assert not script.is_exact
+
+
+def test_the_packed_probe_loads_read_only_and_shows_no_output(process: LoadedProcess, tmp_path: Path) -> None:
+    code = "import os\nprint(os.environ['SIGNER'], flush=True)\nassert 'read_only=on' in os.environ['PGOPTIONS']"
+    (tmp_path / "web.py").write_text(code)
+    (tmp_path / "probe.pyz").write_bytes(pack_probe())
+    words = [sys.executable, f"{tmp_path}/probe.pyz", json.dumps(asdict(process.request))]
+    said = subprocess.check_output(words, cwd=tmp_path, env=process.given | {"PATH": os.defpath}, text=True)
+    facts = parse_facts("ams", said)
+    assert (facts.server, facts.load_error, KEY in said) == ("python", "", False)
