@@ -27,6 +27,7 @@ class KnownDigests:
     """Those that this computer has packed, or has seen on a database node, for each release."""
     record: str = ""
     """That of the last record that this computer has saved."""
+    has_served: bool = False
 
 
 @dataclass(slots=True)
@@ -45,6 +46,10 @@ class DigestFile:
         """Whether this computer has saved this record last."""
         return compute_digest(codec.dump(record)) == self._read().record
 
+    def has_served(self) -> bool:
+        """Whether a release has ever served.  The machines forget that if all are replaced at once."""
+        return self._read().has_served
+
     def add_archives(self, digests: Iterable[tuple[str, str]], keep: Collection[str]) -> None:
         """Add pairs of a release and a digest.  Of the other releases, only `keep` stay."""
         known, pairs = self._read(), {*digests}
@@ -55,7 +60,8 @@ class DigestFile:
 
     def add_record(self, record: DeployRecord) -> None:
         """Note a record that this computer is about to save."""
-        self._write(replace(self._read(), record=compute_digest(codec.dump(record))))
+        has_served = bool(record.good) or self.has_served()
+        self._write(replace(self._read(), record=compute_digest(codec.dump(record)), has_served=has_served))
 
     def _read(self) -> KnownDigests:
         try:

@@ -181,3 +181,9 @@ def test_a_failed_deploy_takes_a_node_back_only_to_its_own_release(claimed: str)
     )
     step = deploy_rules.next_step(record, [replace(node, current="c")], deploy_rules.DeployInputs(), memory)
     assert step == deploy_rules.DeployStep(deploy_rules.DeployStepKind.SWITCH, ("ams",), "b")
+
+
+async def test_no_finding_stops_the_deploy_to_machines_that_are_all_new(site: Site) -> None:
+    site.hosts, site.facts = {name: Host(name, site) for name in site.hosts}, {"is_debug": True}
+    await site.deploy("b")
+    assert "DEBUG is on" in site.cautions
