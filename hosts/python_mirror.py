@@ -24,6 +24,8 @@ from chaos.programs import bin_dir
 from hosts.image import CACHE, made_once
 
 MINORS: Final = ("3.12", "3.14")
+_RECIPE: Final = 2
+"""Raise it when the archives change, because they are cached."""
 _ARCHIVE: Final = "python.tar.gz"
 _PREFIX: Final = "/install"
 """uv replaces this in an interpreter's build settings by the directory where it installs it."""
@@ -45,7 +47,7 @@ def serve_pythons(address: str = "127.0.0.1", minors: Sequence[str] = MINORS) ->
     ):
         url, downloads = f"http://{address}:{server.server_port}", {}
         for minor in minors:
-            home = made_once(CACHE, f"python-{minor}", partial(_pack_python, minor))
+            home = made_once(CACHE, f"python-{minor}-{_RECIPE}", partial(_pack_python, minor))
             Path(room, minor).symlink_to(home)
             entry = json.loads((home / "entry.json").read_text())
             downloads[minor] = entry | {"url": f"{url}/{minor}/{_ARCHIVE}"}
@@ -68,13 +70,16 @@ def _pack_python(minor: str, draft: Path) -> None:
     (home / "bin").mkdir()
     shutil.copy(source / f"bin/python{minor}", home / "bin")
     (home / "bin/python3").symlink_to(f"python{minor}")
-    # A package that is compiled on a host must link with that host's libraries.
+    # A package that is compiled on a host must link with that host's libraries.  But some of Python's own
+    # modules load a library by its name without a version.
+    modules = b"".join(each.read_bytes() for each in home.glob(f"lib/python{minor}/lib-dynload/*.so"))
     for each in (home / "lib").glob("*.so"):
-        if each.is_symlink() and not each.name.startswith("libpython"):
+        if each.is_symlink() and not each.name.startswith("libpython") and f"{each.name}\0".encode() not in modules:
             each.unlink()
     for each in (home / "lib").glob("libcrypto.so.*"):
         _use_system_authorities(each, source)
     _write_build_settings(home / f"lib/python{minor}", source, minor)
+    subprocess.run([home / "bin/python3", "-IBc", "import bz2, ctypes, lzma, sqlite3, ssl, zlib"], check=True)
     with tarfile.open(draft / _ARCHIVE, "w:gz", compresslevel=1) as archive:
         archive.add(home, "python")
     shutil.rmtree(home)
