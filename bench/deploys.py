@@ -3,15 +3,16 @@
     ./dev bench deploys [--beside CHECKOUT] [--rounds N] [--minutes N] [--worker] [--verbose]
 
 It needs root.  A small Django project runs behind the entries of two machines.  After the first
-deploy, each round deploys a change of code, changes a variable, and provisions with nothing to do.
+deploy, each round deploys a change of code, provisions with nothing to do, and then changes a
+variable of [app.environment] together with a secret.
 
 The checkouts don't alternate.  Each needs its own release on the hosts, two clusters would share
 the processors, and a new cluster takes longer than all its rounds.  So each has one first deploy.
 
 "Own starts" is the sum of both web servers' times from their start until they have loaded the
 project.  All else counts as Flightmode's, also `collectstatic`, `migrate` and gunicorn's stop.
-The hosts have no network delay, no disk flushes, and their wheels on the disk.  A failed request
-ends the run with status 1.
+The hosts have no network delay, no disk flushes, and their wheels on the disk.  After a failed
+request or command, the other checkout is still measured, and the status is 1.
 """
 
 import io
@@ -21,6 +22,7 @@ import statistics
 import sys
 import tempfile
 import time
+import traceback
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -92,7 +94,10 @@ class DeployBench:
         restarted = sorted(each for each, at_s in after.items() if before.get(each) != at_s)
         webs = [name for name, unit in restarted if unit == WEB_UNIT]
         if case != _EMPTY and webs != list(ENTRIES):
-            raise SystemExit(f"{format_lines(lines)}\n{case}: the web server has restarted only on {webs}")
+            raise RuntimeError(f"{format_lines(lines)}\n{case}: the web server has restarted only on {webs}")
+        if case == _EMPTY and not any("nothing to do" in text for _, text in lines):
+            print(format_lines(lines))
+            case = "provision that was not empty"
         own_s = sum(self.measure_own_start(name, after[name, WEB_UNIT]) for name in webs)
         if customers is not None:
             until_served(customers)
@@ -128,6 +133,7 @@ class DeployBench:
         self.wait_for_idle_entries()
         self.measure_command(_CODE, "deploy", customers)
         self.measure_command(_EMPTY, "provision", customers)
+        self.site.me.edits("\n[app.environment]\n", f'\n[app.environment]\nMODE_{number} = "new"\n')
         with (self.site.me.home / "secrets/app.env").open("a") as variables:
             variables.write(f"\nROUND_{number}=yes\n")
         self.wait_for_idle_entries()
@@ -154,9 +160,8 @@ def prepare_release(side: Path) -> tuple[Installation, Disk]:
 
 
 @contextmanager
-def boot_hosts(side: Path) -> Iterator[Shop]:
+def boot_hosts(side: Path, installed: Installation, disk: Disk) -> Iterator[Shop]:
     """Boot three hosts, whose operator has that checkout's Flightmode."""
-    installed, disk = prepare_release(side)
     environment = installed.environment() | {"PATH": f"{ROOT}/tests/ssh_wrapper:{os.environ['PATH']}"}
     with lab_of(PAGE, dict.fromkeys(NODES, disk), environment, (), 90 * 86400) as site:
         yield replace(site, me=replace(site.me, program=(f"{side}/.venv/bin/python", *FLIGHTMODE[1:])))
@@ -206,21 +211,28 @@ def main(
     """Measure this checkout, and then the other."""
     assert isinstance(sys.stdout, io.TextIOWrapper)
     sys.stdout.reconfigure(line_buffering=True)
-    sides, began_s, timings = [ROOT, *([beside.resolve()] if beside else [])], time.monotonic(), list[Timing]()
+    sides = [ROOT, *([beside.resolve()] if beside else [])]
+    releases = {side: prepare_release(side) for side in sides}
+    began_s, failures = time.monotonic(), list[str]()
     for number, side in enumerate(sides, 1):
         print(f"\n{side}: {os.cpu_count()} processors, load {os.getloadavg()[0]:.1f}")
-        with boot_hosts(side) as site:
-            bench = DeployBench(site, create_project(site, has_worker=worker), verbose)
-            try:
+        timings = list[Timing]()
+        try:
+            with boot_hosts(side, *releases[side]) as site:
+                bench = DeployBench(site, create_project(site, has_worker=worker), verbose, timings)
                 print(f"first provision: {bench.run_command('provision')[-1][0]:.1f} s")
                 bench.measure_command(_FIRST, "deploy")
                 bench.run_command("entry", "--wait")
                 bench.measure_rounds(rounds, began_s + 60 * minutes * number / len(sides))
-            finally:
-                print_summary(side, bench.timings)
-        timings += bench.timings
-    if any(request.failure for each in timings for request in each.requests):
-        raise SystemExit("requests have failed")
+        except Exception:
+            traceback.print_exc()
+            failures.append(f"{side} was not measured to the end")
+        finally:
+            print_summary(side, timings)
+        if any(request.failure for each in timings for request in each.requests):
+            failures.append(f"requests have failed with {side}")
+    if failures:
+        raise SystemExit("\n".join(failures))
 
 
 if __name__ == "__main__":

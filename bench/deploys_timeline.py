@@ -26,10 +26,10 @@ Lines = Sequence[tuple[float, str]]
 
 
 def time_lines(argv: Sequence[str], environment: Mapping[str, str]) -> Lines:
-    """Run a command, and exit with its output if it fails."""
+    """Run a command.  Raises RuntimeError with its output if it fails."""
     began_s = time.monotonic()
     with subprocess.Popen(
-        ["timeout", "480", *argv],
+        ["timeout", "900", *argv],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -45,7 +45,7 @@ def time_lines(argv: Sequence[str], environment: Mapping[str, str]) -> Lines:
         finally:
             command.terminate()
     if command.returncode:
-        raise SystemExit(f"{format_lines(lines)}\n{' '.join(argv)}: exit status {command.returncode}")
+        raise RuntimeError(f"{format_lines(lines)}\n{' '.join(argv)}: exit status {command.returncode}")
     return [*lines, (time.monotonic() - began_s, "")]
 
 
