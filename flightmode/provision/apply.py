@@ -293,9 +293,16 @@ async def upload_drafts(files: Sequence[DesiredFile], remote: RemoteHost) -> str
     for each in files:
         await _upload_file(each, locate_draft(each.path), remote)
     if len(files) == 1 and files[0].keeps_time:
-        path, draft = quote(files[0].path), quote(locate_draft(files[0].path))
-        return f"touch -r {path} {draft} && {render_durable_move(draft, path)}"
+        return _render_quiet_rename(files[0])
     return render_renames([each.path for each in files])
+
+
+def _render_quiet_rename(file: DesiredFile) -> str:
+    """Replace only the inspected file.  The services may have read another run's, and would keep its settings."""
+    path, draft = quote(file.path), quote(locate_draft(file.path))
+    return f"""[ "$(sha256sum < {path})" = '{file.equivalent_digest}  -' ] ||
+    {{ rm -f {draft}; echo 'somebody else has changed it during this run' >&2; exit 1; }}
+touch -r {path} {draft} && {render_durable_move(draft, path)}"""
 
 
 async def _upload_file(file: DesiredFile, path: str, remote: RemoteHost) -> None:

@@ -113,8 +113,13 @@ class DesiredFile:
     """A shell command that reads the content from standard input, and fails if it is invalid."""
     together: str = ""
     """Files with the same group name only work together, so they are put in place at once."""
-    keeps_time: bool = False
-    """Whether it takes the time of the file that it replaces, and so causes no restart."""
+    equivalent_digest: str = ""
+    """The digest of the host's file, if the units would read nothing new in this one."""
+
+    @property
+    def keeps_time(self) -> bool:
+        """Whether it takes the time of the file that it replaces, and so causes no restart."""
+        return bool(self.equivalent_digest)
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ A service restarts if it is older than the file.  Such an edit therefore keeps t
 interrupted run still owes stays due, and the commands of an older release come to the same result.
 """
 
+import hashlib
 import tomllib
 from dataclasses import replace
 from typing import Final
@@ -22,7 +23,8 @@ FOLLOWED_APP_KEYS: Final = frozenset({"workers", "static", "start_s"})
 
 def spare_services(wanted: DesiredHost, facts: HostFacts) -> DesiredHost:
     """Let flightmode.toml keep its time, if the services would read nothing new in it."""
-    files = (replace(each, keeps_time=True) if is_unread_edit(each, facts) else each for each in wanted.files)
+    digest = hashlib.sha256(facts.toml).hexdigest()
+    files = (replace(each, equivalent_digest=digest) if is_unread_edit(each, facts) else each for each in wanted.files)
     return replace(wanted, files=tuple(files))
 
 

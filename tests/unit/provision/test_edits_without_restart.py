@@ -4,6 +4,7 @@ import asyncio
 import os
 import re
 import subprocess
+from contextlib import nullcontext
 from dataclasses import asdict, replace
 from pathlib import Path
 from unittest.mock import Mock
@@ -13,17 +14,23 @@ import pytest
 import flightmode
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import parse_config
+from flightmode.errors import StepFailed
 from flightmode.machine.live_app_settings import AppSettingsFollower, LiveAppSettings
+from flightmode.model.host_process_releases import CURRENT
 from flightmode.parts.app.hooks.api import HOOKS
+from flightmode.parts.app.provision.facts import SCRIPT, parse_app_facts
+from flightmode.parts.entry.hooks.api import HOOKS as ENTRY
+from flightmode.parts.entry.rules.site_facts import site_facts_of
 from flightmode.provision.apply import run_plans
-from flightmode.provision.desired_state import AGENT, PUBLIC, STEWARD, TOML, DesiredFile, DesiredHost
+from flightmode.provision.desired_state import AGENT, STEWARD, TOML, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.edits_without_restart import FOLLOWED_APP_KEYS, UNREAD_APP_KEYS
 from flightmode.provision.host_facts import HostFacts
 from flightmode.provision.plan import plan_host_steps
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.provision.step import HostPlan, ProvisionStep
+from flightmode.provision.step import HostPlan
 from flightmode.remote.port import RemoteCommandResult
+from tests.unit.operations.app.two_machines import WITH_ENTRY
 from tests.unit.provision.test_app_plan import WITH_MAIL, has
 from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, done
 
@@ -94,25 +101,56 @@ def test_running_services_follow_the_file(tmp_path: Path, monkeypatch: pytest.Mo
         assert (follower.read_settings(), inbox.current_evidence().expected.workers) == (expected, expected.workers)
 
 
+def test_a_running_api_follows_the_static_urls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path, inbox = tmp_path / "flightmode.toml", ReportInbox(lambda: 0.0)
+    monkeypatch.setattr(AppSettingsFollower.__init__, "__defaults__", (path,))
+    api = Mock(inbox=inbox, cluster="main", agent=Mock(now_s=float, wall_s=float))
+    ENTRY.start(api, Mock(config=parse_config(WITH_ENTRY), peer_urls=()))
+    path.write_text('[app.static]\n"/s/" = "s"\n')
+    site = site_facts_of(inbox.current_evidence())
+    assert site is not None
+    assert site.seen.site.static == ("/s/",)
+
+
+def test_the_inspection_tells_a_release_that_follows_nothing(tmp_path: Path) -> None:
+    def is_older() -> bool:
+        script = SCRIPT.replace(CURRENT, str(tmp_path))
+        return parse_app_facts(subprocess.check_output(["sh", "-c", script], text=True)).predates_live_settings
+
+    (packages := tmp_path / "lib/python3.11/site-packages").mkdir(parents=True)
+    assert is_older()
+    (packages / "flightmode").symlink_to(Path(flightmode.__file__).parent)
+    assert not is_older()
+
+
+def test_a_first_application_restarts_the_services() -> None:
+    facts = build_facts(toml=BEFORE.replace('"serve"', '""'))
+    assert {*plan_edit(BEFORE, facts).step_titles} >= RESTARTS
+
+
 def test_a_restart_that_is_owed_stays_due() -> None:
     interrupted = replace(build_facts(), written_s={TOML: 20.0}, began_s={AGENT: 10.0, STEWARD: 10.0})
     for facts in (interrupted, replace(build_facts(), release="older"), replace(build_facts(), toml=b"")):
         assert {*plan_edit(VARIABLE, facts).step_titles} >= RESTARTS
 
 
-def test_the_new_file_has_the_time_of_the_old_one(tmp_path: Path) -> None:
+def test_the_new_file_has_the_time_of_the_old_one_and_replaces_no_other(tmp_path: Path) -> None:
     async def put(path: str, content: bytes, **_: object) -> None:
         await asyncio.to_thread(Path(path).write_bytes, content)
 
     async def run(command: str, **_: object) -> RemoteCommandResult:
-        return RemoteCommandResult(await asyncio.to_thread(subprocess.call, ["sh", "-c", command]), "", "")
+        return RemoteCommandResult(*await asyncio.to_thread(subprocess.getstatusoutput, command), "")
 
     path = tmp_path / "flightmode.toml"
-    path.write_text("old")
-    os.utime(path, (5.5, 5.5))
-    step = ProvisionStep("write", files=(DesiredFile(str(path), b"new", PUBLIC, keeps_time=True),))
-    asyncio.run(run_plans([HostPlan("ams", (), (step,))], {"ams": Mock(put=put, run=run)}, NOTHING_NEW, Mock()))
-    assert [(each.read_text(), each.stat().st_mtime) for each in tmp_path.iterdir()] == [("new", 5.5)]
+    (step,) = plan_edit(VARIABLE, build_facts()).steps
+    plans = [HostPlan("ams", (), (replace(step, files=(replace(step.files[0], path=str(path)),)),))]
+    refused, others = pytest.raises(StepFailed, match="somebody else"), f'{BEFORE}health_path = "/up"\n'
+    for found, outcome, left in ((BEFORE, nullcontext(), VARIABLE), (others, refused, others)):
+        path.write_text(found)
+        os.utime(path, (5.5, 5.5))
+        with outcome:
+            asyncio.run(run_plans(plans, {"ams": Mock(put=put, run=run)}, NOTHING_NEW, Mock()))
+        assert [(each.read_text(), each.stat().st_mtime) for each in tmp_path.iterdir()] == [(left, 5.5)]
 
 
 def test_no_service_reads_a_key_that_restarts_nothing() -> None:
