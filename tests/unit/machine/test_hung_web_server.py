@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
+from flightmode.machine.live_app_settings import AppSettingsFollower
 from flightmode.model import app_report
 from flightmode.model.proxy_traffic import IdleProbeResult, PoolCounts, PoolQueue, ProxySample
 from flightmode.parts.app.rules.hung_web_server import (
@@ -42,10 +43,20 @@ async def test_an_error_is_an_answer_but_an_open_port_is_none(web: socket.socket
         assert await is_page_answered(web.getsockname()[1], "a", "/")
 
 
-@pytest.mark.parametrize(("looks", "expected_s"), [([True], [60, 660]), ([False, True], []), ([], [])])
+@pytest.mark.parametrize(
+    ("looks", "edit", "expected_s"),
+    [([True], "", [60, 660]), ([True], "start_s = 300", [300]), ([False, True], "", []), ([], "", [])],
+)
 async def test_restarts_are_rare_and_told(
-    tmp_path: Path, web: socket.socket, looks: list[bool], expected_s: list[int]
+    tmp_path: Path,
+    web: socket.socket,
+    monkeypatch: pytest.MonkeyPatch,
+    looks: list[bool],
+    edit: str,
+    expected_s: list[int],
 ) -> None:
+    (toml := tmp_path / "flightmode.toml").write_text(f"[app]\n{edit}\n")
+    monkeypatch.setattr(AppSettingsFollower.__init__, "__defaults__", (toml,))
     config, machine, restarts_s = parse_config(TEXT + APP), FakeRoot(tmp_path), []
     config = config.model_copy(update={"entry": config.entry.model_copy(update={"port": web.getsockname()[1]})})
     machine.write("/proc/12/cgroup", "0::/system.slice/system-flightmode_app.slice/flightmode-app.service\n")

@@ -141,6 +141,17 @@ def test_the_served_tree_is_built_again_only_if_it_differs(tmp_path: Path, monke
     publish(a="2")
 
 
+def test_the_served_tree_follows_the_current_release(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(static_store, "sync_disk", lambda _: None)
+    write_files(tmp_path / "static/objects", {each * 64: each for each in "12"})
+    catalog = [{"release": each, "used": int(each), "files": {"/a": each * 64}} for each in "12"]
+    for release in "121":
+        (tmp_path / "current").unlink(missing_ok=True)
+        (tmp_path / "current").symlink_to(release)
+        publish_files(tmp_path / "static", catalog)
+        assert (tmp_path / "static/served/a").read_text() == release
+
+
 def test_no_dot_file_and_nothing_outside_the_folder_is_collected(tmp_path: Path) -> None:
     release, store = tmp_path / "release", tmp_path / "store"
     (store / "objects").mkdir(parents=True)
