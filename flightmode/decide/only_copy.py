@@ -49,11 +49,18 @@ def judge_old_data(
         # Version 0.1.0 skipped no timeline number in a forced failover, and may have repeated one.
         is_older = own.history.timeline < leader.history.timeline
         is_ancestor = is_older and find_shared_end(own.history, leader.history, own.end) == own.end
-        return OldDataFate.OUTDATED if is_ancestor else OldDataFate.KEPT
+        is_proven = is_ancestor and not _may_be_forced(state, leader.history.find_skip_after(own.history.timeline))
+        return OldDataFate.OUTDATED if is_proven else OldDataFate.KEPT
     only_here = find_only_on(own, [build_node_copy(leader.name, leader.history, leader_end)])
     if only_here is not None and state.is_tail_given_up(leader.history, own.history.timeline):
         return OldDataFate.KEPT
     return OldDataFate.OUTDATED if only_here is None else OldDataFate.AHEAD
+
+
+def _may_be_forced(state: ClusterState, skipped_to: int | None) -> bool:
+    """A forced leader never saw this node's WAL, and may have other bytes at the same positions."""
+    skip = state.find_skip(skipped_to)
+    return skipped_to is not None and (skip is None or not skip.is_start)
 
 
 def may_have_unmatched_wal(view: View) -> bool:

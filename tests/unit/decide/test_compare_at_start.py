@@ -124,6 +124,19 @@ def test_the_bytes_decide_about_a_standby_outside_the_sync_set(
     assert (state.leader, [each.name for each in state.ahead], state.unmatched_timeline) == (leader, listed, unmatched)
 
 
+@pytest.mark.parametrize(("standby", "terms_ago", "is_equal"), [("lon", 0, True), ("fra", 1, True), ("fra", 1, False)])
+def test_a_match_counts_only_for_its_standby_and_term(standby: str, terms_ago: int, is_equal: bool) -> None:
+    before = booted(SOLO, fra(MORE), EQUAL, 11)
+    other = replace(result(JobKind.MATCH), term=SOLO.term - terms_ago, match=WalMatch(standby, is_equal))
+    assert verbs(decide(replace(before, results=(*before.results, other)))) == ["MatchWal"]
+
+
+def test_a_standby_on_a_later_timeline_leads_without_a_match() -> None:
+    """It has the fork's segment under another name, so a match would fail and raise an alarm."""
+    later = replace(fra(MORE).member, history=TimelineHistory(5, (*ON_3.ancestors, TimelineSwitch(3, HERE))))
+    assert verbs(decide(booted(RESERVED, seen(later), EQUAL))) == ["switch over"]
+
+
 @pytest.mark.parametrize(("theirs", "counted"), [(8192, 8000), (16384, 16384), (8200, 8200), (None, None)])
 async def test_half_a_record_is_no_further_wal_and_a_failed_look_keeps_our_end(
     theirs: int | None, counted: int | None

@@ -52,7 +52,8 @@ def forked(timeline: int, at: int) -> MemberRecord:
         (forked(4, HERE - 8), FAR, (), "outdated"),
         (forked(5, HERE - 8), FAR, (), "ahead"),
         (forked(5, HERE), FAR, (), "outdated"),
-        (forked(5, HERE), FAR, ("fra",), "outdated"),
+        (forked(4, HERE), FAR, ("fra",), "outdated"),
+        (forked(5, HERE), FAR, ("fra",), "kept"),
         (forked(4, HERE - 8), FAR, ("fra",), "kept"),
         (member(AMS, PRIMARY), FAR, ("fra",), "kept"),
     ],
@@ -65,6 +66,15 @@ def test_only_proven_data_is_outdated(
     assert judge_old_data("fra", state, leader, DATA, own, Lsn(leader_end)) == fate
     assert judge_old_data("fra", state, leader, DATA, None, FAR) is OldDataFate.KEPT
     assert judge_old_data("fra", state, leader, replace(DATA, system_identifier="1"), own, FAR) is OldDataFate.KEPT
+
+
+@pytest.mark.parametrize(
+    ("is_start", "unmatched", "fate"), [(False, 0, "kept"), (True, 0, "outdated"), (True, 3, "ahead")]
+)
+def test_a_longer_successor_proves_nothing_by_its_position(is_start: bool, unmatched: int, fate: str) -> None:
+    assert DATA is not None
+    state = replace(SOLO, passed_over=("fra",), skips=(TimelineSkip(5, 0.0, is_start),), unmatched_timeline=unmatched)
+    assert judge_old_data("fra", state, forked(5, HERE + 8), DATA, build_node_copy("fra", ON_3, HERE), FAR) == fate
 
 
 def test_an_ordinary_failover_that_skips_a_number_raises_no_alarm() -> None:
