@@ -43,7 +43,7 @@ def print_init_result(made: NewClusterDir, found: ProjectDescription | None, *, 
 def _list_guessed_settings(found: ProjectDescription) -> list[str]:
     settings = {
         "web server": found.command,
-        **{f"worker {name}": command for name, command in found.workers.items()},
+        **{f'worker "{name}"': command for name, command in found.workers.items()},
         "build": " && ".join(found.build),
         "migration": " && ".join(found.migrate),
         "static files": ", ".join(f"{url} from {folder}" for url, folder in found.static.items()),

@@ -18,6 +18,8 @@ _COMMAND: Final = re.compile(
     re.VERBOSE,
 )
 """A known program at the start of a line or after a colon, up to the end of its sentence."""
+_EDIT: Final = re.compile(r"^ {4,}((?:or |or better: )?(?:\[[a-z.]+\] |in (?:the )?\S+: |\S+: \w+=).*)")
+"""An indented line for a table of flightmode.toml, for the project's code or for a file of variables."""
 _QUOTED: Final = re.compile(r"(`[^`]+`)")
 _LABEL: Final = re.compile(r"\s*(?:-|->|\d+\.) |.{0,24}\S {2,}(?=\S)")
 """A bullet, or the first columns of a row."""
@@ -53,7 +55,7 @@ def _hanging_indent(plain: str) -> int:
 
 def _word_spans(plain: str) -> Iterator[tuple[int, int]]:
     """Yield the start and the end of each word.  A command counts as one word."""
-    patterns = (_REMEDY, _COMMAND, _QUOTED)
+    patterns = (_REMEDY, _COMMAND, _EDIT, _QUOTED)
     whole = [found.span(1) for each in patterns for found in each.finditer(plain)]
     start = None
     for word in re.finditer(r"\S+", plain):

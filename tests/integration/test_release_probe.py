@@ -141,19 +141,20 @@ DATABASES = {{"default": {{"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}
 MEDIA_ROOT = os.getenv("FILES", "media")
 import celery
 tasks = celery.Celery("shop", broker=os.getenv("REDIS_URL", "redis://127.0.0.1:{closed_port}"))
+tasks.conf.task_routes = {{"shop.send": {{"queue": "mail"}}}}
 """
     sure, others = release.check_django(more, PHOTO)
     assert others == ""
     for text in (
         "does not load without STRIPE_KEY, SEATS.",
         "SECRET_KEY differs",
-        'in the code: SECRET_KEY = os.environ["SECRET_KEY"]',
+        'in src/shop/settings.py: import os; SECRET_KEY = os.environ["SECRET_KEY"]',
         'SHOP_DEBUG = "0"',
         'SITE = "shop.example.test"',
         "uses SQLite",
         'FILES = "/home/media"',
         'REDIS_URL = "{queue.url}"',
-        'celery = "cd src && celery --app shop.settings:tasks worker',
+        'celery = "cd src && celery --app shop.settings:tasks worker --concurrency 2 --queues celery,mail',
     ):
         assert text in sure
 
@@ -216,8 +217,8 @@ def test_a_log_file_that_the_build_has_left_is_a_refused_write(release: Release)
 
 def test_no_remedy_names_a_variable_that_the_code_overrules(release: Release) -> None:
     sure, _ = release.check_django('os.getenv("DJANGO_DEBUG")\nDEBUG = True\nSECRET_KEY = "hats"')
-    assert "in the settings: DEBUG = False" in sure
-    assert 'in the code: SECRET_KEY = os.environ["SECRET_KEY"]' in sure
+    assert "in src/shop/settings.py: DEBUG = False" in sure
+    assert 'in src/shop/settings.py: import os; SECRET_KEY = os.environ["SECRET_KEY"]' in sure
 
 
 def test_a_missing_module_is_sure_and_a_committed_password_warns(release: Release) -> None:

@@ -150,6 +150,8 @@ def _run_guarded_deploy(
         return
     runs = f"{done.release or 'the application'} runs on {' and '.join(done.machines)}"
     out.print(f"{runs}; this took {took_s:.0f} s" if done.restarted else f"{runs} already")
+    for each in done.warnings:
+        err.print(f"warning, as above: {each}")
     if done.release and not done.previous:
         for line in list_steps_to_flight(deploys.cluster_dir):
             out.print(line)

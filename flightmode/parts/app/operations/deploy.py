@@ -43,6 +43,7 @@ class DeployResult:
     previous: str = ""
     restarted: tuple[str, ...] = ()
     has_migrated: bool = False
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +102,7 @@ class Deployer:
             await rollout.roll_out(release, given, is_rollback=is_rollback)
         names = self._require_all_machines(machines, release)
         restarted = tuple(name for name in names if name in rollout.memory.switched)
-        return DeployResult(names, release, record.good, restarted, rollout.has_migrated)
+        return DeployResult(names, release, record.good, restarted, rollout.has_migrated, tuple(rollout.warnings))
 
     async def _warn_of_pending_settings(self, machines: DeployMachines) -> None:
         """Warn of edits that `provision` has not installed.  They must not hold up a rollback."""

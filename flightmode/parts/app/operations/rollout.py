@@ -1,6 +1,8 @@
 """Carries out the steps of `deploy_rules.py`, until all machines have the release or have gone back."""
 
+import asyncio
 import base64
+import itertools
 from dataclasses import dataclass, field
 from pathlib import Path
 from shlex import join
@@ -37,6 +39,7 @@ from flightmode.parts.app.project import build_failures
 
 CHECK_S: Final = 10.0
 """How long an application that runs already may take to answer."""
+_BUILD_NEWS_S: Final = 60.0
 _SHOWN_LINES: Final = 20
 
 
@@ -51,6 +54,8 @@ class DeployRollout:
     memory: DeployProgress = field(default_factory=DeployProgress)
     has_migrated: bool = False
     stops_at_findings: bool = False
+    warnings: list[str] = field(default_factory=list)
+    """The findings that have not stopped it."""
     _build_findings: list[str] = field(default_factory=list)
 
     async def roll_out(self, release: str, given: DeployInputs, *, is_rollback: bool = False) -> None:
@@ -118,8 +123,18 @@ class DeployRollout:
         if step.do is DeployStepKind.BUILD:
             await self._fetch_archive(step.release)
             assert self.archive is not None
-            return await ReleaseBuilder(self.machines, step.machines, step.release).build(self.archive)
+            news = asyncio.create_task(self._report_long_build(step.machines[0]))
+            try:
+                return await ReleaseBuilder(self.machines, step.machines, step.release).build(self.archive)
+            finally:
+                news.cancel()
         return await run_on_each(step.machines, lambda name: self._run_step_on_machine(name, step))
+
+    async def _report_long_build(self, name: str) -> None:
+        for count in itertools.count(1):
+            await asyncio.sleep(_BUILD_NEWS_S)
+            where = f". To see its output: {self._suggest_log_command(name)}" if count == 1 else ""
+            self.machines.report(f"still building after {count * _BUILD_NEWS_S:.0f} s{where}")
 
     async def _ask_release(self, step: DeployStep) -> str:
         """Return the findings that stop the deploy, and warn of the others."""
@@ -131,7 +146,8 @@ class DeployRollout:
             if may_stop and each.is_sure:
                 stopping.append(f"- {each}")
             else:
-                machines.report(Caution(str(each)))
+                machines.report(Caution(f"warning: {each}"))
+                self.warnings.append(each.text)
         return "\n".join(stopping)
 
     async def _ask_failed_build(self, release: str, problems: dict[str, str]) -> None:

@@ -125,9 +125,7 @@ def explain_build(output: str, package_list: str) -> FailureExplanation:
     if line := _find_first_match((rf"^({NO_UV} .+)",), output):
         return _explain_missing_uv(line, text)
     if wanted := _find_first_match((rf"^{NO_PYTHON} (.+)",), output):
-        remedy = "Name a Python that exists, or set `app.python_mirror` to a mirror that has it."
-        remedy += " One that is newer than this Flightmode needs a list of your own there."
-        return FailureExplanation(f"{NO_PYTHON} {wanted}", remedy, "uv python list --all-versions")
+        return _explain_missing_python(wanted)
     if line := _find_first_match((rf"^({CHANGES_LOCK}.+|{LACKS_EXTRA})",), output):
         return FailureExplanation(line, "Write the lock again with these packages, and commit.", edit)
     if re.search(r"needs to be updated, but|changed significantly|Lockfile (hash )?doesn't", text):
@@ -228,6 +226,16 @@ def _find_last_error(output: str) -> str:
 
 def _is_error(line: str) -> bool:
     return bool(_EXCEPTION.match(line) or re.match(r"(?i)(error|failed):? ", line))
+
+
+def _explain_missing_python(wanted: str) -> FailureExplanation:
+    if pin := re.match(r"==(3\.\d+)\.\d+\S* \((\S*(?:runtime\.txt|\.python-version))", wanted):
+        remedy = f"Allow each Python {pin[1]}, and commit. Or set `app.python_mirror` to a mirror that has this one."
+        line = f"python-{pin[1]}" if pin[2].endswith(".txt") else pin[1]
+        return FailureExplanation(f"{NO_PYTHON} {wanted}", remedy, f"echo {line} > {shell_quote(pin[2])}")
+    remedy = "Name a Python that exists, or set `app.python_mirror` to a mirror that has it."
+    remedy += " One that is newer than this Flightmode needs a list of your own there."
+    return FailureExplanation(f"{NO_PYTHON} {wanted}", remedy, "uv python list --all-versions")
 
 
 def _explain_missing_uv(line: str, text: str) -> FailureExplanation:

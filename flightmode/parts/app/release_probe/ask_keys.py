@@ -48,6 +48,17 @@ def ask_keys(process: LoadedProcess) -> None:
         elif len(key) < _SHORTEST:
             fact.flaw = "short"
         facts.keys.append(fact)
+    _ask_fallback_keys(process)
+
+
+def _ask_fallback_keys(process: LoadedProcess) -> None:
+    """Django and Flask accept a signature by any of these, even by the empty one that `"".split(",")` gives."""
+    for each in process.settings.get("SECRET_KEY_FALLBACKS") or ():
+        if isinstance(each, (str, bytes)):
+            key = os.fsencode(each)
+            # A text in place of the list makes each letter a key.
+            if len(key) < 2 or _PLACEHOLDER.search(key) or _is_committed(key, process.request.archive):
+                process.facts.has_known_fallback = True
 
 
 def _select_keys(values: dict[str, object]) -> dict[bytes, str]:

@@ -116,11 +116,22 @@ def _ask_celery(process: LoadedProcess, calls: _ServiceCalls) -> None:
         module, name = _find_global(process, app)
         celery = f"{_enter_import_root(process, module)}celery --app {module}:{name}"
         is_used = bool(app.conf.broker_url) or any(not each.startswith("celery.") for each in app.tasks)
-        process.facts.queues.append(QueueFact("celery", f"{celery} worker --concurrency 2", is_used))
+        names = _list_celery_queues(app)
+        usual = [getattr(each, "name", each) for each in app.conf.task_queues or [app.conf.task_default_queue]]
+        option = "" if {*names} <= {*usual} else f" --queues {shlex.quote(','.join(sorted({*names, *usual})))}"
+        command = f"{celery} worker --concurrency 2{option}"
+        process.facts.queues.append(QueueFact("celery", command, is_used, names, usual))
         if app.conf.beat_schedule:
             process.facts.queues.append(QueueFact("beat", f"{celery} beat", False))
         calls.call_url("Celery's broker", "queue", str(app.conf.broker_url or "amqp://"), is_needed=is_used)
         calls.call_url("Celery's result backend", "queue", str(app.conf.result_backend), is_needed=is_used)
+
+
+def _list_celery_queues(app: Any) -> list[str]:
+    routes = app.conf.task_routes.values() if isinstance(app.conf.task_routes, dict) else ()
+    names = [each.get("queue") if isinstance(each, dict) else each for each in routes]
+    names += [app.conf.task_default_queue, *(getattr(each, "queue", None) for each in app.tasks.values())]
+    return sorted({each for each in names if isinstance(each, str)})
 
 
 def _name_manage_py(process: LoadedProcess) -> str:
@@ -129,11 +140,15 @@ def _name_manage_py(process: LoadedProcess) -> str:
 
 def _ask_rq(process: LoadedProcess, calls: _ServiceCalls) -> None:
     queues, command = process.find_instances("rq", "Queue"), "rq worker --url $QUEUE_URL"
+    usual = ["default"]
     if "django_rq" in sys.modules:
         queues = [import_module("django_rq").get_queue(each) for each in process.settings.get("RQ_QUEUES", ())]
         command = f"{_name_manage_py(process)} rqworker"
+        if import_module("django.core.management").get_commands().get("rqworker") != "django_rq":
+            # The project's own command chooses the queues.
+            usual = [each.name for each in queues]
     if names := sorted({each.name for each in queues if each.is_async}):
-        process.facts.queues.append(QueueFact("rq", f"{command} {shlex.join(names)}", True))
+        process.facts.queues.append(QueueFact("rq", f"{command} {shlex.join(names)}", True, names, usual))
     elif "rq" in sys.modules and not queues:
         process.facts.queues.append(QueueFact("rq", command, False))
     for each in queues:

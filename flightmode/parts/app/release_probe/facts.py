@@ -89,6 +89,10 @@ class QueueFact:
     library: str
     command: str
     is_used: bool
+    names: list[str] = field(default_factory=list)
+    """The queues to which the application can send tasks, where a worker must choose among them."""
+    default_names: list[str] = field(default_factory=list)
+    """Those of a worker that names none."""
 
 
 @dataclass
@@ -110,11 +114,14 @@ class ReleaseFacts:
     """The variables that have a value before any code or .env file sets one."""
     fixed_settings: list[str] = field(default_factory=list)
     """Django's settings that end as a literal, whichever variable was read before."""
+    settings_file: str = ""
     production_settings: str = ""
     """A module beside Django's settings, if those are for development."""
     variables: list[VariableFact] = field(default_factory=list)
     databases: list[DatabaseFact] = field(default_factory=list)
     keys: list[KeyFact] = field(default_factory=list)
+    has_known_fallback: bool = False
+    """Whether others can know a key in SECRET_KEY_FALLBACKS."""
     folders: list[FolderFact] = field(default_factory=list)
     services: list[ServiceFact] = field(default_factory=list)
     queues: list[QueueFact] = field(default_factory=list)

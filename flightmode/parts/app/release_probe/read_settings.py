@@ -42,6 +42,7 @@ def _inspect_settings_module(process: LoadedProcess) -> None:
     if (module := process.list_own_modules().get(name)) is None:
         return
     file, (package, _, last) = Path(module["__file__"]), name.rpartition(".")
+    process.facts.settings_file = process.shorten_path(str(file))
     if re.search(r"dev|local|base|test", last) and (others := sorted(file.parent.glob("prod*.py"))):
         process.facts.production_settings = f"{package}.{others[0].stem}"
     tree = ast.parse(file.read_bytes())

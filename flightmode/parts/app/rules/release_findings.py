@@ -7,8 +7,9 @@ from dataclasses import dataclass, field, replace
 from shlex import quote
 from typing import Final
 
-from flightmode.parts.app.release_probe.facts import FolderFact, ReleaseFacts
+from flightmode.parts.app.release_probe.facts import FolderFact, QueueFact, ReleaseFacts
 from flightmode.parts.app.release_probe.variable_names import SIGNING_KEY, find_address_part
+from flightmode.parts.app.rules.worker_queues import list_heard_queues
 
 _WORKERS: Final = {
     "celery": r"celery\b.*worker",
@@ -79,6 +80,10 @@ def judge_release(answers: Sequence[ReleaseFacts], setup: ReleaseSetup) -> list[
 
 def _format_variable(name: str, value: str) -> str:
     return f"[app.environment] {name} = {json.dumps(value)}"
+
+
+def _format_code(code: str, facts: ReleaseFacts) -> str:
+    return f"in {facts.settings_file or 'the settings'}: {code}"
 
 
 def _format_new_key(name: str, setup: ReleaseSetup) -> str:
@@ -178,7 +183,8 @@ def _suggest_database(facts: ReleaseFacts, setup: ReleaseSetup) -> tuple[str, ..
         lines = [each.replace("{database.url}", "postgresql+asyncpg://{database.location}") for each in lines]
     code = 'in the code: connect to os.environ["DATABASE_URL"]'
     if facts.framework == "django":
-        code = 'in the settings: DATABASES = {"default": dj_database_url.config()}, with the package dj-database-url'
+        code = _format_code('import dj_database_url; DATABASES = {"default": dj_database_url.config()}', facts)
+        code += '\n    [app] for that line, add "dj-database-url" to python_packages'
         engines = _find_variables(facts, "", r"\w*(DB|DATABASE|SQL)_ENGINE")
         if any(each.kind != "postgresql" for each in facts.databases):
             lines += [_format_variable(each, "django.db.backends.postgresql") for each in engines]
@@ -192,6 +198,9 @@ def _suggest_database(facts: ReleaseFacts, setup: ReleaseSetup) -> tuple[str, ..
 
 
 def _judge_keys(facts: ReleaseFacts, answers: Sequence[ReleaseFacts], setup: ReleaseSetup) -> Iterator[ReleaseFinding]:
+    if facts.has_known_fallback:
+        text = "A key in SECRET_KEY_FALLBACKS is in git, empty or a placeholder, so logins can be forged."
+        yield ReleaseFinding(text, (_format_code("SECRET_KEY_FALLBACKS = []", facts),), True)
     for key in facts.keys:
         digests = [
             one for other in answers for each in other.keys if each.setting == key.setting for one in each.digests
@@ -207,7 +216,9 @@ def _judge_keys(facts: ReleaseFacts, answers: Sequence[ReleaseFacts], setup: Rel
         # A variable that is set, and is not the key, has been overruled by the code.
         unset = [each for each in read if each not in facts.given_names and not each.endswith(("_FILE", "_PATH"))]
         names = [key.variable] if key.variable in read else unset
-        code = [] if names else [f'in the code: {key.setting} = os.environ["{plain}"]', *_list_stage_hints(facts)]
+        target = re.sub(r"^(SIMPLE_JWT)\.(.*)", r'\1["\2"]', key.setting)
+        line = _format_code(f'import os; {target} = os.environ["{plain}"]', facts)
+        code = [] if names else [line, *_list_stage_hints(facts)]
         remedy = (_format_new_key(names[0] if names else plain, setup), *code)
         yield ReleaseFinding(f"The key {key.setting} {_KEY_FLAWS[flaw]}.", remedy, key.is_used and flaw != "short")
 
@@ -224,7 +235,7 @@ def _judge_debug_and_hosts(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator
         elif facts.framework == "flask":
             line = f"{_format_variable('FLASK_DEBUG', '0')}, unless the code or app.command switches it on"
         else:
-            line = "in the settings: DEBUG = False" if facts.framework else "in the code: remove debug=True"
+            line = _format_code("DEBUG = False", facts) if facts.framework else "in the code: remove debug=True"
         # Only Flask's own server shows the debugger.
         is_shown = facts.framework != "flask" or facts.server == "flask"
         text = (
@@ -235,7 +246,7 @@ def _judge_debug_and_hosts(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator
         setting = {"django": "ALLOWED_HOSTS", "flask": "TRUSTED_HOSTS"}.get(facts.framework, "allowed_hosts")
         names = _find_variables(facts, setting, r"\w*(ALLOWED|TRUSTED)_HOSTS?|\w*EXTERNAL_HOSTNAME")
         listed = json.dumps([each.lstrip("*") if facts.framework else each for each in setup.domains])
-        line = _format_hosts(names[0], facts, setup) if names else f"in the settings: {setting} = {listed}"
+        line = _format_hosts(names[0], facts, setup) if names else _format_code(f"{setting} = {listed}", facts)
         text = f"{setting} refuses {', '.join(refused)}, so visitors get status 400."
         yield ReleaseFinding(text, (line, *_list_stage_hints(facts)), setup.domains[0] in refused)
 
@@ -249,10 +260,10 @@ def _judge_server(facts: ReleaseFacts) -> Iterator[ReleaseFinding]:
         packages = '[app] add "uvicorn" and "websockets" to python_packages'
         yield ReleaseFinding(f"{text} serves only WSGI.", (command, packages), True)
     if facts.has_memory_channels:
-        line = 'in the settings: use channels_redis, with "hosts": [os.environ["QUEUE_URL"]]'
+        line = _format_code('use channels_redis, with "hosts": [os.environ["QUEUE_URL"]]', facts)
         yield ReleaseFinding("CHANNEL_LAYERS is in memory, so a message reaches only its own process.", (line,))
     if facts.refuses_https_forms:
-        line = 'in the settings: SECURE_PROXY_SSL_HEADER = ("HTTP_X_FORWARDED_PROTO", "https")'
+        line = _format_code('SECURE_PROXY_SSL_HEADER = ("HTTP_X_FORWARDED_PROTO", "https")', facts)
         line = "[app] add --proxy-headers to command" if facts.server == "daphne" else line
         yield ReleaseFinding("Django does not learn that requests came by HTTPS, so forms may get status 403.", (line,))
 
@@ -279,7 +290,7 @@ def _suggest_folder(place: FolderFact, facts: ReleaseFacts, setup: ReleaseSetup)
     if names := _find_variables(facts, place.setting, rf"(\w+_)?{pattern}"):
         return _format_variable(names[0], f"{setup.home}/{name}") + make
     if place.path.startswith("/") or not place.path.strip("./") or place.has_code:
-        return f'in the settings: {place.setting or "that path"} = "{setup.home}/{name}"{make}'
+        return _format_code(f'{place.setting or "that path"} = "{setup.home}/{name}"{make}', facts)
     old, new = quote(place.path), f"~/{quote(name)}"
     move = "" if place.is_file else f"mkdir -p {old} && cp -rnT {old} {new} && rm -r {old} && "
     return f"[app] add to the end of build: {move}ln -sf {new} {old}"
@@ -292,7 +303,7 @@ def _judge_services(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[Releas
             # Celery reads these itself, and prefers them to its settings.
             name = "CELERY_BROKER_URL" if each.setting.endswith("broker") else "CELERY_RESULT_BACKEND"
             lines = _list_address_lines([name], ["queue"], setup)
-        lines = lines or [f'in the settings: connect to os.environ["{each.role.upper()}_URL"]']
+        lines = lines or [_format_code(f'connect to os.environ["{each.role.upper()}_URL"]', facts)]
         lines += [] if facts.has_redis else ['[app] add "redis" to python_packages']
         remedy = (*([] if setup.has_cache else [_NEEDS_CACHE]), *lines)
         yield ReleaseFinding(f"{each.setting} does not answer on {each.error}.", remedy, each.is_misplaced)
@@ -312,3 +323,21 @@ def _judge_workers(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[Release
             lines += ['[app] add "beat" to run_once'] if each.library == "beat" else []
             text = f"The application has tasks for {each.library}, but no worker is known to run them."
             yield ReleaseFinding(text, tuple(lines), each.is_used and not has_unknown)
+        elif each.names:
+            yield from _judge_queue_names(each, commands, setup.workers)
+
+
+def _judge_queue_names(queue: QueueFact, commands: str, workers: Sequence[str]) -> Iterator[ReleaseFinding]:
+    pattern = re.compile(_WORKERS.get(queue.library, re.escape(queue.library)))
+    simple = re.split(r"[;&|\n]|\d*>", commands.replace("\\\n", " "))
+    heard = [list_heard_queues(queue, each) for each in simple if pattern.search(each)]
+    if not (unheard := [name for name in queue.names if not any(name in (each or ()) for each in heard)]):
+        return
+    what = f"listens on the {queue.library} queue {' or '.join(unheard)}"
+    if None in heard:
+        yield ReleaseFinding(f"Could not ask whether a worker {what}, because no command names it.")
+        return
+    # A declared queue may be unused, and Celery can choose another one at each call.
+    is_sure = queue.library == "rq" and unheard == queue.names and all(map(pattern.search, workers))
+    line = f"[app.workers] change the worker to {json.dumps(queue.command)}"
+    yield ReleaseFinding(f"No worker {what}, so tasks there never run.", (line,), is_sure)

@@ -1,16 +1,22 @@
 """Tests which deploys a finding stops, and how the probe is started and read."""
 
+import asyncio
 import json
 import subprocess
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from rich.text import Text
 
+from flightmode.cli.line_wrap import wrap_line
 from flightmode.errors import BuildFailed, ReleaseMisconfigured
+from flightmode.parts.app.operations import rollout
 from flightmode.parts.app.operations.check_release import parse_facts
 from flightmode.parts.app.operations.deploy_to_lagging_machines import catch_up_machines
 from flightmode.parts.app.operations.pack_git_commit import PackedRelease
+from flightmode.parts.app.operations.release_builder import ReleaseBuilder
+from flightmode.parts.app.project.build_failures import NO_PYTHON, explain_build
 from flightmode.parts.app.release_probe.facts import MARK, DatabaseFact, KeyFact, QueueFact, ReleaseFacts
 from flightmode.parts.app.release_probe.server_command import replace_server
 from flightmode.parts.app.rules.release_findings import ReleaseSetup, judge_release
@@ -25,7 +31,7 @@ async def test_a_sure_finding_stops_each_first_deploy_before_the_migration(monke
     for story in ("build ams, build fra", ""):
         with pytest.raises(ReleaseMisconfigured, match="DEBUG is on"):
             await site.deploy("a")
-        assert (site.story, site.cautions) == (story, "Could not ask about uploads.")
+        assert (site.story, site.cautions) == (story, "warning: Could not ask about uploads.")
     await site.deploys().deploy_commit(PackedRelease("a", "a", "", b"source"), despite_findings=True)
     assert (site.releases, site.cautions.count("DEBUG is on")) == (["a", "a"], 1)
 
@@ -46,7 +52,7 @@ async def test_a_build_that_lacks_one_variable_names_all_of_them(site: Site) -> 
 
 async def test_a_later_deploy_only_warns_and_a_rollback_or_a_new_machine_is_not_asked(site: Site) -> None:
     site.facts = {"is_debug": True}
-    await site.deploy("b")
+    assert (await site.deploy("b")).warnings == ("DEBUG is on, so an error shows your code to visitors.",)
     assert "DEBUG is on" in site.cautions
     await site.deploys().rollback()
     site.hosts["fra"] = Host("fra", site)
@@ -123,3 +129,48 @@ def test_only_the_servers_surroundings_run(tmp_path: Path, command: str, started
 @pytest.mark.parametrize("command", ["serve", "python migrate.py && serve"])
 def test_nothing_runs_for_an_unknown_server(tmp_path: Path, command: str) -> None:
     assert replace_server(command, "probe", tmp_path) is None
+
+
+@pytest.mark.parametrize(
+    ("workers", "said"),
+    [
+        (["rq worker"], "stop: No worker listens on the rq queue mail or pdf,"),
+        (["rq worker --name mail --url $QUEUE_URL other 2>&1"], "stop"),
+        (["rq worker --with-scheduler mail"], "warn: No worker listens on the rq queue pdf,"),
+        (["rq worker", "./work"], "warn"),
+        (["rq worker -c settings"], "warn: Could not ask"),
+        (["rq worker $QUEUES"], "warn: Could not ask"),
+        (["cd src && python manage.py rqworker 'mail'", "rq worker-pool -n 2 --url=$QUEUE_URL pdf"], "fine"),
+        (["celery -A shop worker"], "warn: No worker listens on the celery queue mail or pdf,"),
+        (["celery -A shop.worker worker -c 2 -Q mail,pdf"], "fine"),
+    ],
+)
+def test_a_worker_must_listen_on_the_applications_queues(workers: list[str], said: str) -> None:
+    queue = QueueFact("celery" if "celery" in workers[0] else "rq", "work", True, ["mail", "pdf"], ["default"])
+    found = judge_release([ReleaseFacts(queues=[queue])], replace(SETUP, workers=workers))
+    assert next((f"{'stop' if each.is_sure else 'warn'}: {each}" for each in found), "fine").startswith(said)
+
+
+def test_a_line_to_paste_names_its_file_and_is_never_wrapped() -> None:
+    facts = ReleaseFacts(framework="django", settings_file="shop/base.py", keys=[KeyFact("KEY", [], "empty", True)])
+    facts.databases, facts.queues = [DatabaseFact("a", "sqlite", "other", True)], [QueueFact("rq", "rq worker", True)]
+    lines = [line for each in judge_release([facts], SETUP) for line in str(each).splitlines()[1:]]
+    assert '    in shop/base.py: import os; KEY = os.environ["KEY"]' in lines
+    assert [part.plain for each in lines for part in wrap_line(Text(each), 20)] == lines
+
+
+@pytest.mark.parametrize(("file", "line"), [("runtime.txt", "python-3.10"), ("web/.python-version", "3.10")])
+def test_a_patch_of_python_that_is_missing_gets_the_line_to_write(file: str, line: str) -> None:
+    assert explain_build(f"{NO_PYTHON} ==3.10.2 ({file})", "requirements.txt").hint == f"echo {line} > {file}"
+
+
+async def test_a_long_build_says_where_its_output_is(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def build_slowly(*_: object) -> dict[str, str]:
+        await asyncio.sleep(0.01)
+        return {"ams": "no such package"}
+
+    monkeypatch.setattr(rollout, "_BUILD_NEWS_S", 0)
+    monkeypatch.setattr(ReleaseBuilder, "build", build_slowly)
+    with pytest.raises(BuildFailed):
+        await site.deploy("b")
+    assert str(site.news).count("To see its output: ssh ") == 1

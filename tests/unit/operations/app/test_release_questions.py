@@ -124,3 +124,10 @@ def test_the_packed_probe_loads_read_only_and_shows_no_output(process: LoadedPro
     said = subprocess.check_output(words, cwd=tmp_path, env=process.given | {"PATH": os.defpath}, text=True)
     facts = parse_facts("ams", said)
     assert (facts.server, facts.load_error, KEY in said) == ("python", "", False)
+
+
+@pytest.mark.parametrize(("old", "stops"), [([KEY, COMMITTED], True), ([""], True), (KEY, True), ([KEY, None], False)])
+def test_a_fallback_key_must_be_secret_too(process: LoadedProcess, old: object, stops: bool) -> None:
+    process.settings = {"SECRET_KEY": KEY, "SECRET_KEY_FALLBACKS": old}
+    ask_keys(process)
+    assert judge(process.facts).startswith("stop: A key in SECRET_KEY_FALLBACKS") == stops

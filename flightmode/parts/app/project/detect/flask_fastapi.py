@@ -153,6 +153,8 @@ def _describe_migration(
         is_usual = not configs or "alembic.ini" in configs
         option = "" if is_usual else f" -c {quote(configs[0])}"
         found.migrate.append(f"python -m alembic{option} upgrade head")
-        found.guesses.append(f"{scripts[0].path} must take its database from DATABASE_URL, not from alembic.ini.")
+        found.guesses.append(
+            f"The draft assumes that {scripts[0].path} uses the application's database, not one in alembic.ini."
+        )
     else:
         found.guesses.append("No migrations were found. If there are some, set app.migrate.")
