@@ -29,12 +29,14 @@ def wrap_line(line: Text, width: int, hang: int | None = None) -> list[Text]:
     """Break one line into lines of at most `width` cells.
 
     `hang` is the indent of all lines but the first.  By default they start below the text that
-    follows a bullet or a column, or else two cells deeper than the first.
+    follows a bullet or a column, or else two cells deeper than the first.  They never start left of an indented text.
     A command or a word that is wider than `width` stays whole, so that it can be copied.
     """
     plain = line.plain
     if cell_len(plain) <= width:
         return [line]
+    if hang is not None and (margin := re.match(r" +(- )?", plain)):
+        hang = max(hang, margin.end())
     hang = min(_hanging_indent(plain) if hang is None else hang, width // 2)
     lines: list[Text] = []
     begin, end, indent = 0, 0, 0

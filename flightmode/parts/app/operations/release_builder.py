@@ -127,7 +127,7 @@ class ReleaseBuilder:
     async def _build_with_best(self, plan: BuildPlan, ranked: Sequence[int]) -> tuple[int | None, dict[str, str]]:
         """Build with the first Python that all machines can get."""
         for minor in ranked:
-            self.machines.report(f"Taking Python 3.{minor}, by the packages' wheels. Later deploys keep it.")
+            self.machines.report(f"Taking Python 3.{minor}, by the packages' wheels. Once it serves, deploys keep it.")
             problems = await self._build_on_all(plan, minor)
             if not (lacking := [name for name, each in problems.items() if NO_PYTHON in each]):
                 return minor, problems

@@ -144,7 +144,7 @@ class DeployRollout:
         stopping = []
         for each in await check_release(machines, step.machines, step.release):
             if may_stop and each.is_sure:
-                stopping.append(f"- {each}")
+                stopping.append(each.format_as_item())
             else:
                 machines.report(Caution(f"warning: {each}"))
                 self.warnings.append(each.text)
@@ -155,7 +155,7 @@ class DeployRollout:
         if names := [name for name, problem in problems.items() if "\nTraceback" in f"\n{problem}"]:
             self.machines.report(f"checking the settings of {release}")
             found = await check_release(self.machines, names, release)
-            self._build_findings = [f"- {each}" for each in found if each.is_sure]
+            self._build_findings = [each.format_as_item() for each in found if each.is_sure]
 
     async def _run_step_on_machine(self, name: str, step: DeployStep) -> str:
         """Carry out a step on one machine, and return its problem."""

@@ -59,6 +59,10 @@ class ReleaseFinding:
     def __str__(self) -> str:
         return "\n    ".join((self.text, *self.remedy))
 
+    def format_as_item(self) -> str:
+        """Return it for an error's list, in which the remedy must stand deeper than the wrapped text."""
+        return f"- {self}".replace("\n", "\n  ")
+
 
 def judge_release(answers: Sequence[ReleaseFacts], setup: ReleaseSetup) -> list[ReleaseFinding]:
     """Return the findings of all machines, each once."""
