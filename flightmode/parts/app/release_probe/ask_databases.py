@@ -25,7 +25,8 @@ def ask_databases(process: LoadedProcess) -> None:
     facts, is_django = process.facts, process.facts.framework == "django"
     found = list(_list_django(process) if is_django else _list_engines(process))
     facts.has_async_engine = bool(process.find_instances("sqlalchemy.ext.asyncio", "AsyncEngine"))
-    facts.has_driver = any(map(find_spec, ["asyncpg"] if facts.has_async_engine else _DRIVERS))
+    drivers = _list_fitting_drivers(process)
+    facts.missing_driver = "" if any(map(find_spec, drivers)) else drivers[0]
     if not found and not is_django:
         found = list(_list_urls(process))
         if process.sqlite_files or any("sqlite3" in each for each in process.list_own_modules().values()):
@@ -45,6 +46,18 @@ def ask_databases(process: LoadedProcess) -> None:
             facts.databases.append(DatabaseFact(name, kind, "ours" if identify() == ours else "other", is_main))
         except Exception as error:
             facts.databases.append(DatabaseFact(name, kind, "fails", is_main, process.describe_error(error)))
+
+
+def _list_fitting_drivers(process: LoadedProcess) -> list[str]:
+    if process.facts.framework == "django":
+        return ["psycopg2", "psycopg"]
+    if process.facts.has_async_engine:
+        return ["asyncpg"]
+    if "sqlalchemy" in sys.modules:
+        # It tries only one, and version 2.1 has changed which.
+        scheme = process.given["DATABASE_URL"].partition(":")[0]
+        return [scheme.partition("+")[2] or import_module("sqlalchemy.dialects.postgresql").dialect.driver]
+    return ["psycopg2", *_DRIVERS]
 
 
 def _list_django(process: LoadedProcess) -> Iterator[tuple[str, str, bool, Callable[[], str]]]:

@@ -125,7 +125,8 @@ class ReleaseFacts:
     folders: list[FolderFact] = field(default_factory=list)
     services: list[ServiceFact] = field(default_factory=list)
     queues: list[QueueFact] = field(default_factory=list)
-    has_driver: bool = True
+    missing_driver: str = ""
+    """The module that the application would need for DATABASE_URL, if the release lacks it."""
     has_async_engine: bool = False
     has_redis: bool = True
     is_debug: bool = False

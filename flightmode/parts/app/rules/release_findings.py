@@ -137,8 +137,9 @@ def _judge_load(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[ReleaseFin
         remedy = _format_variable(switches[0], "1") if switches else _suggest_folder(place, facts, setup)
         yield ReleaseFinding(text, (remedy,), True)
     if module := facts.missing_module:
-        package = json.dumps(_PACKAGES[module]) if module in _PACKAGES else "its package"
-        remedies = (f"[app] add {package} to python_packages, or commit the module", *_list_stage_hints(facts))
+        remedies = ("[app] add its package to python_packages, or commit the module", *_list_stage_hints(facts))
+        if module in _PACKAGES:
+            remedies = (f'[app] add "{_PACKAGES[module]}" to python_packages',)
         yield ReleaseFinding(f"The application imports {module}, which the release lacks.", remedies, True)
     if facts.lacks_async_url:
         urls = [each.name for each in facts.variables if find_address_part(each.name) == ("database", "url")]
@@ -176,7 +177,7 @@ def _judge_databases(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[Relea
         other = {"postgresql": "another PostgreSQL", "sqlite": "SQLite"}.get(each.kind, each.kind)
         text = f"{each.setting} uses {other}, and not this cluster. That data gets no failover and no backup."
         if each.outcome == "fails":
-            text = f"{each.setting} can't connect: {each.error}."
+            text = f"{each.setting} can't connect: {each.error.partition(' Is the server running')[0]}."
         yield ReleaseFinding(text, () if has_ours else _suggest_database(facts, setup), each.is_main and not has_ours)
 
 
@@ -192,9 +193,12 @@ def _suggest_database(facts: ReleaseFacts, setup: ReleaseSetup) -> tuple[str, ..
         engines = _find_variables(facts, "", r"\w*(DB|DATABASE|SQL)_ENGINE")
         if any(each.kind != "postgresql" for each in facts.databases):
             lines += [_format_variable(each, "django.db.backends.postgresql") for each in engines]
-    driver = "asyncpg" if facts.has_async_engine else "psycopg2-binary"
-    first = [] if facts.has_driver else [f'[app] add "{driver}" to python_packages']
+    driver = _PACKAGES.get(facts.missing_driver, facts.missing_driver)
+    first = [f'[app] add "{driver}" to python_packages'] if driver else []
     parts = {found[1] for found in map(find_address_part, names) if found and found[0] == "database"}
+    if parts == {"host", "name", "user", "password"} and any(re.search(r"\b5432\b", e.error) for e in facts.databases):
+        why = "The cluster is not on port 5432. If the code names that port, remove it there."
+        return (why, *lines, *_list_address_lines(["PGPORT"], ["database"], setup))
     if lines and ("url" in parts or {"host", "port", "name", "user", "password"} <= parts):
         return (*first, *lines, f"or {code}", *_list_stage_hints(facts))
     partly = [f"It reads only a part of the address from variables: {', '.join(sorted(parts))}."] if lines else []

@@ -9,12 +9,20 @@ from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
+import sqlalchemy
 
 from flightmode.parts.app.operations.check_release import pack_probe, parse_facts
 from flightmode.parts.app.release_probe import ask_databases
 from flightmode.parts.app.release_probe.ask_folders import ask_folders
 from flightmode.parts.app.release_probe.ask_keys import ask_keys
-from flightmode.parts.app.release_probe.facts import FolderFact, QueueFact, ReleaseFacts, ReleaseProbeRequest
+from flightmode.parts.app.release_probe.facts import (
+    DatabaseFact,
+    FolderFact,
+    QueueFact,
+    ReleaseFacts,
+    ReleaseProbeRequest,
+    VariableFact,
+)
 from flightmode.parts.app.release_probe.loaded_process import LoadedProcess
 from flightmode.parts.app.release_probe.server_command import replace_server
 from flightmode.parts.app.rules.release_findings import ReleaseSetup, judge_release
@@ -131,3 +139,20 @@ def test_a_fallback_key_must_be_secret_too(process: LoadedProcess, old: object, 
     process.settings = {"SECRET_KEY": KEY, "SECRET_KEY_FALLBACKS": old}
     ask_keys(process)
     assert judge(process.facts).startswith("stop: A key in SECRET_KEY_FALLBACKS") == stops
+
+
+def test_the_remedy_brings_the_driver_that_sqlalchemy_takes(
+    process: LoadedProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    wanted = sqlalchemy.make_url("postgresql://").get_driver_name()
+    monkeypatch.setattr(ask_databases, "find_spec", lambda name: name != wanted)
+    process.given["DATABASE_URL"], process.settings["url"] = "postgresql://here", "sqlite:///shop.db"
+    ask_databases.ask_databases(process)
+    assert process.facts.missing_driver == wanted
+    assert f'[app] add "{wanted}' in judge(process.facts)
+
+
+def test_an_address_without_a_port_needs_no_change_of_the_code() -> None:
+    facts = ReleaseFacts(databases=[DatabaseFact("engine", "postgresql", "fails", True, "port 5432 failed")])
+    facts.variables = [VariableFact(each, True) for each in ("DBHOST", "DBNAME", "DBUSER", "DBPASS")]
+    assert judge(facts).endswith('[app.environment] PGPORT = "{database.port}"')

@@ -35,7 +35,8 @@ def describe_database(variables: Sequence[EnvVariableUse], scheme: str, found: P
     values = {each.name: url for each in ours if _is_database_url(each)}
     parts = {each.name: f"{{database.{part}}}" for each in ours if (part := _classify_url_part(each))}
     if "{database.host}" in parts.values():
-        values |= parts
+        # The drivers read PGPORT themselves, and the cluster is not on their usual port.
+        values |= parts if "{database.port}" in parts.values() else parts | {"PGPORT": "{database.port}"}
     if not values:
         return False
     values |= {each.name: engine for each in ours if (engine := _choose_engine(each))}

@@ -16,6 +16,7 @@ def test_django_gets_postgresql_no_debugging_and_a_new_key() -> None:
         "DJANGO_SETTINGS_MODULE": "site_.settings",
         "DB": "postgres",
         "WHERE": "{database.host}",
+        "PGPORT": "{database.port}",
         "DB_PASS": "{database.password}",
         "DEBUG": "False",
         "HOSTS": "a.test b.test",
@@ -50,7 +51,10 @@ def test_debugging_is_switched_off_as_the_code_spells_it(code: str, environment:
 @pytest.mark.parametrize(
     ("code", "environment"),
     [
-        ('engine = "postgresql" if "DB_HOST" in os.environ else "sqlite3"', {"DB_HOST": "{database.host}"}),
+        (
+            'engine = "postgresql" if "DB_HOST" in os.environ else "sqlite3"',
+            {"DB_HOST": "{database.host}", "PGPORT": "{database.port}"},
+        ),
         ('DATABASES = {"default": {"HOST": "db" if os.getenv("DOCKER") else ""}}', {}),
         ("ALLOWED_HOSTS = [f\"{os.getenv('APP')}.fly.dev\"]", {}),
         ('ALLOWED_HOSTS = env.list("H")\nCSRF_TRUSTED_ORIGINS = ["https://" + env("H")]', {"H": "a.test,b.test"}),
