@@ -245,7 +245,8 @@ class DeployRollout:
             return ReleaseMisconfigured(
                 f"{release} was built, but would be broken or unsafe:\n{failure.problem}\n"
                 "It was not migrated or started. Commit changes of the code, and run `flightmode provision` after "
-                "other changes. Then deploy again.\nTo deploy it as it is, add --despite-findings."
+                "other changes (python_packages needs none). Then deploy again.\n"
+                "To deploy it as it is, add --despite-findings."
             )
         kind, what = {
             DeployStepKind.BUILD: (BuildFailed, f"{release} could not be built"),

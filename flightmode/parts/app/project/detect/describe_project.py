@@ -18,7 +18,7 @@ from flightmode.parts.app.project.detect.flask_fastapi import describe_flask_or_
 from flightmode.parts.app.project.detect.frontend import describe_frontend
 from flightmode.parts.app.project.detect.procfile import describe_declared_server, describe_procfile, read_procfile
 from flightmode.parts.app.project.detect.python_modules import read_modules
-from flightmode.parts.app.project.detect.workers import describe_workers
+from flightmode.parts.app.project.detect.workers import describe_workers, warn_of_unstarted_work
 
 _REQUIRES_TLS: Final = re.compile(r"ssl_require\s*=\s*(?!False)\w|sslmode.{0,60}\brequire\b")
 _GIVEN: Final = ("PORT", "DATABASE_URL", "CACHE_URL", "QUEUE_URL", "HOME", "PATH", "LANG", "USER")
@@ -42,9 +42,7 @@ def describe_project(
         describe_django(project, django, modules, packages, found)
     if not read_procfile(project):
         describe_workers(project, modules, packages, found)
-    if not found.workers and packages & {"celery", "rq", "django-rq", "dramatiq", "huey", "arq"}:
-        # `deploy` does not see a queue that is first used in a request.
-        found.guesses.append("The project has a task queue. Add its worker to [app.workers].")
+    warn_of_unstarted_work(project, packages, found)
 
     settings = list(modules.values() if django is None else django.settings)
     source = "\n".join(each.text for each in settings)

@@ -1,4 +1,4 @@
-"""Finds the background processes of a project that has no Procfile."""
+"""Finds the background processes of a project that has no Procfile, and names work that nothing starts."""
 
 import ast
 import re
@@ -35,6 +35,19 @@ def describe_workers(
         add_worker(found, name if name not in found.workers else f"{name}-{len(found.workers)}", command)
     if found.workers:
         found.guesses.append(f"These workers were found: {', '.join(found.workers)}.")
+
+
+def warn_of_unstarted_work(project: ProjectFiles, packages: frozenset[str], found: ProjectDescription) -> None:
+    """`deploy` sees neither a queue that is first used in a request, nor another system's schedule."""
+    if not found.workers and packages & {"celery", "rq", "django-rq", "dramatiq", "huey", "arq"}:
+        found.gaps.append("The project has a task queue. Add its worker to [app.workers].")
+    named = [e for e in project.list_paths() if re.search(r"[./](timer|cron|crontab)$|/cron\.(d/|yaml)", f"/{e}")]
+    named += (e for e in ("app.json", "render.yaml") if re.search(r'"cron"\s*:|type: *cron', project.read_text(e)))
+    if named := named + sorted(packages & {"django-cron", "django-crontab"}):
+        which = ", ".join(named[:3]) + (f" and {len(named) - 3} more" if named[3:] else "")
+        found.gaps.append(
+            f"The schedules of {which} don't run here. Add those you need to [jobs]: docs/how-to/jobs.md."
+        )
 
 
 def _find_celery(modules: dict[str, ProjectModule]) -> Iterator[tuple[bool, int, str, str]]:
