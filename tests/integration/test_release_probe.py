@@ -187,12 +187,16 @@ def test_a_factory_that_fails_is_asked_about_what_it_has_set_up(release: Release
     assert release.check("gunicorn 'web:make()'", files, **remedies) == ("", "")
 
 
-@pytest.mark.parametrize("sql", ["SELECT * FROM hats", "CREATE TABLE hats (); COMMIT"])
-def test_a_load_that_needs_tables_neither_stops_nor_makes_them(release: Release, sql: str) -> None:
+@pytest.mark.parametrize(
+    ("sql", "said"),
+    [("SELECT * FROM hats", "did not load before its migration"), ("CREATE TABLE hats (); COMMIT", "to app.migrate")],
+)
+def test_a_load_that_needs_tables_neither_stops_nor_makes_them(release: Release, sql: str, said: str) -> None:
     files = {"web.py": FLASK % f"app.engine.connect().exec_driver_sql({sql!r})"}
     url = release.url.replace(":", "+psycopg:", 1)
     sure, others = release.check("flask --app web:make run", files, SIGNER=KEY, SHOP_DB_URL=url)
-    assert (sure, "did not load before its migration" in others) == ("", True)
+    assert (sure, said in others) == ("", True)
+    assert "is in git" in release.check("flask --app web:make run", files, SHOP_DB_URL=url)[0]
     with psycopg.connect(release.url) as connection:
         assert connection.execute("SELECT to_regclass('hats')").fetchone() == (None,)
 

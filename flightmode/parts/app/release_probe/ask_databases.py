@@ -27,8 +27,10 @@ def ask_databases(process: LoadedProcess) -> None:
     facts.has_async_engine = bool(process.find_instances("sqlalchemy.ext.asyncio", "AsyncEngine"))
     drivers = _list_fitting_drivers(process)
     facts.missing_driver = "" if any(map(find_spec, drivers)) else drivers[0]
+    urls = list(_list_urls(process))
+    facts.url_setting = urls[0][0] if len(urls) == 1 else ""
     if not found and not is_django:
-        found = list(_list_urls(process))
+        found = urls
         if process.sqlite_files or any("sqlite3" in each for each in process.list_own_modules().values()):
             found = found or [("the module sqlite3", "sqlite", False, str)]
         if not found:

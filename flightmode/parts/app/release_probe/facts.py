@@ -115,10 +115,13 @@ class ReleaseFacts:
     fixed_settings: list[str] = field(default_factory=list)
     """Django's settings that end as a literal, whichever variable was read before."""
     settings_file: str = ""
+    """Django's settings module, or the only loaded module that has Flask's settings."""
     production_settings: str = ""
     """A module beside Django's settings, if those are for development."""
     variables: list[VariableFact] = field(default_factory=list)
     databases: list[DatabaseFact] = field(default_factory=list)
+    url_setting: str = ""
+    """The setting that holds the database's URL, if only one does."""
     keys: list[KeyFact] = field(default_factory=list)
     has_known_fallback: bool = False
     """Whether others can know a key in SECRET_KEY_FALLBACKS."""

@@ -29,11 +29,23 @@ def read_settings(process: LoadedProcess) -> None:
     if apps:
         process.facts.framework = "flask"
         process.settings.update(max(apps, key=lambda each: len(list(each.url_map.iter_rules()))).config)
+        process.facts.settings_file = _find_flask_settings(process)
     _read_pydantic(process, process.constants if apps else process.settings)
     for names in process.list_own_modules().values():
         process.constants.update({name: _reveal(value) for name, value in names.items() if name.isupper()})
     if key := read_middleware_options(process, "SessionMiddleware").get("secret_key"):
         process.settings["session.secret_key"] = str(key)
+
+
+def _find_flask_settings(process: LoadedProcess) -> str:
+    """Return the file whose constants Flask has taken, if that is clear."""
+    wanted = {each: process.settings.get(each) for each in ("SECRET_KEY", "SQLALCHEMY_DATABASE_URI")}
+    files = [
+        names["__file__"]
+        for names in process.list_own_modules().values()
+        if "Flask" not in names and all(names.get(each) is value for each, value in wanted.items())
+    ]
+    return process.shorten_path(files[0]) if len(files) == 1 and any(wanted.values()) else ""
 
 
 def _inspect_settings_module(process: LoadedProcess) -> None:

@@ -149,7 +149,11 @@ def _judge_load(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[ReleaseFin
     if facts.load_error:
         how = "with stand-ins for the missing variables" if facts.missing else "before its migration"
         text = f"Could not ask everything, because the application did not load {how}: {facts.load_error}."
-        yield ReleaseFinding(text)
+        if "in a read-only transaction" in facts.load_error:
+            text = "The application writes to its database while it loads, so only its earlier settings were checked."
+            yield ReleaseFinding(text, ("Move that write to app.migrate. Otherwise all its processes try it at once.",))
+        else:
+            yield ReleaseFinding(text)
     else:
         yield from (ReleaseFinding(f"Could not ask about {each}.") for each in facts.unasked)
     if not facts.is_exact:
@@ -187,6 +191,8 @@ def _suggest_database(facts: ReleaseFacts, setup: ReleaseSetup) -> tuple[str, ..
     if facts.has_async_engine:
         lines = [each.replace("{database.url}", "postgresql+asyncpg://{database.location}") for each in lines]
     code = 'in the code: connect to os.environ["DATABASE_URL"]'
+    if facts.url_setting.isupper():
+        code = _format_code(f'import os; {facts.url_setting} = os.environ["DATABASE_URL"]', facts)
     if facts.framework == "django":
         code = _format_code('import dj_database_url; DATABASES = {"default": dj_database_url.config()}', facts)
         code += '\n    [app] for that line, add "dj-database-url" to python_packages'

@@ -8,6 +8,7 @@ import sys
 from dataclasses import asdict, replace
 from pathlib import Path
 
+import flask
 import pytest
 import sqlalchemy
 
@@ -24,6 +25,7 @@ from flightmode.parts.app.release_probe.facts import (
     VariableFact,
 )
 from flightmode.parts.app.release_probe.loaded_process import LoadedProcess
+from flightmode.parts.app.release_probe.read_settings import read_settings
 from flightmode.parts.app.release_probe.server_command import replace_server
 from flightmode.parts.app.rules.release_findings import ReleaseSetup, judge_release
 
@@ -156,3 +158,18 @@ def test_an_address_without_a_port_needs_no_change_of_the_code() -> None:
     facts = ReleaseFacts(databases=[DatabaseFact("engine", "postgresql", "fails", True, "port 5432 failed")])
     facts.variables = [VariableFact(each, True) for each in ("DBHOST", "DBNAME", "DBUSER", "DBPASS")]
     assert judge(facts).endswith('[app.environment] PGPORT = "{database.port}"')
+
+
+def test_a_remedy_names_flasks_setting_and_its_file(
+    process: LoadedProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "defaults.py").touch()
+    app, names = flask.Flask("shop"), {"SQLALCHEMY_DATABASE_URI": "sqlite:///shop.db"}
+    app.config.update(names)
+    process.lost_modules = [{"__name__": "defaults", "__file__": f"{tmp_path}/defaults.py", **names}]
+    process.given["DATABASE_URL"] = "postgresql://here"
+    monkeypatch.delitem(sys.modules, "django.conf", raising=False)
+    monkeypatch.setattr(process, "find_instances", lambda module, _: [app] if module == "flask" else [])
+    read_settings(process)
+    ask_databases.ask_databases(process)
+    assert 'in defaults.py: import os; SQLALCHEMY_DATABASE_URI = os.environ["DATABASE_URL"]' in judge(process.facts)
