@@ -30,6 +30,7 @@ from pathlib import Path
 from typing import Annotated, Final
 
 import typer
+from build_label import label_other_build
 from deploys_timeline import Lines, draw_phases, format_lines, time_lines
 from other_checkout import ROOT, run_child
 from web_customers import Customers, Request, summary
@@ -236,4 +237,5 @@ def main(
 
 
 if __name__ == "__main__":
-    typer.run(main)
+    with label_other_build():
+        typer.run(main)

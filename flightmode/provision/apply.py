@@ -293,14 +293,14 @@ async def upload_drafts(files: Sequence[DesiredFile], remote: RemoteHost) -> str
     for each in files:
         await _upload_file(each, locate_draft(each.path), remote)
     if len(files) == 1 and files[0].keeps_time:
-        return _render_quiet_rename(files[0])
+        return render_quiet_rename(files[0].path, files[0].equivalent_digest)
     return render_renames([each.path for each in files])
 
 
-def _render_quiet_rename(file: DesiredFile) -> str:
+def render_quiet_rename(target: str, digest: str) -> str:
     """Replace only the inspected file.  The services may have read another run's, and would keep its settings."""
-    path, draft = quote(file.path), quote(locate_draft(file.path))
-    return f"""[ "$(sha256sum < {path})" = '{file.equivalent_digest}  -' ] ||
+    path, draft = quote(target), quote(locate_draft(target))
+    return f"""[ "$(sha256sum < {path})" = '{digest}  -' ] ||
     {{ rm -f {draft}; echo 'somebody else has changed it during this run' >&2; exit 1; }}
 touch -r {path} {draft} && {render_durable_move(draft, path)}"""
 

@@ -27,7 +27,7 @@ _LOGIN_S: Final = 60.0
 """An agent may wait for a fingerprint, and a server for an approval on a phone."""
 _ALIVE_S: Final = 5
 SILENT_LINK_S: Final = _LOGIN_S + _ALIVE_S
-"""A link ends when it is silent for so long."""
+"""The silence after which ssh ends a link."""
 _POLL_S: Final = 0.01
 _OPTIONS: Final = (
     *("ControlMaster=yes", "ControlPersist=no", "LogLevel=ERROR"),

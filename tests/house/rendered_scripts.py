@@ -47,6 +47,7 @@ from flightmode.provision import (
     service_health_scripts,
     user_separation,
 )
+from flightmode.provision.apply import render_quiet_rename
 from flightmode.provision.desired_state import DesiredFile, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import DebianCluster, UnitState, render_facts_script
@@ -193,6 +194,7 @@ def _render_deploy(config: Config) -> Iterator[str]:
         *(deploy_scripts.build_release(config, RELEASE, plan) for plan in (None, *plans)),
         deploy_scripts.survey_wheels(config, RELEASE, replace(plans[0], needs_old_setuptools=True)),
         install_scripts.list_pythons({"live": at.current_link}),
+        render_quiet_rename("/etc/flightmode/flightmode.toml", "0" * 64),
         install_scripts.HAS_BUILD_TOOLS,
         install_scripts.INSTALL_BUILD_TOOLS,
         deploy_scripts.find_changed_files({"/etc/one": b"text"})[0],

@@ -122,10 +122,8 @@ def provision(
         )
         is_new = asyncio.run(run)
     if is_new and updates is None and not asks:
-        report(
-            "Debian's security updates were not installed. To install them: "
-            f"flightmode upgrade --system --config {shell_quote(cluster_dir.path)}"
-        )
+        command = f"flightmode upgrade --system --config {shell_quote(cluster_dir.path)}"
+        report(f"Debian's security updates were not installed. To install them: {command}")
 
 
 def _refuse_production_work(cluster_dir: ClusterDir, *, takes_traffic: bool, runs_jobs: bool) -> None:

@@ -4,7 +4,7 @@ import base64
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from shlex import join, quote
 from typing import Final
 
@@ -25,11 +25,11 @@ from flightmode.parts.app.operations.install_scripts import (
     compile_modules,
     install_packages,
     install_tools,
+    install_uv_and_git,
     prune_pythons,
 )
 from flightmode.parts.app.project.build_failures import OLD_RUN_SCRIPT
 from flightmode.parts.app.project.build_plan import BuildPlan
-from flightmode.parts.app.project.python_version import PythonRange
 from flightmode.parts.app.provision.unit_change_commands import list_units_command
 from flightmode.parts.app.provision.units import render_sandbox
 from flightmode.parts.app.release_probe.facts import ANSWER_BYTES, ReleaseProbeRequest
@@ -170,7 +170,7 @@ def survey_wheels(config: Config, release: str, plan: BuildPlan) -> str:
     """
     at = config.app.instance
     script = ask_for_wheels(at.root, plan, f"{at.archives_dir}/{release}")
-    return f"""{install_tools(at, replace(plan, python=PythonRange()), None)}
+    return f"""{install_uv_and_git(at, plan)}
 {render_open_cache(at.cache_dir)}
 install -d -m 750 -o {at.user} -g {at.user} {at.cache_dir}
 {_run_in_sandbox(config, at.check_unit, ".", script, [f"ReadWritePaths={at.cache_dir}", *_BUILD_LIMITS], ":")}"""

@@ -47,12 +47,18 @@ def get_locked_uv() -> LockedPackage:
 
 def install_tools(at: AppInstance, plan: BuildPlan | None, mirror: str | None) -> str:
     """Install what the build needs.  Set `$python` to the release's interpreter."""
-    lines = [_install_uv(at.root), f"python={SYSTEM_PYTHON}"]
+    lines = [install_uv_and_git(at, plan), f"python={SYSTEM_PYTHON}"]
+    if plan and plan.python.specifier:
+        lines.append(_install_python(at, plan.python, mirror))
+    return "\n".join(lines)
+
+
+def install_uv_and_git(at: AppInstance, plan: BuildPlan | None) -> str:
+    """Install uv, and git if a package comes from a repository."""
+    lines = [_install_uv(at.root)]
     if plan and plan.needs_git:
         quietly = f'said=$({install_command(["git"])} 2>&1) || {{ echo "$said"; exit 1; }}'
         lines.append(f"command -v git >/dev/null || {quietly}")
-    if plan and plan.python.specifier:
-        lines.append(_install_python(at, plan.python, mirror))
     return "\n".join(lines)
 
 
