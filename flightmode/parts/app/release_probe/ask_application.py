@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import re
 import sys
 import threading
 import traceback
@@ -82,6 +83,10 @@ def _note_failure(process: LoadedProcess, error: BaseException) -> None:
     # Without a frame of the project, the probe itself may have looked in the wrong place.
     if isinstance(error, ModuleNotFoundError) and own and not facts.lacks_async_url:
         facts.missing_module = error.name or ""
+    if process.sqlite_files and re.search("unable to open database file|readonly database", str(error)):
+        modules = (str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_tb(error.__traceback__))
+        if not any(each.startswith(("django.db.backends", "sqlalchemy", "peewee")) for each in modules):
+            facts.refused_sqlite = process.shorten_path(process.sqlite_files[-1])
     for cause in (error, error.__cause__):
         # Linux checks the mode of an existing file before it sees the read-only mount.
         if isinstance(cause, OSError) and cause.errno in (errno.EROFS, errno.EACCES):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import linecache
 import re
 import sys
 from contextlib import closing
@@ -27,6 +28,8 @@ def ask_databases(process: LoadedProcess) -> None:
     facts.has_async_engine = bool(process.find_instances("sqlalchemy.ext.asyncio", "AsyncEngine"))
     drivers = _list_fitting_drivers(process)
     facts.missing_driver = "" if any(map(find_spec, drivers)) else drivers[0]
+    engines = (each.name for each in facts.variables if re.fullmatch(r"\w*(DB|DATABASE|SQL)_ENGINE", each.name))
+    facts.engine_variables = {each: _find_engine_word(process, each) for each in engines}
     urls = list(_list_urls(process))
     facts.url_setting = urls[0][0] if len(urls) == 1 else ""
     if not found and not is_django:
@@ -48,6 +51,15 @@ def ask_databases(process: LoadedProcess) -> None:
             facts.databases.append(DatabaseFact(name, kind, "ours" if identify() == ours else "other", is_main))
         except Exception as error:
             facts.databases.append(DatabaseFact(name, kind, "fails", is_main, process.describe_error(error)))
+
+
+def _find_engine_word(process: LoadedProcess, variable: str) -> str:
+    """A module that reads the variable may compare it with a word of its own, or join it to Django's package."""
+    sources = ("".join(linecache.getlines(each["__file__"])) for each in process.list_own_modules().values())
+    source = "".join(each for each in sources if variable in each)
+    if found := re.search(r"""(?:==|\bin|\bcase)[ (\[{]*["'](postgres(?:ql)?|pg|pg?sql)["']""", source):
+        return found[1]
+    return "postgresql" if re.search(r"django\.db\.backends\.\W", source) else "django.db.backends.postgresql"
 
 
 def _list_fitting_drivers(process: LoadedProcess) -> list[str]:

@@ -169,6 +169,7 @@ def _find_other_queues(process: LoadedProcess) -> None:
             found[library] = QueueFact(library, f"{_name_manage_py(process)} {command}", is_used)
     if any(each.immediate for each in process.find_instances("huey.api", "Huey")):
         found.pop("huey")
+    process.facts.has_sqlite_queue = "huey" in found and bool(process.find_instances("huey.storage", "SqliteStorage"))
     if process.settings.get("Q_CLUSTER", {}).get("sync"):
         found.pop("django-q", None)
     process.facts.queues += found.values()

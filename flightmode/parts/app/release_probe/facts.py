@@ -110,6 +110,8 @@ class ReleaseFacts:
     lacks_async_url: bool = False
     refused_write: FolderFact | None = None
     """The write that has stopped the load."""
+    refused_sqlite: str = ""
+    """The SQLite file that has stopped the load, unless it is among `databases`."""
     given_names: list[str] = field(default_factory=list)
     """The variables that have a value before any code or .env file sets one."""
     fixed_settings: list[str] = field(default_factory=list)
@@ -122,6 +124,8 @@ class ReleaseFacts:
     databases: list[DatabaseFact] = field(default_factory=list)
     url_setting: str = ""
     """The setting that holds the database's URL, if only one does."""
+    engine_variables: dict[str, str] = field(default_factory=dict)
+    """The variables that choose Django's database system, each with the project's word for PostgreSQL."""
     keys: list[KeyFact] = field(default_factory=list)
     has_known_fallback: bool = False
     """Whether others can know a key in SECRET_KEY_FALLBACKS."""
@@ -131,6 +135,7 @@ class ReleaseFacts:
     missing_driver: str = ""
     """The module that the application would need for DATABASE_URL, if the release lacks it."""
     has_async_engine: bool = False
+    has_sqlite_queue: bool = False
     has_redis: bool = True
     is_debug: bool = False
     is_debug_text: bool = False

@@ -4,6 +4,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from pathlib import PurePosixPath
 from shlex import quote
 from typing import Final
 
@@ -136,6 +137,9 @@ def _judge_load(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[ReleaseFin
         switches = _find_variables(facts, "", r"\w*LOG\w*_(STDOUT|STDERR|CONSOLE)") if "log" in place.path else []
         remedy = _format_variable(switches[0], "1") if switches else _suggest_folder(place, facts, setup)
         yield ReleaseFinding(text, (remedy,), True)
+    if path := facts.refused_sqlite:
+        text = f"The application can't write to the SQLite file {path}."
+        yield ReleaseFinding(text, _suggest_sqlite_place(PurePosixPath(path), facts, setup), True)
     if module := facts.missing_module:
         remedies = ("[app] add its package to python_packages, or commit the module", *_list_stage_hints(facts))
         if module in _PACKAGES:
@@ -160,6 +164,16 @@ def _judge_load(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[ReleaseFin
         yield ReleaseFinding(
             "Could not follow all of app.command, so the server may get other settings than the check."
         )
+
+
+def _suggest_sqlite_place(file: PurePosixPath, facts: ReleaseFacts, setup: ReleaseSetup) -> tuple[str, ...]:
+    """The link comes first, because the build's own commands may load the application."""
+    link = f"mkdir -p {quote(str(file.parent))} && ln -s ~/{quote(file.name)} {quote(str(file))}"
+    moved = _format_code(f'that path = "{setup.home}/{file.name}"', facts)
+    return (
+        "Keep data in PostgreSQL, and tasks at QUEUE_URL. Or give each machine its own file, which gets no backup:",
+        moved if file.is_absolute() else f"[app] add to the start of build: {link}",
+    )
 
 
 def _list_missing_lines(name: str, facts: ReleaseFacts, setup: ReleaseSetup) -> list[str]:
@@ -196,9 +210,12 @@ def _suggest_database(facts: ReleaseFacts, setup: ReleaseSetup) -> tuple[str, ..
     if facts.framework == "django":
         code = _format_code('import dj_database_url; DATABASES = {"default": dj_database_url.config()}', facts)
         code += '\n    [app] for that line, add "dj-database-url" to python_packages'
-        engines = _find_variables(facts, "", r"\w*(DB|DATABASE|SQL)_ENGINE")
         if any(each.kind != "postgresql" for each in facts.databases):
-            lines += [_format_variable(each, "django.db.backends.postgresql") for each in engines]
+            lines += [
+                _format_variable(*each)
+                for each in facts.engine_variables.items()
+                if each not in setup.environment.items()
+            ]
     driver = _PACKAGES.get(facts.missing_driver, facts.missing_driver)
     first = [f'[app] add "{driver}" to python_packages'] if driver else []
     parts = {found[1] for found in map(find_address_part, names) if found and found[0] == "database"}
@@ -311,6 +328,9 @@ def _suggest_folder(place: FolderFact, facts: ReleaseFacts, setup: ReleaseSetup)
 
 
 def _judge_services(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[ReleaseFinding]:
+    if facts.has_sqlite_queue:
+        text = "Huey keeps its tasks in SQLite, so a machine that is lost takes them along."
+        yield ReleaseFinding(text, ('Use RedisHuey, with the url os.environ["QUEUE_URL"].',))
     for each in facts.services:
         lines = _list_address_lines((one.name for one in facts.variables), ["cache", "queue"], setup)
         if each.setting.startswith("Celery") and not lines:

@@ -173,3 +173,31 @@ def test_a_remedy_names_flasks_setting_and_its_file(
     read_settings(process)
     ask_databases.ask_databases(process)
     assert 'in defaults.py: import os; SQLALCHEMY_DATABASE_URI = os.environ["DATABASE_URL"]' in judge(process.facts)
+
+
+@pytest.mark.parametrize(
+    ("use", "word"),
+    [
+        ('kind == "postgres"', "postgres"),
+        ('f"django.db.backends.{kind}"', "postgresql"),
+        ("", "django.db.backends.postgresql"),
+    ],
+)
+def test_the_engine_is_spelled_as_the_project_does(process: LoadedProcess, tmp_path: Path, use: str, word: str) -> None:
+    (tmp_path / "base.py").write_text(f'kind = os.getenv("DB_ENGINE")\n{use}')
+    process.lost_modules = [{"__name__": "base", "__file__": f"{tmp_path}/base.py"}]
+    process.given["DATABASE_URL"], process.settings["url"] = "postgresql://here", "sqlite:///shop.db"
+    process.facts.variables = [VariableFact(each, True) for each in ("DB_ENGINE", "DATABASE_URL")]
+    ask_databases.ask_databases(process)
+    assert f'DB_ENGINE = "{word}"' in judge(replace(process.facts, framework="django"))
+
+
+def test_a_sqlite_file_that_stops_the_load_gets_a_remedy_that_works(process: LoadedProcess, tmp_path: Path) -> None:
+    (tmp_path / "web.py").write_text("import sqlite3\nsqlite3.connect('data/tasks.db').execute('CREATE TABLE a (b)')")
+    (tmp_path / "probe.pyz").write_bytes(pack_probe())
+    given = process.given | {"PATH": os.defpath, "HOME": str(tmp_path)}
+    words = [sys.executable, f"{tmp_path}/probe.pyz", json.dumps(asdict(process.request))]
+    said = judge(parse_facts("ams", subprocess.check_output(words, cwd=tmp_path, env=given, text=True)))
+    line = said.partition("start of build: ")[2].splitlines()[0]
+    subprocess.run(["bash", "-c", f'{line} && "$0" web.py', sys.executable], cwd=tmp_path, env=given, check=True)
+    assert (tmp_path / "tasks.db").stat().st_size

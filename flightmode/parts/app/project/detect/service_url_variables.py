@@ -134,7 +134,7 @@ def describe_redis(
         # Since kombu 5.7, only its extra `redis` brings both.  That extra's pins could clash with a lock file.
         found.python_packages += (each for each in ("redis", "packaging") if each not in packages)
     found.uses_redis = True
-    found.guesses.append("The project uses Redis, so the cluster gets [cache].")
+    found.guesses.append("The project uses Redis or a task queue, so the cluster gets [cache].")
 
 
 def _shares_address(of_redis: Sequence[EnvVariableUse], source: str) -> bool:
