@@ -235,7 +235,7 @@ install -m 600 /dev/null {log}
 if ! said=$({join(words)} 2>&1); then
     free={_measure_free_mb(at)}
     {clean_up}
-    if [ -s {log} ]; then tail -n {_OUTPUT_LINES} {log} | cut -c 1-500; else echo "$said"; fi
+    if [ -s {log} ]; then {render_log_excerpt(log)}; else echo "$said"; fi
     [ $free -ge 50 ] || echo "the disk of {at.root} is full"
     exit 1
 fi"""
@@ -289,6 +289,12 @@ def check_health(
         STEADY_S if is_steady and units[1:] else 0.0,
     )
     return f"{join([*module_source_argv(health_check), json.dumps(asdict(wanted))])} {since}"
+
+
+def render_log_excerpt(log: str) -> str:
+    """Print the last lines, and earlier failures of packages.  Poetry builds the other packages after those."""
+    earlier = f"head -n -{_OUTPUT_LINES} {log} | grep -aE -m 20 'PEP517 build of|pip wheel .*--use-pep517' || :"
+    return f"{{ {earlier}; tail -n {_OUTPUT_LINES} {log}; }} | cut -c 1-500"
 
 
 def _measure_free_mb(at: AppInstance) -> str:

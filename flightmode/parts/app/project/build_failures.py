@@ -147,6 +147,9 @@ def explain_build(output: str, package_list: str) -> FailureExplanation:
         return FailureExplanation(f"the versions don't fit together. {conflict}", remedy, edit)
     if package := _find_first_match((r"Failed to (?:download and build|build|download) `([^`\s]+)",), text):
         return FailureExplanation(f"{package} could not be downloaded or compiled", "", "")
+    if pins := re.findall(r'--use-pep517 "([\w.-]+) \((==[^)]+)\)', output):
+        remedy = "Old sources often fail with today's build tools. Lock a newer version of each, and commit."
+        return FailureExplanation(f"{' and '.join(map(''.join, pins))} could not be compiled", remedy, "")
     return FailureExplanation(_find_last_error(output), "", "")
 
 

@@ -11,7 +11,7 @@ from rich.text import Text
 
 from flightmode.cli.line_wrap import wrap_line
 from flightmode.errors import BuildFailed, ReleaseMisconfigured
-from flightmode.parts.app.operations import rollout
+from flightmode.parts.app.operations import deploy_scripts, rollout
 from flightmode.parts.app.operations.check_release import parse_facts
 from flightmode.parts.app.operations.deploy_to_lagging_machines import catch_up_machines
 from flightmode.parts.app.operations.pack_git_commit import PackedRelease
@@ -178,3 +178,9 @@ async def test_a_long_build_says_where_its_output_is(site: Site, monkeypatch: py
 
 def test_a_wrapped_finding_stays_below_its_bullet() -> None:
     assert [each.plain for each in wrap_line(Text("    - DEBUG is on"), 14, 4)] == ["    - DEBUG is", "      on"]
+
+
+def test_a_package_that_failed_long_before_the_end_is_named(tmp_path: Path) -> None:
+    (tmp_path / "log").write_text('pip wheel --no-cache-dir --use-pep517 "hats (==5.4)"\n' + "noise\n" * 7000)
+    said = subprocess.check_output(["sh", "-ec", deploy_scripts.render_log_excerpt("log")], cwd=tmp_path, text=True)
+    assert explain_build(said, "poetry.lock").cause == "hats==5.4 could not be compiled"
