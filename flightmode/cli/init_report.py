@@ -18,7 +18,8 @@ def print_init_result(made: NewClusterDir, found: ProjectDescription | None, *, 
     directory = made.path.parent
     later = _list_cluster_next_steps(made) if found is None else _list_app_next_steps(made, found)
     steps = [*made.notes, *(() if is_renewal else _list_dns_next_steps(made)), *later]
-    guesses, gaps = ([], []) if found is None else (_list_guessed_settings(found), found.gaps)
+    guesses = [] if found is None else _list_guessed_settings(found)
+    gaps = [] if found is None else [each for each in (*found.gaps, found.lacks_worker, found.lacks_jobs) if each]
     if json:
         told = {"directory": str(directory), "nodes": list(made.config.nodes), "next": steps}
         print_json({**told, "guessed": guesses, "warnings": gaps})

@@ -240,3 +240,10 @@ def test_a_load_that_hangs_is_ended(release: Release) -> None:
     release.load_s = 1
     sure, others = release.check("python web.py", {"web.py": "import signal\nsignal.pause()"})
     assert (sure, "took more than 1 s" in others) == ("", True)
+
+
+def test_a_folder_that_the_application_cannot_make_is_a_warning(release: Release) -> None:
+    sure, others = release.check_django('HERE_DIR = os.getcwd()\nICON_FOLDER = HERE_DIR + "/data/icons"\n')
+    assert not sure
+    assert "ICON_FOLDER is the read-only folder" in others
+    assert "HERE_DIR" not in others

@@ -51,7 +51,7 @@ def refuse_missing_programs(config: Config, project: ProjectFiles) -> None:
 
 
 def _find_warnings(config: Config, project: ProjectFiles, home: Path) -> Iterator[str]:
-    """Yield what the static files and the front end lack.  Raises DjangoSettingsMissing."""
+    """Yield what the static files, the front end and the background work lack.  Raises DjangoSettingsMissing."""
     given = {**config.app.environment, **read_app_secrets(config, home)}
     found = describe_project(project, django_settings=given.get(SETTINGS_VARIABLE, ""))
     is_named = re.search(rf"--settings|{SETTINGS_VARIABLE}=", config.app.command)
@@ -62,6 +62,10 @@ def _find_warnings(config: Config, project: ProjectFiles, home: Path) -> Iterato
             f'Write {SETTINGS_VARIABLE} = "{guess}" into [app.environment].'
         )
     yield from found.gaps
+    if found.lacks_worker and not config.app.workers:
+        yield found.lacks_worker
+    if found.lacks_jobs and not config.jobs:
+        yield found.lacks_jobs
     is_built = config.app.frontend or re.search(r"\b(p?npm|npx|yarn|bun)\b", config.app.build)
     if found.lacks_frontend and not is_built:
         yield found.lacks_frontend

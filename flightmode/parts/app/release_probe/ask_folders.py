@@ -15,6 +15,7 @@ from .loaded_process import LoadedProcess, list_django_models
 _FOLDER = re.compile(
     r"(?i)(.*[_.])?(upload\w*|media|storage|attachments?|session_file)[_.](folder|dir|directory|dest|root|path)"
 )
+_ANY_FOLDER = re.compile(r"(?i)(?!.*(static|template|locale|fixture)).+_(folder|dir|directory)")
 _UPLOAD_HELPERS = {"UploadFile", "FileField", "secure_filename", "FileSystemStorage"}
 
 
@@ -27,6 +28,16 @@ def ask_folders(process: LoadedProcess) -> None:
     is_named = process.facts.folders or any(each.startswith("uploads") for each in process.facts.unasked)
     if not is_named and any(_UPLOAD_HELPERS & {*each} for each in process.list_own_modules().values()):
         process.facts.unasked.append("uploads: no setting names their folder, and the project's folders are read-only")
+    _ask_missing_folders(process)
+
+
+def _ask_missing_folders(process: LoadedProcess) -> None:
+    """A folder of the release that neither git nor the build has made is one that the application means to make."""
+    for name, value in process.settings.items():
+        if _ANY_FOLDER.fullmatch(name) and isinstance(value, (str, Path)) and os.path.isabs(value):
+            is_in_release = not os.path.isabs(process.shorten_path(str(value)))
+            if is_in_release and not os.path.exists(value) and not _takes_file(str(value)):
+                _try_folder(process, name, str(value), is_used=False)
 
 
 def _ask_named_folders(process: LoadedProcess) -> None:

@@ -31,6 +31,10 @@ class ProjectDescription:
     """Whether Django starts only if a variable or an option names its settings."""
     lacks_frontend: str = ""
     """What the user must write into [app.frontend], if the site needs a build that is unclear."""
+    lacks_worker: str = ""
+    """A warning that holds until [app.workers] has an entry."""
+    lacks_jobs: str = ""
+    """A warning that holds until [jobs] has an entry."""
     lacks_retry_middleware: bool = False
     """Whether it is a Django project that does not run a request again after a failover."""
     guesses: list[str] = field(default_factory=list)

@@ -40,12 +40,12 @@ def describe_workers(
 def warn_of_unstarted_work(project: ProjectFiles, packages: frozenset[str], found: ProjectDescription) -> None:
     """`deploy` sees neither a queue that is first used in a request, nor another system's schedule."""
     if not found.workers and packages & {"celery", "rq", "django-rq", "dramatiq", "huey", "arq"}:
-        found.gaps.append("The project has a task queue. Add its worker to [app.workers].")
+        found.lacks_worker = "The project has a task queue. Add its worker to [app.workers]."
     named = [e for e in project.list_paths() if re.search(r"[./](timer|cron|crontab)$|/cron\.(d/|yaml)", f"/{e}")]
     named += (e for e in ("app.json", "render.yaml") if re.search(r'"cron"\s*:|type: *cron', project.read_text(e)))
     if named := named + sorted(packages & {"django-cron", "django-crontab"}):
         which = ", ".join(named[:3]) + (f" and {len(named) - 3} more" if named[3:] else "")
-        found.gaps.append(
+        found.lacks_jobs = (
             f"The schedules of {which} don't run here. Add those you need to [jobs]: docs/how-to/jobs.md."
         )
 

@@ -171,10 +171,10 @@ def test_a_wildcard_is_an_allowed_host_but_not_the_site_s_address() -> None:
 
 def test_a_declared_queue_without_a_worker_is_named() -> None:
     found = describe({"Procfile": "web: uvicorn main:app", "requirements.txt": "arq"})
-    assert "Add its worker" in " ".join(found.gaps)
+    assert "Add its worker" in found.lacks_worker
 
 
 @pytest.mark.parametrize("path", ["deploy/mail.timer", "crontab", "etc/cron.d/mail", "app.json"])
 def test_the_schedule_of_another_system_is_named(path: str) -> None:
     found = describe({**DJANGO, path: '{"cron": []}', "docs/cron.md": ""})
-    assert f"The schedules of {path} don't run here." in " ".join(found.gaps)
+    assert f"The schedules of {path} don't run here." in found.lacks_jobs
