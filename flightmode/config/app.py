@@ -27,8 +27,9 @@ class Frontend(Section):
 class Application(Section):
     """Your application. It runs on the machines of `entry.machines`, as an unprivileged user.
 
-    Flightmode's own services restart, in turn, only for `health_path`, `check_path`, `run_once`, `database` and
-    [app.staging]. A new URL in `static` reloads the entry.
+    Most changes restart only the application. `health_path`, `check_path`, `run_once` and `database` also restart the
+    steward, and a new proxy takes over the clients. The two paths, a new URL in `static`, and the staging site's
+    address reload the entry. The agent restarts only for `staging.domain`, and when you add or remove the application.
     """
 
     instance: ClassVar[AppInstance] = PRODUCTION

@@ -1,7 +1,9 @@
 """Derives the site and its machines from [entry]."""
 
+from collections.abc import Iterable
+from dataclasses import replace
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_address, ip_network
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from flightmode.model.entry import EntryMachine, EntrySite, is_wildcard, longest_matching_zone, strip_wildcard
 from flightmode.model.floating_address import FloatingSettings
@@ -20,18 +22,27 @@ _PUBLISH_S: Final = 60
 """What Route 53 and Linode state.  A server of RFC 2136 has a change when it answers."""
 
 
+class AppPages(Protocol):
+    """The keys of [app] that name pages of the site."""
+
+    @property
+    def health_path(self) -> str | None: ...
+    @property
+    def check_path(self) -> str | None: ...
+    @property
+    def static(self) -> Iterable[str]: ...
+
+
 def site_of(config: "Config") -> EntrySite | None:
     """Return the site of a valid configuration, or None if it has no entry."""
     entry = config.entry
     if not entry.domains:
         return None
     staging = normalize_domain(config.app.staging.domain)
-    return EntrySite(
+    site = EntrySite(
         (*map(normalize_domain, entry.domains), *([staging] if staging else [])),
         tuple(_build_entry_machine(config, name) for name in entry_machines(config)),
         port=entry.port,
-        health_path=health_check_path(config),
-        has_health_page=config.app.check_path is None,
         health_status=entry.health_status,
         http_port=entry.http_port,
         https_port=entry.https_port,
@@ -46,13 +57,20 @@ def site_of(config: "Config") -> EntrySite | None:
         publish_s=0 if entry.dns.provider in ("", "rfc2136") else _PUBLISH_S,
         staging_domain=staging,
         connections_per_client=entry.connections_per_client,
-        static=tuple(config.app.static),
     )
+    return apply_app_pages(site, config, config.app)
 
 
-def health_check_path(config: "Config") -> str:
+def apply_app_pages(site: EntrySite, config: "Config", app: AppPages) -> EntrySite:
+    """Return the site with the pages of `app`, which may be newer than `config`."""
+    path = health_check_path(config, app)
+    return replace(site, health_path=path, has_health_page=app.check_path is None, static=tuple(app.static))
+
+
+def health_check_path(config: "Config", app: AppPages | None = None) -> str:
     """Return the application's health page, or the ordinary page that stands in for it."""
-    return config.app.check_path or config.app.health_path or config.entry.health_path
+    pages = app or config.app
+    return pages.check_path or pages.health_path or config.entry.health_path
 
 
 def floating_address_of(config: "Config") -> FloatingSettings | None:

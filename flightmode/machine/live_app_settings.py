@@ -1,6 +1,7 @@
 """Follows the few settings of [app] that services take from this machine's flightmode.toml while they run.
 
-`provision` restarts nothing for them (`provision/edits_without_restart.py`), on a host whose release has this file.
+`provision` restarts no agent for them (`provision/edits_without_restart.py`).  It tells an older release by the
+fields in this file (`parts/app/provision/facts.py`).
 """
 
 from dataclasses import dataclass
@@ -20,19 +21,24 @@ _log = structlog.get_logger("settings")
 
 @dataclass(frozen=True, slots=True)
 class LiveAppSettings:
-    """The workers' names, the static URLs, and the time for a start."""
+    """The keys of [app] with these names.  Of a table, only its keys."""
 
     workers: tuple[str, ...]
     static: tuple[str, ...]
     start_s: float
+    run_once: tuple[str, ...]
+    health_path: str | None
+    check_path: str | None
 
 
 class AppSettingsFollower:
     """Reads the file again when it has changed.  Without a usable file, the last settings stay."""
 
     def __init__(self, config: "Config", path: Path = TOML) -> None:
-        self._path = path
-        self._settings = LiveAppSettings(tuple(config.app.workers), tuple(config.app.static), config.app.start_s)
+        self._path, app = path, config.app
+        self._settings = LiveAppSettings(
+            tuple(app.workers), tuple(app.static), app.start_s, app.run_once, app.health_path, app.check_path
+        )
         self._version: tuple[int, int] | None = None
 
     def read_settings(self) -> LiveAppSettings:
@@ -57,4 +63,5 @@ def _parse_settings(content: bytes) -> LiveAppSettings:
 
     app = tomllib.loads(content.decode()).get("app", {})
     workers, static = tuple(app.get("workers", ())), tuple(app.get("static", ()))
-    return LiveAppSettings(workers, static, float(app.get("start_s", START_S)))
+    start_s, run_once = float(app.get("start_s", START_S)), tuple(app.get("run_once", ()))
+    return LiveAppSettings(workers, static, start_s, run_once, app.get("health_path"), app.get("check_path"))

@@ -67,7 +67,7 @@ class AppFacts:
     """Whether the installed Flightmode knows no [app]."""
     has_staging_site: bool = False
     predates_live_settings: bool = False
-    """Whether the installed Flightmode reads [app] only when a service starts."""
+    """Whether the installed Flightmode follows fewer keys of [app] than this one while it runs."""
     predates_staging_site: bool = False
     """Whether the installed Flightmode knows no [app.staging], and none of the keys as new."""
     units: Mapping[str, str] = field(default_factory=dict)

@@ -293,16 +293,20 @@ async def upload_drafts(files: Sequence[DesiredFile], remote: RemoteHost) -> str
     for each in files:
         await _upload_file(each, locate_draft(each.path), remote)
     if len(files) == 1 and files[0].keeps_time:
-        return render_quiet_rename(files[0].path, files[0].equivalent_digest)
+        return render_quiet_rename(files[0].path, files[0].equivalent_digest, files[0].stamp)
     return render_renames([each.path for each in files])
 
 
-def render_quiet_rename(target: str, digest: str) -> str:
+def render_quiet_rename(target: str, digest: str, stamp: str = "") -> str:
     """Replace only the inspected file.  The services may have read another run's, and would keep its settings."""
     path, draft = quote(target), quote(locate_draft(target))
+    move = render_durable_move(draft, path)
+    if stamp:
+        # Before, because the run may be cut off.  After, because a service may have started in between.
+        move = f"touch {quote(stamp)} && {move} && touch {quote(stamp)}"
     return f"""[ "$(sha256sum < {path})" = '{digest}  -' ] ||
     {{ rm -f {draft}; echo 'somebody else has changed it during this run' >&2; exit 1; }}
-touch -r {path} {draft} && {render_durable_move(draft, path)}"""
+touch -r {path} {draft} && {move}"""
 
 
 async def _upload_file(file: DesiredFile, path: str, remote: RemoteHost) -> None:

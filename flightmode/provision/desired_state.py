@@ -71,6 +71,8 @@ PROXY_SOCKET = "flightmode-proxy.socket"
 ETC = "/etc/flightmode"
 SERVER_ENV = f"{ETC}/secrets/{ENVIRONMENT}"
 TOML = f"{ETC}/flightmode.toml"
+APP_EDITED = f"{ETC}/app-edited"
+"""An empty file.  Its time is that of the last edit of [app] that restarts the steward and the proxy, but no agent."""
 AUTHORITY = f"{ETC}/tls/ca.crt"
 STATE = "/var/lib/flightmode"
 AGENT_S = f"{STATE}/agent.lock"
@@ -114,11 +116,13 @@ class DesiredFile:
     together: str = ""
     """Files with the same group name only work together, so they are put in place at once."""
     equivalent_digest: str = ""
-    """The digest of the host's file, if the units would read nothing new in this one."""
+    """The digest of the host's file, if this one need not restart all its units."""
+    stamp: str = ""
+    """With `equivalent_digest`: a file that gets the time of the change, for the units that must restart."""
 
     @property
     def keeps_time(self) -> bool:
-        """Whether it takes the time of the file that it replaces, and so causes no restart."""
+        """Whether it takes the time of the file that it replaces, so that only its `stamp` causes restarts."""
         return bool(self.equivalent_digest)
 
 

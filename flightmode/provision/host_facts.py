@@ -24,6 +24,7 @@ from flightmode.provision import (
 from flightmode.provision.block_automatic_restarts import REBOOT_SCRIPT, REBOOTS
 from flightmode.provision.desired_state import (
     AGENT_S,
+    APP_EDITED,
     AUTHORITY,
     CONGESTION,
     KERNEL,
@@ -266,6 +267,7 @@ dpkg-query -W -f 'backrest ${{Version}}\\n' pgbackrest 2>/dev/null
 cut -d: -f1 /etc/passwd | sed 's/^/user /'
 {render_file_probe(_paths_to_probe(wanted))}
 [ ! -L {CURRENT} ] || echo "written $(stat -c %.Y {CURRENT}) {CURRENT}"
+[ ! -e {APP_EDITED} ] || echo "written $(stat -c %.Y {APP_EDITED}) {APP_EDITED}"
 {render_unit_probe([*wanted.units, *wanted.masked, nat.UNIT])}
 for port in {_shell_join(str(port) for port in wanted.ports)}; do
     ss -Hltnp "sport = :$port" 2>/dev/null |

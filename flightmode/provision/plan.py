@@ -22,6 +22,7 @@ from flightmode.provision.adopt_obstacles import find_cluster_to_adopt
 from flightmode.provision.apt_install import install_command
 from flightmode.provision.desired_state import (
     AGENT,
+    APP_EDITED,
     ETC,
     ETCD,
     FENCE,
@@ -431,6 +432,8 @@ def _list_units_to_restart(wanted: DesiredHost, facts: HostFacts, changed: set[s
         names.add(FIREWALL)
     if facts.entry.lacks_rules:
         names.add(CONTROLLER)
+    is_stamped = any(file.stamp for file in wanted.files)
+    names |= {name for name in (STEWARD, PROXY) if is_stamped or _is_unit_older_than_file(name, APP_EDITED, facts)}
     names |= list_units_using_removed(wanted, facts, release)
     names |= {
         name

@@ -194,7 +194,7 @@ def _render_deploy(config: Config) -> Iterator[str]:
         *(deploy_scripts.build_release(config, RELEASE, plan) for plan in (None, *plans)),
         deploy_scripts.survey_wheels(config, RELEASE, replace(plans[0], needs_old_setuptools=True)),
         install_scripts.list_pythons({"live": at.current_link}),
-        render_quiet_rename("/etc/flightmode/flightmode.toml", "0" * 64),
+        render_quiet_rename("/etc/flightmode/flightmode.toml", "0" * 64, "/etc/flightmode/app-edited"),
         install_scripts.HAS_BUILD_TOOLS,
         install_scripts.INSTALL_BUILD_TOOLS,
         deploy_scripts.find_changed_files({"/etc/one": b"text"})[0],

@@ -22,9 +22,15 @@ from flightmode.parts.app.provision.facts import SCRIPT, parse_app_facts
 from flightmode.parts.entry.hooks.api import HOOKS as ENTRY
 from flightmode.parts.entry.rules.site_facts import site_facts_of
 from flightmode.provision.apply import run_plans
-from flightmode.provision.desired_state import AGENT, STEWARD, TOML, DesiredHost
+from flightmode.provision.desired_state import AGENT, APP_EDITED, PROXY, STEWARD, TOML, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.edits_without_restart import FOLLOWED_APP_KEYS, UNREAD_APP_KEYS
+from flightmode.provision.edits_without_restart import (
+    FOLLOWED_APP_KEYS,
+    STAMPED_APP_KEYS,
+    UNREAD_APP_KEYS,
+    UNREAD_STAGING_KEYS,
+    is_unread_edit,
+)
 from flightmode.provision.host_facts import HostFacts
 from flightmode.provision.plan import plan_host_steps
 from flightmode.provision.release.wheels import NOTHING_NEW
@@ -64,11 +70,45 @@ def test_an_edit_that_no_service_reads_only_writes_the_file(text: str, name: str
     assert [(each.path, each.keeps_time) for each in step.files] == [(TOML, True)]
 
 
+def list_restarted(plan: HostPlan) -> list[str]:
+    return [unit for unit in (AGENT, STEWARD, PROXY) if any(unit in title for title in plan.step_titles)]
+
+
+@pytest.mark.parametrize("line", ['health_path = "/up"', 'check_path = "/"', 'run_once = ["mail"]', 'database = "b"'])
+@pytest.mark.parametrize(("name", "readers"), [("ams", [STEWARD, PROXY]), ("wit", [STEWARD]), ("web", [PROXY])])
+def test_only_the_readers_restart_also_after_an_interruption(line: str, name: str, readers: list[str]) -> None:
+    text, facts = f"{BEFORE}{line}\n", build_facts(name)
+    plan = plan_edit(text, facts, name)
+    assert list_restarted(plan) == readers
+    assert [each.stamp for step in plan.steps for each in step.files if each.keeps_time] == [APP_EDITED]
+    for began_s, owed in ((10.0, readers), (30.0, [])):
+        later = replace(facts, written_s={APP_EDITED: 20.0}, began_s={AGENT: 10.0, STEWARD: began_s, PROXY: began_s})
+        assert list_restarted(plan_edit(BEFORE, later, name)) == owed
+    older = replace(build_facts(), app=replace(build_facts().app, predates_live_settings=True))
+    assert AGENT in list_restarted(plan_edit(text, older))
+
+
 @pytest.mark.parametrize(
-    "line", ['health_path = "/up"', 'run_once = ["mail"]', 'database = "b"', "[proxy]\nport = 6000"]
+    ("old", "new", "is_unread"),
+    [
+        ("[proxy]\n[cache]", "[cache]\n[proxy]", True),
+        ("[entry.dns]\n[entry.floating]", "[entry.floating]\n[entry.dns]", True),
+        ("[nodes.a]\nhost = 'h'\napi_port = 1", "[nodes.a]\napi_port = 1\nhost = 'h'", True),
+        ("[nodes.a]\n[nodes.b]", "[nodes.b]\n[nodes.a]", False),
+        ("[people.a]\n[people.b]", "[people.b]\n[people.a]", False),
+        ("[provision.apps]\na = {}\nb = {}", "[provision.apps]\nb = {}\na = {}", False),
+        ("[app.staging]", "[app.staging]\nport = 9000\nworkers = ['a']", True),
+        ("[app.staging]", "[app.staging]\ndomain = 'a.example.org'", False),
+        ("[app]", "[app]\nhealth_path = '/up'", False),
+    ],
 )
-def test_an_edit_that_a_service_reads_restarts_it(line: str) -> None:
-    plan = plan_edit(f"{VARIABLE}{line}\n", build_facts())
+def test_only_a_new_meaning_counts(old: str, new: str, *, is_unread: bool) -> None:
+    (file,) = (each for each in build_host(BEFORE, "ams", new).files if each.path == TOML)
+    assert is_unread_edit(file, build_facts(toml=old)) is is_unread
+
+
+def test_an_edit_that_a_service_reads_restarts_it() -> None:
+    plan = plan_edit(f"{VARIABLE}[proxy]\nport = 6000\n", build_facts())
     assert {*plan.step_titles} >= RESTARTS
     assert not any(each.keeps_time for step in plan.steps for each in step.files)
 
@@ -91,25 +131,34 @@ def test_running_services_follow_the_file(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(AppSettingsFollower.__init__, "__defaults__", (path,))
     follower = AppSettingsFollower(config := parse_config(BEFORE))
     HOOKS.start(Mock(inbox=inbox), Mock(config=config))
-    first, second = LiveAppSettings(("mail",), (), 60), LiveAppSettings(("mail", "more"), ("/s/",), 9)
-    assert (follower.read_settings(), asdict(first).keys()) == (first, FOLLOWED_APP_KEYS)
-    edited = f'{BEFORE}workers.more = "x"\nstatic."/s/" = "s"\nstart_s = 9\n'
+    first = LiveAppSettings(("mail",), (), 60, (), None, None)
+    second = LiveAppSettings(("mail", "more"), ("/s/",), 9, ("more",), None, None)
+    assert follower.read_settings() == first
+    assert asdict(first).keys() == FOLLOWED_APP_KEYS | STAMPED_APP_KEYS - {"database"}
+    edited = f'{BEFORE}workers.more = "x"\nstatic."/s/" = "s"\nstart_s = 9\nrun_once = ["more"]\n'
     for text, expected in ((edited, second), ("[half", second), (BEFORE, first)):
         draft.write_text(text)
         os.utime(draft, (5, 5))
         draft.replace(path)
         assert (follower.read_settings(), inbox.current_evidence().expected.workers) == (expected, expected.workers)
+        assert inbox.current_evidence().expected.run_once == expected.run_once
 
 
-def test_a_running_api_follows_the_static_urls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_running_api_follows_the_site_s_pages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path, inbox = tmp_path / "flightmode.toml", ReportInbox(lambda: 0.0)
     monkeypatch.setattr(AppSettingsFollower.__init__, "__defaults__", (path,))
     api = Mock(inbox=inbox, cluster="main", agent=Mock(now_s=float, wall_s=float))
     ENTRY.start(api, Mock(config=parse_config(WITH_ENTRY), peer_urls=()))
-    path.write_text('[app.static]\n"/s/" = "s"\n')
-    site = site_facts_of(inbox.current_evidence())
-    assert site is not None
-    assert site.seen.site.static == ("/s/",)
+    for line, expected in (
+        ('static."/s/" = "s"\nhealth_path = "/up"', (("/s/",), "/up", True)),
+        ('check_path = "/"', ((), "/", False)),
+        ("", ((), "/health", True)),
+    ):
+        (draft := tmp_path / "draft").write_text(f"[app]\n{line}")
+        draft.replace(path)
+        site = site_facts_of(inbox.current_evidence())
+        assert site is not None
+        assert (site.seen.site.static, site.seen.site.health_path, site.seen.site.has_health_page) == expected
 
 
 def test_the_inspection_tells_a_release_that_follows_nothing(tmp_path: Path) -> None:
@@ -151,13 +200,19 @@ def test_the_new_file_has_the_time_of_the_old_one_and_replaces_no_other(tmp_path
         with outcome:
             asyncio.run(run_plans(plans, {"ams": Mock(put=put, run=run)}, NOTHING_NEW, Mock()))
         assert [(each.read_text(), each.stat().st_mtime) for each in tmp_path.iterdir()] == [(left, 5.5)]
+    path.write_text(BEFORE)
+    os.utime(path, (5.5, 5.5))
+    stamped = replace(step, files=(replace(step.files[0], path=str(path), stamp=str(tmp_path / "stamp")),))
+    asyncio.run(run_plans([HostPlan("ams", (), (stamped,))], {"ams": Mock(put=put, run=run)}, NOTHING_NEW, Mock()))
+    assert (tmp_path / "stamp").stat().st_mtime > path.stat().st_mtime == 5.5
 
 
 def test_no_service_reads_a_key_that_restarts_nothing() -> None:
     root = Path(flightmode.__file__).parent
-    reads = re.compile(rf"(?<!parts)\.app\.({'|'.join(UNREAD_APP_KEYS)})\b")
+    keys = (*UNREAD_APP_KEYS, *(f"staging.{each}" for each in UNREAD_STAGING_KEYS))
+    reads = re.compile(rf"(?<!parts)\.app\.({'|'.join(keys)})\b")
     of_commands = re.compile(
-        r"\b(cli|operations|provision|project|bundle)/|hooks/credentials|^config/(\w+_rules|\w*staging\w*)"
+        r"\b(cli|operations|provision|project|bundle)/|hooks/credentials|^config/(\w+_rules|entry_edit|\w*staging\w*)"
     )
     files = (each for each in root.rglob("*.py") if not of_commands.search(str(each.relative_to(root))))
     assert [(each.name, found[0]) for each in files if (found := reads.search(each.read_text()))] == []

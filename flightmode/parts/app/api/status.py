@@ -4,12 +4,13 @@ from dataclasses import replace
 
 from flightmode.api.routes.optional_status_models import AppMachineStatus, WorkerStatus
 from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.machine.live_app_settings import LiveAppSettings
 from flightmode.parts.app.rules.worker_findings import AppMachine, list_app_machines
 
 
-def expect_workers(evidence: CustomerEvidence, workers: tuple[str, ...]) -> CustomerEvidence:
+def expect_workers(evidence: CustomerEvidence, app: LiveAppSettings) -> CustomerEvidence:
     """Judge the machines by these workers, which may have changed since the agent's start."""
-    return replace(evidence, expected=replace(evidence.expected, workers=workers))
+    return replace(evidence, expected=replace(evidence.expected, workers=app.workers, run_once=app.run_once))
 
 
 def build_app_status(evidence: CustomerEvidence) -> tuple[AppMachineStatus, ...]:

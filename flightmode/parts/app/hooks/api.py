@@ -8,7 +8,7 @@ def _start(api: ApiContext, node: ApiNode) -> ApiPart:
     from flightmode.parts.app.api.status import build_app_status, expect_workers
 
     follower = AppSettingsFollower(node.config)
-    api.inbox.part_reports.append(lambda evidence: expect_workers(evidence, follower.read_settings().workers))
+    api.inbox.part_reports.append(lambda evidence: expect_workers(evidence, follower.read_settings()))
     return ApiPart(build_status=lambda evidence: {"app": build_app_status(evidence) or None})
 
 

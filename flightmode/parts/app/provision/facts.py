@@ -15,7 +15,7 @@ SCRIPT: Final = f"""[ ! -e {app_paths.DIRECTORY} ] || echo "app installed"
 [ ! -e {app_paths.STAGING.directory} ] || echo "app staging"
 [ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode/config/staging_site.py \
 >/dev/null 2>&1 || echo "app unstaged"
-[ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode/machine/live_app_settings.py \
+[ ! -e {CURRENT} ] || grep check_path {CURRENT}/lib/python3*/site-packages/flightmode/machine/live_app_settings.py \
 >/dev/null 2>&1 || echo "app unfollowed"
 for name in $({INSTALLED}); do
     echo "app unit $name $(systemctl is-active "$name" 2>/dev/null)"

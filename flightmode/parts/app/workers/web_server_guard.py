@@ -49,6 +49,7 @@ class WebServerGuard:
 
     def __init__(self, get_config: Callable[[], "Config"], watcher: AppWatcher) -> None:
         self._get_config, self._watcher = get_config, watcher
+        self._follower = AppSettingsFollower(get_config())
         self._silence: WebSilence | None = None
         self._database_looks: set[bool] = set()
 
@@ -78,7 +79,7 @@ class WebServerGuard:
         self._silence = extend_silence(self._silence, probe)
         if self._silence is None:
             return
-        start_s = (await asyncio.to_thread(AppSettingsFollower(config).read_settings)).start_s
+        start_s = (await asyncio.to_thread(self._follower.read_settings)).start_s
         if is_restart_due(self._silence, watcher.read_uptime_s(), start_s, watcher.read_web_restart_s()):
             _log.warning("the application does not answer, although its database does: restarting it")
             self._silence = None

@@ -47,7 +47,8 @@ class EntryReportCache:
         self, site: EntrySite, records: EntryRecords, now_s: Callable[[], float], wall_s: Callable[[], float]
     ) -> None:
         self.site, self.records, self.wall_s = site, records, wall_s
-        self.list_static_urls: Callable[[], tuple[str, ...]] = lambda: site.static
+        self.read_site: Callable[[], EntrySite] = lambda: site
+        """The site with its present static URLs and health check.  All else stays as in `site`."""
         self._now_s, self._began_s = now_s, now_s()
         self._reports: dict[str, tuple[float, EntryReport]] = {}
         self._copy: _CachedState | None = None
@@ -100,8 +101,7 @@ class EntryReportCache:
         now_s, copy = self._now_s(), self._copy
         reports = (each for _, each in sorted(self._reports.items()))
         heard = tuple(LatestEntryReport(round(now_s - at_s, 3), report) for at_s, report in reports)
-        site = replace(self.site, static=self.list_static_urls())
-        seen = EntryOverview(site, self.wall_s(), round(now_s - self._began_s, 3), heard)
+        seen = EntryOverview(self.read_site(), self.wall_s(), round(now_s - self._began_s, 3), heard)
         if copy is None:
             return seen
         state, ago_s = copy.state, round(now_s - copy.read_s, 3)

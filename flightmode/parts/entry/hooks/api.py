@@ -1,7 +1,7 @@
 """Adds the web entry to the nodes' API."""
 
 from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
-from flightmode.config.derive_entry_site import site_of
+from flightmode.config.derive_entry_site import apply_app_pages, site_of
 from flightmode.parts.entry.api.endpoint_definitions import list_unused_routes
 
 
@@ -16,7 +16,7 @@ def _start(api: ApiContext, node: ApiNode) -> ApiPart:
     entries = EntryReportCache(site, EntryRecords(api.store, api.cluster), api.agent.now_s, api.agent.wall_s)
     if node.config.app.command:
         follower = AppSettingsFollower(node.config)
-        entries.list_static_urls = lambda: follower.read_settings().static
+        entries.read_site = lambda: apply_app_pages(site, node.config, follower.read_settings())
     return build_entry_part(api, entries, node.peer_urls, node.tls)
 
 
