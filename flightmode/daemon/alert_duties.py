@@ -24,8 +24,9 @@ from flightmode.health.reported_facts import ExpiringToken
 from flightmode.hooks import load_hooks
 from flightmode.model.deputy_certificate_names import deputy_common_name
 from flightmode.model.member import OPERATOR
-from flightmode.notify.build_channels import HEARTBEAT_SECRET, addresses_secret_name, build_channel
+from flightmode.notify.build_channels import build_channel
 from flightmode.notify.port import NotificationChannel
+from flightmode.notify.secret_names import HEARTBEAT_SECRET, addresses_secret_name
 from flightmode.notify.token_expiry import list_expiring_tokens
 from flightmode.pki import read_secret
 from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, read_admissions

@@ -13,15 +13,8 @@ from flightmode.notify.port import NotificationChannel
 from flightmode.notify.pushover import Pushover
 from flightmode.notify.telegram import Telegram
 
-HEARTBEAT_SECRET = "heartbeat-url"
-"""The file in the secrets directory with the URL of a dead man's switch."""
 _SERVER = re.compile(r"https?://(\[.*\]|[^:]*)(:\d*)?")
 _TOPIC = re.compile(r"[\w-]+", re.ASCII)
-
-
-def addresses_secret_name(person: str) -> str:
-    """Return the name of the secrets file with that person's addresses, one per line."""
-    return f"people-{person}"
 
 
 def build_channel(address: str, sender: str = "") -> NotificationChannel:

@@ -16,8 +16,9 @@ from flightmode.config.job_and_drill_rules import list_time_zones
 from flightmode.config.people import Person
 from flightmode.config.string_patterns import NAME
 from flightmode.errors import AddressWrong, ButtonBroken, FlightmodeError, NodeUnreachable, NotDelivered, RequestWrong
-from flightmode.notify.build_channels import addresses_secret_name, build_channel, build_target_channels
+from flightmode.notify.build_channels import build_channel, build_target_channels
 from flightmode.notify.port import Notification
+from flightmode.notify.secret_names import addresses_secret_name
 from flightmode.notify.telegram import Telegram
 from flightmode.operations.backups.parse_time import local_zone_name
 from flightmode.operations.clients.api import ClusterClient

@@ -28,7 +28,7 @@ from flightmode.model.first_aid import AppliedRemedy
 from flightmode.model.old_sentences import parse_service_level
 from flightmode.model.status import FullStatus
 from flightmode.model.term_cause import TermCause
-from flightmode.notify.build_channels import HEARTBEAT_SECRET
+from flightmode.notify.secret_names import HEARTBEAT_SECRET
 from flightmode.notify.token_expiry import list_expiring_tokens
 from flightmode.operations.alert_recipients import addresses_of, find_broken_bot_buttons
 from flightmode.operations.checks.left_secrets import judge_left_secrets

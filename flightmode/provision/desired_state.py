@@ -22,7 +22,7 @@ from flightmode.model.member import NodeKind
 from flightmode.model.node_users import PROXY_USER
 from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.model.staging_site import StagingSite
-from flightmode.notify.build_channels import HEARTBEAT_SECRET
+from flightmode.notify.secret_names import HEARTBEAT_SECRET
 from flightmode.pki.password_change_log import CHANGES
 from flightmode.pki.passwords import API_TOKEN, BOTH
 from flightmode.pki.private_files import APPS, APPS_IN_ETCD, CLIENTS

@@ -13,7 +13,7 @@ from flightmode.errors import BundleMissing, shell_quote
 from flightmode.model import floating_address, staging_site
 from flightmode.model.config_referenced_file import NamedFile
 from flightmode.model.member import NodeKind
-from flightmode.notify.build_channels import HEARTBEAT_SECRET
+from flightmode.notify.secret_names import HEARTBEAT_SECRET
 from flightmode.pki.passwords import BOTH, SECRETS
 from flightmode.pki.private_files import make_private_directory, write_private
 from flightmode.postgres.system.environment import ENVIRONMENT

@@ -14,7 +14,7 @@ from flightmode.model.member import NodeKind
 from flightmode.model.plural import format_count
 from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.model.text_file import decode_text_file
-from flightmode.notify.build_channels import HEARTBEAT_SECRET, addresses_secret_name
+from flightmode.notify.secret_names import HEARTBEAT_SECRET, addresses_secret_name
 from flightmode.pki import (
     SECRETS,
     CertificateValidity,

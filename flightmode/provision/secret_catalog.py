@@ -14,7 +14,7 @@ from flightmode.config.derive_entry_site import CA_SECRET, CERTIFICATE_SECRET, D
 from flightmode.model import cache, floating_address, staging_site, status_page_push_report
 from flightmode.model.app_role import APP
 from flightmode.model.signing_keys import ORDER_KEY
-from flightmode.notify.build_channels import HEARTBEAT_SECRET, addresses_secret_name
+from flightmode.notify.secret_names import HEARTBEAT_SECRET, addresses_secret_name
 from flightmode.pki.deputy_certificate_allowlist import ADMISSIONS
 from flightmode.pki.metrics_token import METRICS_TOKEN
 from flightmode.pki.password_change_log import CHANGES

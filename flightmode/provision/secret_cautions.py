@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from flightmode.notify.build_channels import HEARTBEAT_SECRET
+from flightmode.notify.secret_names import HEARTBEAT_SECRET
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.provision.desired_state import ETC, SERVER_ENV, DesiredHost
 from flightmode.provision.host_facts import HostFacts

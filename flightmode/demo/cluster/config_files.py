@@ -11,7 +11,7 @@ from pathlib import Path
 from flightmode.demo.cluster.host_names import APP, DEPUTY, NODES, WITNESS
 from flightmode.model.member import OPERATOR
 from flightmode.model.signing_keys import ORDER_KEY
-from flightmode.notify.build_channels import addresses_secret_name
+from flightmode.notify.secret_names import addresses_secret_name
 from flightmode.pki import SECRETS, CertificateAuthority, app_certificates, create_missing_secrets
 from flightmode.pki.private_files import APPS, write_private, write_public
 from flightmode.postgres.system.bin_dir import read_programs_major

@@ -7,7 +7,7 @@ from typing import Any
 
 from flightmode.config import Config
 from flightmode.errors import DatabaseNotMade
-from flightmode.operations.clients.ssh import ssh_login_of
+from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.postgres.sql.connection import HOME
 from flightmode.provision import psql_commands

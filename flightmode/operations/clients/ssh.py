@@ -5,24 +5,16 @@ import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from flightmode.config.derived_values import describe_machines
 from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, shell_quote
+from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.clients.submit_and_await_request import operator_tls_context
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.logins import find_login
 from flightmode.provision.desired_state import DesiredHost, HostRole
 from flightmode.remote.port import RemoteHost
-from flightmode.remote.ssh import SshHost, SshLogin
+from flightmode.remote.ssh import SshHost
 from flightmode.store.etcd import EtcdStore
 
 _ETCD_DEADLINE_S = 5.0
-
-
-def ssh_login_of(cluster_dir: ClusterDir, machine: str) -> SshLogin:
-    """Return the SSH login of that machine."""
-    settings = cluster_dir.config.provision
-    login = find_login(describe_machines(cluster_dir.config)[machine], dict(settings))
-    return SshLogin(login.user, login.port, settings.ssh_key, cluster_dir.known_hosts, login.alias)
 
 
 @asynccontextmanager

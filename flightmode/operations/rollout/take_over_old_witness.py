@@ -26,7 +26,8 @@ from flightmode.model.durable_shell import render_durable_move
 from flightmode.model.printable import escape_unprintable
 from flightmode.operations.backups.continue_with_witness import build_loss_refusal
 from flightmode.operations.checks.port_connectivity import check_ports
-from flightmode.operations.clients.ssh import connect_to_hosts, ssh_login_of
+from flightmode.operations.clients.machine_login import ssh_login_of
+from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.provision import etcd_quorum_probe, old_nodes_probe

@@ -28,6 +28,7 @@ def test_a_verb_is_called_by_the_name_that_it_is_found_by(name: str) -> None:
         *((verb, ("rich",)) for verb in ("agent", "steward", "proxy")),
         # `agent` is in the same module, and a restarted agent must load before its lease ends.
         ("fence", ("asyncssh", "aiohttp", "psycopg")),
+        ("deploy", ("aiohttp", "psycopg", "structlog")),
         # A person waits for `status`, so it must load quickly.
         (
             "status",

@@ -16,7 +16,7 @@ from flightmode.daemon.api import expected_reporters
 from flightmode.daemon.service_proof_duty import list_required_services
 from flightmode.daemon.steward import build_duties
 from flightmode.errors import NoRoomForCopy
-from flightmode.notify.build_channels import HEARTBEAT_SECRET
+from flightmode.notify.secret_names import HEARTBEAT_SECRET
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.steward.duty import Duty, DutyPlacement

@@ -15,7 +15,7 @@ from flightmode.config.derived_values import api_url, client_hba_lines, postgres
 from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon.steward import build_duties
 from flightmode.model.deletion_protection_report import PROTECTION_DUTY
-from flightmode.notify.build_channels import addresses_secret_name
+from flightmode.notify.secret_names import addresses_secret_name
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.repository import pgbackrest_settings as of_archive
 from flightmode.repository.pgbackrest_settings import ArchiveConfig

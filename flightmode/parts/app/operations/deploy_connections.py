@@ -13,7 +13,7 @@ from flightmode.config import Config
 from flightmode.config.derive_entry_site import candidate_app_machines
 from flightmode.errors import DeployBusy, DeployUnfinished, HostKeyChanged, HostRefused, HostUnreachable, MachineLeftOut
 from flightmode.model.app_paths import PRODUCTION
-from flightmode.operations.clients.ssh import ssh_login_of
+from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.operations import deploy_scripts, lock_scripts

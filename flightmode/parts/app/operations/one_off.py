@@ -17,7 +17,7 @@ from flightmode.errors import (
     RequestWrong,
 )
 from flightmode.model.app_paths import STAGING
-from flightmode.operations.clients.ssh import ssh_login_of
+from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.operations import deploy_scripts, one_off_scripts

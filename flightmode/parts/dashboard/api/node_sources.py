@@ -34,7 +34,7 @@ class NodeSources:
 
     async def _expected_from_config(self) -> "FlightExpectations":
         from flightmode.alert.flight_expectations import read_expectations
-        from flightmode.notify.build_channels import HEARTBEAT_SECRET
+        from flightmode.notify.secret_names import HEARTBEAT_SECRET
         from flightmode.notify.token_expiry import list_expiring_tokens
 
         config = self._config

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from flightmode.errors import HostUnreachable, ImportFailed, error_from_code
 from flightmode.model.member import NodeKind
-from flightmode.operations.clients.ssh import ssh_login_of
+from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.database_url_and_shell import connect_to_primary
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report

@@ -22,7 +22,7 @@ from flightmode.model.api_and_ssh_address import bracket_ipv6
 from flightmode.model.staging_copy_record import StagingCopyRecord
 from flightmode.operations.backups.parse_time import format_utc
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
-from flightmode.operations.clients.ssh import ssh_login_of
+from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir, read_config_text
 from flightmode.operations.local.progress_events import Report
 from flightmode.parts.staging.postgres.build_copy import ReadyStagingCopy, StagingContentOptions, StagingCopyBuilder

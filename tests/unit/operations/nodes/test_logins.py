@@ -16,7 +16,7 @@ from flightmode.errors import ConfigInvalid, HostUnreachable
 from flightmode.model.machine_login import LOGINS_FILE, MachineLogin, parse_destination
 from flightmode.model.member import NodeKind
 from flightmode.operations import init
-from flightmode.operations.clients.ssh import ssh_login_of
+from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.local import new_machines
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir, read_config_text
 from flightmode.operations.local.logins import read_installed_logins
