@@ -166,7 +166,11 @@ def test_only_an_unchanged_module_takes_over_its_bytecode(tmp_path: Path) -> Non
     os.utime(old / "same.py", (5, 5))
     compileall.compile_dir(old, quiet=2)
     (old / "stale.py").write_text("a = 2")
-    assert {each.stem for each in reuse_bytecode(old, new, sys.implementation.cache_tag)} == {"changed", "stale"}
+    (new / "loop").symlink_to(new)
+    (new / "added").mkdir()
+    (new / "added/same.py").write_text("def f(): ...")
+    left = reuse_bytecode(str(old), str(new), sys.implementation.cache_tag)
+    assert sorted(left) == [f"{new}/{each}.py" for each in ("added/same", "changed", "stale")]
     code = "import same, changed, stale; print(changed.a, stale.a, same.f.__code__.co_filename)"
     done = subprocess.run([sys.executable, "-vESc", code], cwd=new, capture_output=True, text=True, check=True)
     assert done.stdout == f"2 2 {new}/same.py\n"
