@@ -53,8 +53,8 @@ def render_service_check(config: Config, wanted: DesiredHost) -> str:
     # Skip socket units: one may wait for the previous proxy to exit.  The proxy is probed directly.
     units = [name for name in wanted.units if not name.endswith(".socket") and name not in WAL_UNITS]
     lines = [
-        f"for unit in {' '.join(map(shlex.quote, units))}; do",
-        '    state=$(systemctl show --property=ActiveState --value "$unit")',
+        f"systemctl is-active {shlex.join(units)} | for unit in {shlex.join(units)}; do",
+        "    read -r state",
         '    [ "$state" = active ] || echo "$unit is ${state:-unknown}"',
         "done",
     ]

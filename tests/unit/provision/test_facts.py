@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
+from flightmode.provision.probe_files import render_file_probe
+from flightmode.provision.probe_units import render_unit_probe
 from tests.unit.provision.test_plan import want
 
 SYSTEMCTL = """#!/bin/sh
@@ -79,3 +81,35 @@ def test_a_look_says_since_when_everything_runs_and_when_it_was_written(looked: 
     assert looked.serves == ("15", f"{tmp_path}/ams")
     assert looked.toml == (tmp_path / "flightmode.toml").read_bytes()
     assert looked.member_of == ("main", 5433)
+
+
+def test_only_units_that_the_common_answers_lack_are_asked_about_singly() -> None:
+    systemctl = r"""systemctl() { case "$*" in
+        show*" a ab c") printf 'ActiveState=active\nId=a\n\nId=ab\nNeedDaemonReload=yes\nActiveState=failed\n' ;;
+        show*" c") echo ActiveState=inactive ;;
+        list-unit-files*) printf 'ab  masked enabled\na enabled disabled\n' ;;
+        "is-enabled c") echo static ;;
+    esac; }"""
+    said = subprocess.check_output(["sh", "-c", f"{systemctl}\n{render_unit_probe(['a', 'ab', 'c'])}"], text=True)
+    assert said.splitlines() == [
+        "unit a enabled active",
+        "unread ab",
+        "unit ab masked failed",
+        "unit c static inactive",
+    ]
+
+
+@pytest.mark.parametrize("has_perl", [True, False])
+def test_only_files_without_a_link_are_hashed_together(tmp_path: Path, has_perl: bool) -> None:
+    for name in ("a b", "c"):
+        (tmp_path / name).write_text(name)
+    (tmp_path / "link").symlink_to("c")
+    (tmp_path / "above").symlink_to(".")
+    os.mkfifo(tmp_path / "pipe")
+    probe = render_file_probe(str(tmp_path / each) for each in ("pipe", "a b", "gone", "link", "above/c", "c"))
+    script = f"read_file() {{ printf singly; }}\n{'' if has_perl else 'perl() { false; }'}\n{probe}\necho end"
+    facts = parse_facts(subprocess.check_output(["sh", "-c", script], text=True))
+    assert facts is not None
+    read = {"link": "singly", "above/c": "singly"} | {name: name if has_perl else "singly" for name in ("a b", "c")}
+    digests = {"pipe": ""} | {name: hashlib.sha256(text.encode()).hexdigest() for name, text in read.items()}
+    assert {path.removeprefix(f"{tmp_path}/"): each.digest for path, each in facts.held.items()} == digests

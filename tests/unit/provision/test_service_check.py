@@ -70,8 +70,10 @@ def test_of_two_standbys_one_holds_every_commit_and_both_follow() -> None:
 # ----------------------------------------------------------------------------- on the hosts
 
 SYSTEMCTL = """#!/bin/sh
-for unit; do :; done
-case "$unit" in flightmode-etcd.service) echo "$ETCD" ;; *) echo active ;; esac
+shift
+for unit; do
+    case "$unit" in flightmode-etcd.service) echo "${ETCD:?}" ;; *) echo active ;; esac
+done
 """
 
 
@@ -92,6 +94,12 @@ def test_a_host_on_which_all_runs_lacks_nothing(tmp_path: Path) -> None:
 def test_an_etcd_that_does_not_run_is_named(tmp_path: Path) -> None:
     for name in ("ams", "wit"):
         assert asked(tmp_path, name, "failed") == ("flightmode-etcd.service is failed",)
+
+
+def test_units_about_which_systemd_has_not_answered_are_unknown(tmp_path: Path) -> None:
+    assert {"flightmode-etcd.service is unknown", "flightmode-agent.service is unknown"} <= {
+        *asked(tmp_path, "ams", "")
+    }
 
 
 def test_a_proxy_that_answers_nobody_is_named(tmp_path: Path) -> None:
