@@ -195,8 +195,8 @@ def test_a_change_can_be_taken_back_even_after_an_interruption(tmp_path: Path) -
     assert at("calls").read_text().splitlines()[:4] == [
         f"disable --quiet --now {MAIL}",
         f"reset-failed {MAIL}",
+        f"enable --quiet {app_paths.WEB_UNIT} {app_paths.worker_unit('b')} --no-reload",
         "daemon-reload",
-        f"enable --quiet {app_paths.WEB_UNIT} {app_paths.worker_unit('b')}",
     ]
     assert app_facts.parse_app_facts(run(app_facts.SCRIPT)).is_unfinished
     run(unit_change_commands.install_files_command(unit_change_commands.BEFORE))

@@ -55,8 +55,8 @@ for file in *; do
     cp -p "$file" "$to.flightmode-draft"
     {render_durable_move('"$to.flightmode-draft"', '"$to"')}
 done
+systemctl enable --quiet *.service --no-reload
 systemctl daemon-reload
-systemctl enable --quiet *.service
 """
 
 
