@@ -1,8 +1,22 @@
 """The application's steps in a change of the machines."""
 
+from collections.abc import Sequence
+from contextlib import suppress
+
+from flightmode.errors import FlightmodeError
+from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks
 from flightmode.parts.app.operations.apply_app_settings import AppUpdate
-from flightmode.parts.app.operations.restart import announce_drains
+from flightmode.parts.app.operations.deploy_drains import connect_to_nodes, hurry_entries
+from flightmode.provision.step import AppWork, HostPlan
+
+
+async def _prepare_update(cluster_dir: ClusterDir, plans: Sequence[HostPlan]) -> None:
+    if any(each.app is AppWork.RESTART for each in plans):
+        # The drain reports an operator's certificate that can't be used.
+        with suppress(FlightmodeError):
+            async with connect_to_nodes(cluster_dir) as cluster:
+                await hurry_entries(cluster)
 
 
 def _app_update(run: Rollout) -> AppUpdate:
@@ -15,7 +29,7 @@ async def _update_machines(run: Rollout) -> int:
 
 
 HOOKS = RolloutHooks(
-    prepare_update=announce_drains,
+    prepare_update=_prepare_update,
     update_services=_update_machines,
     remove_services=lambda run: _app_update(run).remove_from_old_machines(keep=run.kept),
     list_next_steps=lambda run: _app_update(run).suggest_next_commands(),

@@ -45,7 +45,7 @@ class DeployTraffic:
     """The drains of one run.  Without a cluster there is no entry, and nothing to drain."""
 
     def __init__(self, cluster: ClusterClient | None, machines: DeployMachines) -> None:
-        self._cluster, self._machines, self._report = cluster, machines, machines.report
+        self.cluster, self._machines, self._report = cluster, machines, machines.report
 
     async def refuse_without_nodes(self) -> None:
         """Raise NodeUnreachable if no drain can be made now.
@@ -69,10 +69,6 @@ class DeployTraffic:
         if seen is None or has_fresh_records(seen):
             return None
         return StoreUnknown("etcd, which stores the drains, does not answer", hint="flightmode status")
-
-    async def hurry_entries(self) -> None:
-        """Have the entries expect a drain, as each look at them does.  The drain reports silent nodes."""
-        await self._find_node_failure()
 
     async def list_user_drains(self) -> frozenset[str]:
         """Return the machines whose drains must stay."""
@@ -99,7 +95,7 @@ class DeployTraffic:
 
         Raises DeployUnfinished if the gap can be avoided, unless `at_any_cost`.
         """
-        seen, cluster = await self._read_entry_overview(machine), self._cluster
+        seen, cluster = await self._read_entry_overview(machine), self.cluster
         if seen is None or cluster is None:
             if is_up:
                 self._warn_of_downtime(machine, "without a web entry, nothing can be drained")
@@ -151,7 +147,7 @@ class DeployTraffic:
 
         Returns why they find it unhealthy, if they do.  Raises DeployUnfinished.
         """
-        seen, cluster = await self._read_entry_overview(machine), self._cluster
+        seen, cluster = await self._read_entry_overview(machine), self.cluster
         if seen is None or cluster is None:
             await self._record_drain(machine, None)
             return ""
@@ -186,7 +182,7 @@ class DeployTraffic:
 
     async def drain_skipped_machine(self, machine: str) -> None:
         """Drain a machine that was left out, without waiting for it."""
-        seen, cluster = await self._read_entry_overview(machine), self._cluster
+        seen, cluster = await self._read_entry_overview(machine), self.cluster
         if seen and cluster and _can_drain(seen, machine):
             request = drain_progress.find_drain(seen, machine)
             if request is None:
@@ -227,10 +223,10 @@ class DeployTraffic:
 
     async def _read_entry_overview(self, machine: str = "") -> EntryOverview | None:
         """Return None if there is no entry, or none yet for this machine."""
-        if self._cluster is None:
+        if self.cluster is None:
             return None
         try:
-            seen = await fetch_overview(self._cluster, hurries=True)
+            seen = await fetch_overview(self.cluster, hurries=True)
         except NoEntry:
             return None
         return seen if not machine or machine in seen.site.machine_by_address.values() else None
@@ -254,6 +250,14 @@ async def connect_to_nodes(cluster_dir: ClusterDir) -> AsyncIterator[ClusterClie
         return
     async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
         yield cluster
+
+
+async def hurry_entries(cluster: ClusterClient | None) -> None:
+    """Let the entries ask for orders more often, so that they follow the first drain at once."""
+    if cluster is not None:
+        # This run may be what repairs the nodes.  The drain reports a failure that lasts.
+        with suppress(FlightmodeError):
+            await fetch_overview(cluster, hurries=True)
 
 
 def _can_drain(seen: EntryOverview, machine: str) -> bool:

@@ -1,30 +1,16 @@
 """Restarts the application on one machine without a pause: drain, act, check, undrain."""
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from contextlib import suppress
 
 from flightmode.config.derive_entry_site import candidate_app_machines
-from flightmode.errors import FlightmodeError, ReleaseUnhealthy
+from flightmode.errors import ReleaseUnhealthy
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.parts.app.operations import deploy_scripts
 from flightmode.parts.app.operations.deploy_connections import Connect, DeployMachines, connect_by_ssh, connect_machines
-from flightmode.parts.app.operations.deploy_drains import DeployTraffic, connect_to_nodes, open_traffic
-from flightmode.parts.entry.operations.node_requests import fetch_overview
-from flightmode.provision.step import AppWork, HostPlan
+from flightmode.parts.app.operations.deploy_drains import DeployTraffic, open_traffic
 
 Act = Callable[[], Awaitable[object]]
-
-
-async def announce_drains(cluster_dir: ClusterDir, plans: Sequence[HostPlan]) -> None:
-    """Let the entries ask for orders more often, so that they follow the first drain at once."""
-    if not any(each.app is AppWork.RESTART for each in plans):
-        return
-    # This run may be what repairs the nodes.  The drain reports a failure that lasts.
-    with suppress(FlightmodeError):
-        async with connect_to_nodes(cluster_dir) as cluster:
-            if cluster is not None:
-                await fetch_overview(cluster, hurries=True)
 
 
 async def restart_drained(

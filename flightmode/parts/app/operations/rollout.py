@@ -23,7 +23,7 @@ from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.operations import deploy_rules, deploy_scripts
 from flightmode.parts.app.operations.check_release import check_release
 from flightmode.parts.app.operations.deploy_connections import LONG_S, DeployMachines, run_on_each
-from flightmode.parts.app.operations.deploy_drains import DeployTraffic
+from flightmode.parts.app.operations.deploy_drains import DeployTraffic, hurry_entries
 from flightmode.parts.app.operations.deploy_rules import (
     DeployFailure,
     DeployInputs,
@@ -71,7 +71,7 @@ class DeployRollout:
             step = deploy_rules.next_step(machines.record, machines.present, given, self.memory)
             if step.do is not DeployStepKind.BUILD and self.memory.failure is None and not has_shared:
                 if is_new:
-                    await self.traffic.hurry_entries()
+                    await hurry_entries(self.traffic.cluster)
                 problems = await StaticFiles(machines).sync_to_machines(release, is_new=is_new)
                 self.memory, has_shared = (
                     deploy_rules.record_step_result(self.memory, DeployStep(DeployStepKind.BUILD), problems),

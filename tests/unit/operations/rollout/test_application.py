@@ -20,7 +20,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
 from flightmode.operations.rollout import provision, rolling_update
 from flightmode.operations.rollout.hooks import Rollout, finish_rollout
-from flightmode.parts.app.operations import apply_app_settings, restart
+from flightmode.parts.app.operations import apply_app_settings
 from flightmode.parts.app.operations.apply_app_settings import AppUpdate
 from flightmode.parts.app.operations.restart import Act
 from flightmode.parts.app.provision import firewall, unit_change_commands, worker_monitoring
@@ -257,8 +257,8 @@ async def test_provision_brings_the_application_and_says_what_is_next(
 
     monkeypatch.setattr(provision, "_plan_with_os_updates", updated)
     monkeypatch.setattr(provision, "require_no_flight", nobody_flies)
-    monkeypatch.setattr(restart, "connect_to_nodes", lambda _: store())
-    monkeypatch.setattr(restart, "fetch_overview", hurry)
+    monkeypatch.setattr("flightmode.parts.app.hooks.rollout.connect_to_nodes", lambda _: store())
+    monkeypatch.setattr("flightmode.parts.app.operations.deploy_drains.fetch_overview", hurry)
     for name in WAITS:
         monkeypatch.setattr(provision, name, returning(0))
     monkeypatch.setattr(provision, "wait_until_healthy", returning(StatusAnswer("ams", Status(), {})))
