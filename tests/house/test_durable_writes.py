@@ -44,7 +44,7 @@ EXCEPTIONS = {
         "agent/other_copies.py": 1,
         "operations/backups/fetch_witness_log.py": 1,
         "operations/nodes/cluster_move_precheck.py": 1,
-        "parts/app/operations/wheel_survey.py": 2,
+        "parts/app/operations/wheel_survey.py": 3,
         "parts/app/release_probe/main.py": 2,
         "parts/dashboard/operations/local_server.py": 1,
         "parts/imports/postgres/dump_archive.py": 2,

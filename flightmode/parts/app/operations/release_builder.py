@@ -150,8 +150,10 @@ class ReleaseBuilder:
             return None
         self.machines.report(f"The packages have failed with Python 3.{failed}, so the build tries Debian's 3.{minor}.")
         problems = await self._build_on_all(plan, minor)
-        is_no_better = any(NO_PYTHON in each or build_failures.may_depend_on_python(each) for each in problems.values())
-        return None if is_no_better else (minor, problems)
+        if any(NO_PYTHON in each or build_failures.may_depend_on_python(each) for each in problems.values()):
+            self.machines.report(f"That failed too. The error below is that of 3.{failed}. The log has the last build.")
+            return None
+        return minor, problems
 
     async def _build_on_all(self, plan: BuildPlan, minor: int) -> dict[str, str]:
         return await run_on_each(self.names, lambda name: self._build_on(name, plan, minor))
@@ -189,22 +191,23 @@ class ReleaseBuilder:
         return (await self._ask_uv(plan)).rank_minors(allowed, plan.survey.pinned, at_hand)
 
     async def _ask_uv(self, plan: BuildPlan) -> WheelSurvey:
-        """Ask once, on one machine.  If that fails, the survey is empty."""
+        """Ask once, on one machine.  If that fails, the survey is empty, or lacks the sources that did not build."""
         if self._survey is None:
             machines, self._survey = self.machines, WheelSurvey()
             name, config = max(self.names, key=machines.is_node), machines.config
             problem = await self._run_installer(
                 name, plan, lambda e: deploy_scripts.survey_wheels(config, self.release, e)
             )
-            if not problem:
+            if not problem or build_failures.may_depend_on_python(problem):
                 ran = await machines.remotes[name].run(f"tail -n 1 {machines.instance.check_log_file}")
                 try:
                     self._survey = codec.from_data(WheelSurvey, json.loads(ran.out))
                 except (ValueError, FlightmodeError):
-                    problem = failure_output(ran)
+                    problem = problem or failure_output(ran)
             if problem:
                 cause = build_failures.explain_build(problem, plan.package_list).cause
-                machines.report(f"{name}: uv could not say which Pythons have wheels: {cause}")
+                which = " for all packages" if self._survey.resolved else ""
+                machines.report(f"{name}: uv could not say{which} which Pythons have wheels: {cause}")
         return self._survey
 
     async def _suggest_python(self, plan: BuildPlan, minor: int | None, problem: str) -> str:

@@ -4,6 +4,7 @@ uv needs none of these Pythons for that.  The last line of the output is a `Whee
 """
 
 import json
+import re
 import subprocess
 import sys
 import tempfile
@@ -13,28 +14,44 @@ from typing import Any
 
 
 def survey_wheels(uv: list[str], minors: list[int], files: list[str], wanted: list[str], pins: list[str]) -> int:
-    """Print the survey.  Return 1 if uv has failed for another reason than the versions, and no Python fits."""
-    resolved, unfit, failure = [], [], ""
+    """Print the survey.  Return 1 if uv has failed for another reason than the versions, and no Python fits.
+
+    uv builds sources with this Python, and another one may succeed.  So a survey of the rest follows such a failure.
+    """
+    left_out: list[str] = []
     with tempfile.TemporaryDirectory() as scratch:
         Path(scratch, "wanted.txt").write_text("\n".join(wanted))
         Path(scratch, "pins.txt").write_text("\n".join(pins))
         command = [*uv, "pip", "compile", "--python", sys.executable, "--format", "pylock.toml"]
         command += ["--constraints", f"{scratch}/pins.txt", f"{scratch}/wanted.txt", *files]
-        for minor in minors:
-            # To uv, 3.9 is 3.9.0, which some packages exclude.
-            done = subprocess.run([*command, f"--python-version=3.{minor}.99"], capture_output=True, check=False)
-            if done.returncode == 0:
-                packages = tomllib.loads(done.stdout.decode()).get("packages", ())
-                resolved.append({"minor": minor, "packages": [*filter(None, map(_describe_package, packages))]})
-            elif b"No solution found" in done.stderr:
-                unfit.append(minor)
-            else:
-                failure = done.stderr.decode(errors="replace")
-    if failure and not resolved:
+        survey, failure = _resolve_each(command, minors)
         sys.stdout.write(failure)
-        return 1
-    sys.stdout.write(json.dumps({"resolved": resolved, "unfit": unfit}) + "\n")
-    return 0
+        last = failure
+        while (found := re.search(r"Failed to (?:download and )?build\s+`([\w.-]+)", last)) and found[
+            1
+        ] not in left_out:
+            left_out.append(found[1])
+            Path(scratch, "left-out.txt").write_text("\n".join(left_out))
+            survey, last = _resolve_each([*command, "--excludes", f"{scratch}/left-out.txt"], minors)
+    if not last:
+        sys.stdout.write(json.dumps(survey) + "\n")
+    return int(bool(failure))
+
+
+def _resolve_each(command: list[str], minors: list[int]) -> tuple[dict[str, object], str]:
+    """Return the survey, and uv's failure if no Python fits."""
+    resolved, unfit, failure = [], [], ""
+    for minor in minors:
+        # To uv, 3.9 is 3.9.0, which some packages exclude.
+        done = subprocess.run([*command, f"--python-version=3.{minor}.99"], capture_output=True, check=False)
+        if done.returncode == 0:
+            packages = tomllib.loads(done.stdout.decode()).get("packages", ())
+            resolved.append({"minor": minor, "packages": [*filter(None, map(_describe_package, packages))]})
+        elif b"No solution found" in done.stderr:
+            unfit.append(minor)
+        else:
+            failure = done.stderr.decode(errors="replace")
+    return {"resolved": resolved, "unfit": unfit}, "" if resolved else failure
 
 
 def _describe_package(entry: dict[str, Any]) -> dict[str, object] | None:

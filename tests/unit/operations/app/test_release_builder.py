@@ -43,6 +43,7 @@ class BuildingHost:
     can_download: bool = True
     survey: WheelSurvey = field(default_factory=make_survey)
     failure: str = ""
+    survey_failure: str = ""
     fails_from: int = 0
     current: str = ""
     is_half_built: bool = False
@@ -65,7 +66,7 @@ class BuildingHost:
         if command.endswith(install_scripts.INSTALL_BUILD_TOOLS):
             self.done.append("tools")
         if "def reuse_bytecode" not in command:
-            return ""
+            return self.survey_failure * ("def survey_wheels" in command)
         minor = int(found[1]) if (found := re.search(r"==3\.(\d+)\.\*", command)) else self.debian
         if minor != self.debian and not self.can_download:
             return f"{NO_PYTHON} 3.{minor}"
@@ -211,3 +212,30 @@ def test_uv_tells_for_which_python_a_package_has_a_wheel(tmp_path: Path, capsys:
     assert survey_wheels(uv, [12, 13], [], ["--no-index", f"--find-links={tmp_path}", "fast"], []) == 0
     resolved = json.loads(capsys.readouterr().out)["resolved"]
     assert [each["packages"][0]["has_wheel"] for each in resolved] == [True, False]
+
+
+def test_uv_surveys_the_rest_if_a_source_does_not_build(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    write_wheel(tmp_path, "fast", {}, "1")
+    (tmp_path / "old-1").mkdir()
+    (tmp_path / "old-1/pyproject.toml").write_text('[build-system]\nrequires = []\nbuild-backend = "gone"')
+    shutil.make_archive(str(tmp_path / "old-1"), "gztar", tmp_path, "old-1")
+    uv = [find_uv_bin(), "--offline", "--no-config", f"--cache-dir={tmp_path}/cache"]
+    assert survey_wheels(uv, [12], [], ["--no-index", f"--find-links={tmp_path}", "fast", "old"], ["old==1"]) == 1
+    failure, _, last = capsys.readouterr().out.strip().rpartition("\n")
+    assert "`old==1`" in failure
+    assert [each["name"] for each in json.loads(last)["resolved"][0]["packages"]] == ["fast"]
+
+
+@pytest.mark.parametrize(("failure", "done"), [(NOT_COMPILED, ["tools", "survey", 12]), ("no uv", [13])])
+async def test_the_other_packages_choose_if_one_fails_in_the_survey(
+    tmp_path: Path, failure: str, done: list[int | str]
+) -> None:
+    ams = BuildingHost(survey_failure=failure)
+    assert not await build(tmp_path, ams, BuildingHost())
+    assert ams.done == done
+
+
+async def test_the_first_failure_counts_if_debians_python_is_no_better(tmp_path: Path) -> None:
+    ams, fra = (BuildingHost(failure=NOT_COMPILED) for _ in range(2))
+    assert await build(tmp_path, ams, fra) == NOT_COMPILED
+    assert "The error below is that of 3.12" in str(ams.news)

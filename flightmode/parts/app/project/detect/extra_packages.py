@@ -18,19 +18,13 @@ _PROGRAMS: Final = {
     "celery": ("django-celery-beat", "django-celery-results", "flower"),
 }
 """The programs that commands run, each with the packages that may bring it along."""
-_COMPILER: Final = ("build-essential", "python3-dev")
 _DEBIAN: Final = {
     "psycopg": ("libpq5",),
-    "psycopg-c": (*_COMPILER, "libpq-dev"),
-    "psycopg2": (*_COMPILER, "libpq-dev"),
-    "uwsgi": _COMPILER,
-    "mysqlclient": (*_COMPILER, "default-libmysqlclient-dev", "pkg-config"),
-    "python-ldap": (*_COMPILER, "libldap-dev", "libsasl2-dev"),
-    "pycairo": (*_COMPILER, "libcairo2-dev", "pkg-config"),
+    "pycairo": ("libcairo2-dev",),
     "python-magic": ("libmagic1",),
     "weasyprint": ("libpango-1.0-0", "libpangoft2-1.0-0"),
 }
-"""What Python packages without a complete wheel need from Debian."""
+"""What Python packages without a complete wheel need from Debian, besides the `BUILD_TOOLS` that a deploy adds."""
 WEBSOCKET_PACKAGES: Final = frozenset(("channels", "channels-redis", "daphne"))
 _DRIVERS: Final = ("psycopg", "asyncpg", "pg8000")
 
