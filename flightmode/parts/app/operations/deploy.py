@@ -68,7 +68,12 @@ class Deployer:
     async def deploy_commit(self, packed: PackedRelease, *, despite_findings: bool = False) -> DeployResult:
         """Deploy a commit."""
         async with self._lock_machines() as (machines, traffic):
-            stops = not (despite_findings or self.cluster_dir.restore_marker.exists() or machines.digests.has_served())
+            stops = not despite_findings and deploy_rules.is_first_deploy(
+                machines.record,
+                machines.present,
+                is_restored=self.cluster_dir.restore_marker.exists(),
+                was_seen_serving=machines.digests.has_served(),
+            )
             rollout = DeployRollout(machines, traffic, packed.archive, stops_at_findings=stops)
             return await self._run_rollout(rollout, packed.release)
 

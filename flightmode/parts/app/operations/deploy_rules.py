@@ -242,9 +242,14 @@ def record_step_result(memory: DeployProgress, step: DeployStep, problems: Mappi
     return memory
 
 
-def is_first_deploy(record: DeployRecord, machines: Sequence[DeployMachineState]) -> bool:
-    """Whether no release has served yet.  Only then may a finding stop a deploy."""
-    return not record.good and not any(each.current and each.has_passed for each in machines)
+def is_first_deploy(
+    record: DeployRecord, machines: Sequence[DeployMachineState], *, is_restored: bool, was_seen_serving: bool
+) -> bool:
+    """Whether no release has served yet.  Only then may a finding stop a deploy.
+
+    New machines remember nothing, so the last two facts come from the operator's computer.
+    """
+    return not (record.good or is_restored or was_seen_serving or any(e.current and e.has_passed for e in machines))
 
 
 def sort_idle_first(

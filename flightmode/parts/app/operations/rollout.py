@@ -140,10 +140,9 @@ class DeployRollout:
         """Return the findings that stop the deploy, and warn of the others."""
         machines = self.machines
         machines.report(f"checking the settings of {step.release}")
-        may_stop = self.stops_at_findings and deploy_rules.is_first_deploy(machines.record, machines.present)
         stopping = []
         for each in await check_release(machines, step.machines, step.release):
-            if may_stop and each.is_sure:
+            if self.stops_at_findings and each.is_sure:
                 stopping.append(each.format_as_item())
             else:
                 machines.report(Caution(f"warning: {each}"))
