@@ -128,7 +128,9 @@ def _ask_celery(process: LoadedProcess, calls: _ServiceCalls) -> None:
 
 
 def _list_celery_queues(app: Any) -> list[str]:
-    routes = app.conf.task_routes.values() if isinstance(app.conf.task_routes, dict) else ()
+    routers = app.conf.task_routes if isinstance(app.conf.task_routes, (list, tuple)) else [app.conf.task_routes]
+    routes = [route for each in routers if isinstance(each, (dict, list, tuple)) for route in dict(each).values()]
+    routes += (each.get("options") for each in (app.conf.beat_schedule or {}).values())
     names = [each.get("queue") if isinstance(each, dict) else each for each in routes]
     names += [app.conf.task_default_queue, *(getattr(each, "queue", None) for each in app.tasks.values())]
     return sorted({each for each in names if isinstance(each, str)})

@@ -168,7 +168,9 @@ def _judge_load(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[ReleaseFin
 
 def _suggest_sqlite_place(file: PurePosixPath, facts: ReleaseFacts, setup: ReleaseSetup) -> tuple[str, ...]:
     """The link comes first, because the build's own commands may load the application."""
-    link = f"mkdir -p {quote(str(file.parent))} && ln -s ~/{quote(file.name)} {quote(str(file))}"
+    old, new = quote(str(file)), f"~/{quote(file.name)}"
+    copy = f"([ -e {new} ] || [ ! -e {old} ] || cp {old} {new})"
+    link = f"mkdir -p {quote(str(file.parent))} && {copy} && ln -sf {new} {old}"
     moved = _format_code(f'that path = "{setup.home}/{file.name}"', facts)
     return (
         "Keep data in PostgreSQL, and tasks at QUEUE_URL. Or give each machine its own file, which gets no backup:",
@@ -358,13 +360,15 @@ def _judge_workers(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[Release
             text = f"The application has tasks for {each.library}, but no worker is known to run them."
             yield ReleaseFinding(text, tuple(lines), each.is_used and not has_unknown)
         elif each.names:
-            yield from _judge_queue_names(each, commands, setup.workers)
+            yield from _judge_queue_names(each, commands, setup.workers, facts.given_names)
 
 
-def _judge_queue_names(queue: QueueFact, commands: str, workers: Sequence[str]) -> Iterator[ReleaseFinding]:
+def _judge_queue_names(
+    queue: QueueFact, commands: str, workers: Sequence[str], variables: Sequence[str]
+) -> Iterator[ReleaseFinding]:
     pattern = re.compile(_WORKERS.get(queue.library, re.escape(queue.library)))
     simple = re.split(r"[;&|\n]|\d*>", commands.replace("\\\n", " "))
-    heard = [list_heard_queues(queue, each) for each in simple if pattern.search(each)]
+    heard = [list_heard_queues(queue, each, variables) for each in simple if pattern.search(each)]
     if not (unheard := [name for name in queue.names if not any(name in (each or ()) for each in heard)]):
         return
     what = f"listens on the {queue.library} queue {' or '.join(unheard)}"

@@ -2,28 +2,40 @@
 
 import re
 import shlex
+from collections.abc import Collection
 from typing import Final
 
 from flightmode.parts.app.release_probe.facts import QueueFact
 
 _RQ_FLAG: Final = (
-    r"-[bsvq]+|-\w.+|--(burst|verbose|quiet|sentry-debug|traceback|\w+-color|(with|disable|skip)-.*|.*=.*)"
+    r"-[bdsvq]|-(?!ds$)\w.+|--(burst|verbose|quiet|sentry-debug|traceback|\w+-color|(with|disable|skip)-.*|.*=.*)"
 )
 """The options after which no value follows."""
+_START: Final = {"rq": r"\brq ?worker(?:-pool)?(?!\S)", "celery": r"\sworker(?!\S)"}
 
 
-def list_heard_queues(queue: QueueFact, command: str) -> list[str] | None:
-    """Return the queues of one worker of RQ or Celery, or None if a variable or a file chooses them."""
+def list_heard_queues(queue: QueueFact, command: str, variables: Collection[str] = ()) -> list[str] | None:
+    """Return the queues of one worker of RQ or Celery, or None if a variable, a file or a script chooses them."""
+    if queue.library not in _START or not (start := re.search(_START[queue.library], command)):
+        return None
     try:
-        words = shlex.split(re.split(r"worker(?:-pool)?(?!\S)", command, maxsplit=1)[-1])
+        words = shlex.split(re.sub(r"\s#.*", "", command[start.end() :]))
     except ValueError:
         return None
+    excluded: list[str] = []
     if queue.library == "celery":
-        lists = re.findall(r"(?<!\S)(?:-Q ?|--queues[ =])(\S+)", " ".join(words))
-        names = [name for each in lists for name in each.split(",")]
-    elif any(re.match(r"-c|--config", each) for each in words):
-        return None
+        names, excluded = _list_values("-Q", "--queues", words), _list_values("-X", "--exclude-queues", words)
     else:
         values = {at + 1 for at, each in enumerate(words) if each.startswith("-") and not re.fullmatch(_RQ_FLAG, each)}
         names = [each for at, each in enumerate(words) if at not in values and not each.startswith("-")]
-    return None if re.search(r"[$`]", "".join(names)) else names or queue.default_names
+        has_file = "RQ_CONFIG" in variables or "RQ_CONFIG=" in command or _list_values("-c", "--config", words)
+        if has_file and not names:
+            return None
+    if re.search(r"[$`]", "".join(names + excluded)):
+        return None
+    return [each for each in names or queue.default_names if each not in excluded]
+
+
+def _list_values(short: str, long: str, words: list[str]) -> list[str]:
+    lists = re.findall(rf"(?<!\S)(?:{short} ?|{long}[ =])(\S+)", " ".join(words))
+    return [name for each in lists for name in each.split(",")]

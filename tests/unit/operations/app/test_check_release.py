@@ -6,8 +6,10 @@ import subprocess
 from dataclasses import replace
 from pathlib import Path
 
+import click
 import pytest
 from rich.text import Text
+from rq.cli import main as rq_cli
 
 from flightmode.cli.line_wrap import wrap_line
 from flightmode.errors import BuildFailed, ReleaseMisconfigured
@@ -20,6 +22,7 @@ from flightmode.parts.app.project.build_failures import NO_PYTHON, explain_build
 from flightmode.parts.app.release_probe.facts import MARK, DatabaseFact, KeyFact, QueueFact, ReleaseFacts
 from flightmode.parts.app.release_probe.server_command import replace_server
 from flightmode.parts.app.rules.release_findings import ReleaseSetup, judge_release
+from flightmode.parts.app.rules.worker_queues import list_heard_queues
 from tests.unit.operations.app.two_machines import Host, Site
 
 SETUP = ReleaseSetup(["shop.example.test", "old.example.test"], "/home", "app.env")
@@ -139,6 +142,12 @@ def test_nothing_runs_for_an_unknown_server(tmp_path: Path, command: str) -> Non
         (["rq worker --with-scheduler mail"], "warn: No worker listens on the rq queue pdf,"),
         (["rq worker", "./work"], "warn"),
         (["rq worker -c settings"], "warn: Could not ask"),
+        (["./rqworker.sh"], "warn: Could not ask"),
+        (["python manage.py rqworkers"], "warn: Could not ask"),
+        (["RQ_CONFIG=settings rq worker"], "warn: Could not ask"),
+        (["./celery-worker.sh"], "warn: Could not ask"),
+        (["celery worker -Q mail,pdf -X pdf"], "warn: No worker listens on the celery queue pdf,"),
+        (["rq worker mail # pdf"], "warn: No worker listens on the rq queue pdf,"),
         (["rq worker $QUEUES"], "warn: Could not ask"),
         (["cd src && python manage.py rqworker 'mail'", "rq worker-pool -n 2 --url=$QUEUE_URL pdf"], "fine"),
         (["celery -A shop worker"], "warn: No worker listens on the celery queue mail or pdf,"),
@@ -184,3 +193,17 @@ def test_a_package_that_failed_long_before_the_end_is_named(tmp_path: Path) -> N
     (tmp_path / "log").write_text('pip wheel --no-cache-dir --use-pep517 "hats (==5.4)"\n' + "noise\n" * 7000)
     said = subprocess.check_output(["sh", "-ec", deploy_scripts.render_log_excerpt("log")], cwd=tmp_path, text=True)
     assert explain_build(said, "poetry.lock").cause == "hats==5.4 could not be compiled"
+
+
+@pytest.mark.parametrize("command", ["worker", "worker-pool"])
+def test_each_option_is_read_as_rq_reads_it(command: str) -> None:
+    for option in rq_cli.commands[command].params:
+        for name in option.opts if isinstance(option, click.Option) and option.name != "config" else ():
+            line = f"rq {command} {name} {'' if getattr(option, 'is_flag', False) else 'value'} mail"
+            assert list_heard_queues(QueueFact("rq", "", True), line) == ["mail"], line
+
+
+def test_a_variable_may_name_the_file_with_rqs_queues() -> None:
+    facts = ReleaseFacts(queues=[QueueFact("rq", "work", True, ["mail"], ["default"])], given_names=["RQ_CONFIG"])
+    (found,) = judge_release([facts], replace(SETUP, workers=["rq worker"]))
+    assert (found.text[:13], found.is_sure) == ("Could not ask", False)

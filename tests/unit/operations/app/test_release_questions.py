@@ -7,13 +7,14 @@ import subprocess
 import sys
 from dataclasses import asdict, replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import flask
 import pytest
 import sqlalchemy
 
 from flightmode.parts.app.operations.check_release import pack_probe, parse_facts
-from flightmode.parts.app.release_probe import ask_databases
+from flightmode.parts.app.release_probe import ask_databases, ask_queues
 from flightmode.parts.app.release_probe.ask_folders import ask_folders
 from flightmode.parts.app.release_probe.ask_keys import ask_keys
 from flightmode.parts.app.release_probe.facts import (
@@ -201,3 +202,27 @@ def test_a_sqlite_file_that_stops_the_load_gets_a_remedy_that_works(process: Loa
     line = said.partition("start of build: ")[2].splitlines()[0]
     subprocess.run(["bash", "-c", f'{line} && "$0" web.py', sys.executable], cwd=tmp_path, env=given, check=True)
     assert (tmp_path / "tasks.db").stat().st_size
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"task_routes": {"shop.send": "mail"}},
+        {"task_routes": [{"shop.*": {"queue": "mail"}}, "shop.route"]},
+        {"task_routes": ([("shop.*", {"queue": "mail"})],)},
+        {"beat_schedule": {"daily": {"task": "shop.send", "options": {"queue": "mail"}}}},
+    ],
+)
+def test_each_way_to_declare_a_celery_queue_is_seen(settings: dict[str, object]) -> None:
+    usual = {"task_routes": None, "beat_schedule": {}, "task_default_queue": "celery"}
+    app = SimpleNamespace(conf=SimpleNamespace(**usual | settings), tasks={})
+    assert ask_queues._list_celery_queues(app) == ["celery", "mail"]
+
+
+def test_the_remedy_for_a_committed_sqlite_file_copies_it_once(tmp_path: Path) -> None:
+    line = judge(ReleaseFacts(refused_sqlite="tasks.db")).partition("start of build: ")[2]
+    for release in (tmp_path / "first", tmp_path / "second"):
+        release.mkdir()
+        (release / "tasks.db").write_text(release.name)
+        subprocess.run(["sh", "-ec", line], cwd=release, env={"HOME": str(tmp_path)}, check=True)
+        assert ((release / "tasks.db").is_symlink(), (release / "tasks.db").read_text()) == (True, "first")
