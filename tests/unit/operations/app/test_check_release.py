@@ -183,6 +183,7 @@ async def test_a_long_build_says_where_its_output_is(site: Site, monkeypatch: py
     with pytest.raises(BuildFailed):
         await site.deploy("b")
     assert str(site.news).count("To see its output: ssh ") == 1
+    assert "_report_long_build" not in str(asyncio.all_tasks())
 
 
 def test_a_wrapped_finding_stays_below_its_bullet() -> None:

@@ -239,3 +239,9 @@ async def test_the_first_failure_counts_if_debians_python_is_no_better(tmp_path:
     ams, fra = (BuildingHost(failure=NOT_COMPILED) for _ in range(2))
     assert await build(tmp_path, ams, fra) == NOT_COMPILED
     assert "The error below is that of 3.12" in str(ams.news)
+
+
+async def test_debians_python_is_not_tried_if_the_packages_exclude_it(tmp_path: Path) -> None:
+    ams, fra = (BuildingHost(11, survey=make_survey(unfit=(11,)), failure=NOT_COMPILED) for _ in range(2))
+    assert await build(tmp_path, ams, fra)
+    assert fra.done == [12, "tools", 12]

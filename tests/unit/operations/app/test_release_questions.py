@@ -7,8 +7,9 @@ import subprocess
 import sys
 from dataclasses import asdict, replace
 from pathlib import Path
-from types import SimpleNamespace
+from unittest.mock import Mock
 
+import celery  # type: ignore[import-untyped]
 import flask
 import pytest
 import sqlalchemy
@@ -137,7 +138,9 @@ def test_the_packed_probe_loads_read_only_and_shows_no_output(process: LoadedPro
     assert (facts.server, facts.load_error, KEY in said) == ("python", "", False)
 
 
-@pytest.mark.parametrize(("old", "stops"), [([KEY, COMMITTED], True), ([""], True), (KEY, True), ([KEY, None], False)])
+@pytest.mark.parametrize(
+    ("old", "stops"), [([KEY, COMMITTED], True), ([""], True), (["change-me"], True), (KEY, True), ([KEY, None], False)]
+)
 def test_a_fallback_key_must_be_secret_too(process: LoadedProcess, old: object, stops: bool) -> None:
     process.settings = {"SECRET_KEY": KEY, "SECRET_KEY_FALLBACKS": old}
     ask_keys(process)
@@ -213,10 +216,13 @@ def test_a_sqlite_file_that_stops_the_load_gets_a_remedy_that_works(process: Loa
         {"beat_schedule": {"daily": {"task": "shop.send", "options": {"queue": "mail"}}}},
     ],
 )
-def test_each_way_to_declare_a_celery_queue_is_seen(settings: dict[str, object]) -> None:
-    usual = {"task_routes": None, "beat_schedule": {}, "task_default_queue": "celery"}
-    app = SimpleNamespace(conf=SimpleNamespace(**usual | settings), tasks={})
-    assert ask_queues._list_celery_queues(app) == ["celery", "mail"]
+def test_celerys_worker_gets_each_declared_queue(
+    process: LoadedProcess, monkeypatch: pytest.MonkeyPatch, settings: dict[str, object]
+) -> None:
+    app = celery.Celery("shop", set_as_current=False, fixups=[], changes=dict(settings))
+    monkeypatch.setattr(process, "find_instances", lambda *_: [app])
+    ask_queues._ask_celery(process, Mock())
+    assert process.facts.queues[0].command.endswith(" --queues celery,mail")
 
 
 def test_the_remedy_for_a_committed_sqlite_file_copies_it_once(tmp_path: Path) -> None:
@@ -226,3 +232,12 @@ def test_the_remedy_for_a_committed_sqlite_file_copies_it_once(tmp_path: Path) -
         (release / "tasks.db").write_text(release.name)
         subprocess.run(["sh", "-ec", line], cwd=release, env={"HOME": str(tmp_path)}, check=True)
         assert ((release / "tasks.db").is_symlink(), (release / "tasks.db").read_text()) == (True, "first")
+
+
+def test_a_folder_that_the_release_cannot_make_is_named(
+    process: LoadedProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(f"{ask_folders.__module__}._takes_file", lambda _: False)
+    process.settings = {"BASE_DIR": tmp_path, "EXPORT_DIR": tmp_path / "exports", "STATIC_DIR": tmp_path / "static"}
+    ask_folders(process)
+    assert [each.setting for each in process.facts.folders] == ["EXPORT_DIR"]
