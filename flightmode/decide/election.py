@@ -6,7 +6,7 @@ WAL. Following again undoes every step before the swap. After the swap, either t
 term, or another node changed the state first and nothing was lost.
 """
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from flightmode.decide.builders import AT_ONCE_S, SOON_S, make_decision
 from flightmode.decide.complete_standby import await_completion, build_forced_outcome, decide_completion, is_completing
@@ -26,7 +26,6 @@ from flightmode.decide.unusable_data import unusable_data_reason
 from flightmode.model.action import Detach, FinishRequest, SwapState
 from flightmode.model.cluster_state import ClusterRequest, CommitMode, RequestKind
 from flightmode.model.decision import Decision
-from flightmode.model.frozen import frozen
 from flightmode.model.major_upgrade import UpgradePhase
 from flightmode.model.member import NodeKind
 from flightmode.model.old_sentences import FORCED, WAITED_LONGER
@@ -35,7 +34,7 @@ from flightmode.model.term_cause import TermCause, TermKind
 from flightmode.model.view import View
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class _ClaimReason:
     """Why this node claims, for programs and for people."""
 

@@ -5,11 +5,11 @@ action's precondition again before it runs the action. Every action is safe to r
 and AFTER mark an order that callers have to keep. A "job" runs in the background.
 """
 
+from dataclasses import dataclass
 from typing import Literal
 
 from flightmode.errors.base import LossPreview
 from flightmode.model.cluster_state import ClusterRequest, ClusterState, LeaderChange, StandbyCompletion
-from flightmode.model.frozen import frozen
 from flightmode.model.longest_history import Copy, SilentCopy
 from flightmode.model.lsn import Lsn
 from flightmode.model.major_upgrade import UpgradeStepKind
@@ -38,7 +38,7 @@ Purpose = Literal[
 """The purpose of a swap of the state."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SwapState:
     """Compare-and-swap the `state` key: the only action that changes roles (I4)."""
 
@@ -48,21 +48,21 @@ class SwapState:
     history: LeaderChange | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Publish:
     """Write this node's member record."""
 
     member: MemberRecord
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Ask:
     """File a request as a person would. Does nothing if a request of that kind is open."""
 
     request: ClusterRequest
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FinishRequest:
     """Remove a request and record its outcome."""
 
@@ -75,14 +75,14 @@ class FinishRequest:
     preview: LossPreview | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ExtendRequest:
     """Replace an open request by this copy with a later expiry."""
 
     request: ClusterRequest
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ExtendFence:
     """Let Postgres run as primary until `deadline_s` (boottime).
 
@@ -93,7 +93,7 @@ class ExtendFence:
     deadline_s: float
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LiftFence:
     """Remove the deadline, because no other node can be promoted (I6).
 
@@ -103,7 +103,7 @@ class LiftFence:
     term: int
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FencePostgres:
     """Stop PostgreSQL at once (SIGQUIT, then SIGKILL to all its processes): another node leads."""
 
@@ -111,7 +111,7 @@ class FencePostgres:
     why: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StartPostgres:
     """Start PostgreSQL through the fence; a job.
 
@@ -128,7 +128,7 @@ class StartPostgres:
     """If there are any, a primary first begins the timeline after these numbers (S15)."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Sending:
     """The replication connection that sends the last WAL to the node that takes over."""
 
@@ -139,7 +139,7 @@ class Sending:
     """The longest time that the connection may stay open, even while it makes progress."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StopPostgres:
     """Stop Postgres; a job.  `fast` falls back to an immediate stop after `patience_s` (S5)."""
 
@@ -156,14 +156,14 @@ class StopPostgres:
     """For a major upgrade: note the consumers' slots after the last write (S12)."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class KillRemnants:
     """SIGKILL the processes that a dead postmaster left behind."""
 
     term: int
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class MarkAhead:
     """Mark the data directory of a node that the state lists as ahead (FM633)."""
 
@@ -171,7 +171,7 @@ class MarkAhead:
     until: Lsn
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Detach:
     """Clear primary_conninfo and reload, so that this standby confirms no more commits.
 
@@ -181,7 +181,7 @@ class Detach:
     term: int
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Follow:
     """Point the running standby at `leader`."""
 
@@ -189,7 +189,7 @@ class Follow:
     leader: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Promote:
     """Make the running standby the primary of `term`.
 
@@ -201,7 +201,7 @@ class Promote:
     """The timeline numbers that PostgreSQL must not take (B3)."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SetSyncNames:
     """Set synchronous_standby_names and prove it effective; a job when not empty (S2)."""
 
@@ -209,7 +209,7 @@ class SetSyncNames:
     names: tuple[str, ...]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WaitForWitness:
     """Set synchronous_standby_names to the witness, in mode solo (S13)."""
 
@@ -217,21 +217,21 @@ class WaitForWitness:
     witness: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StopWaitingForWitness:
     """Clear synchronous_standby_names if it names this witness. It needs no etcd, so no term (S13)."""
 
     witness: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Admit:
     """Accept clients (pg_hba), only once the recorded sync set holds every visible commit (S8)."""
 
     term: int
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Prepare:
     """Set up our roles, settings and `slots` on a running primary; a job, safe to repeat."""
 
@@ -239,26 +239,26 @@ class Prepare:
     slots: tuple[str, ...]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Checkpoint:
     """Write a checkpoint, so that the stop that follows is short; a job."""
 
     term: int
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ApplySettings:
     """Render the settings again and reload; a job, which fails if PostgreSQL rejects them."""
 
     term: int
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Initdb:
     """Make a new data directory; a job."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Clone:
     """Copy `leader`'s data beside the old directory, which is kept if it may be the only copy (I10); a job."""
 
@@ -268,7 +268,7 @@ class Clone:
     """The old directory is never deleted, whatever its position."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Refill:
     """Fetch from the backups the WAL that `leader` no longer has, and keep the data; a job.
 
@@ -279,7 +279,7 @@ class Refill:
     leader: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ListCopies:
     """Read how much WAL this node, the witness and the storages have (S15); a job."""
 
@@ -291,7 +291,7 @@ class ListCopies:
     """A copy that takes longer counts as silent."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class MatchWal:
     """Compare the last bytes of this node's WAL with those of a standby on its timeline (S15); a job."""
 
@@ -300,7 +300,7 @@ class MatchWal:
     own: Copy
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CompleteStandby:
     """Get the longest history that the witness and the backups give, and prove its replay; a job.
 
@@ -327,7 +327,7 @@ class CompleteStandby:
     """The storages whose WAL a person has called a clone's."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Rewind:
     """Rewind this data directory to where it diverged from `leader`'s history (S9); a job."""
 
@@ -335,7 +335,7 @@ class Rewind:
     leader: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class UpgradeStep:
     """Take a step of the upgrade to `major` (S12); a job, which runs beside the other jobs."""
 

@@ -1,11 +1,10 @@
 """How a person reaches a node: its API, and its SSH login."""
 
 import shlex
+from dataclasses import dataclass
 from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 API_PORT: Final = 8008
 """This and the next constants are defaults, which flightmode.toml can override."""
@@ -21,7 +20,7 @@ STALE_S: Final = 5.0
 every second, but the API of a hung agent keeps serving the last one."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class NodeContact:
     """The address of one node's API."""
 

@@ -1,8 +1,7 @@
 """Where the application lives on its machines.  `provision`, `deploy` and the jobs share this."""
 
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 START_S: Final = 60.0
 """The default of `app.start_s`."""
@@ -33,7 +32,7 @@ def worker_unit(name: str) -> str:
     return f"flightmode-worker-{name}.service"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AppInstance:
     """One installation of the application: production or the staging site.
 

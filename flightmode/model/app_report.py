@@ -1,11 +1,11 @@
 """What a machine reports about its release, its workers, and the files that only it has."""
 
 import re
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
 from flightmode.model import app_paths
-from flightmode.model.frozen import frozen
 
 SCRIPT: Final = f"{app_paths.DIRECTORY}/worker"
 """Records each exit of a worker, and holds back a worker that runs once."""
@@ -46,7 +46,7 @@ class WorkerState(StrEnum):
     STOPPED = "stopped"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WorkerReport:
     """One worker on one machine."""
 
@@ -58,7 +58,7 @@ class WorkerReport:
     """How it has crashed, or that it was killed a moment ago."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LocalFiles:
     """The files in the application's home that look like data."""
 
@@ -71,7 +71,7 @@ class LocalFiles:
     """Whether the scan has left something out."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AppReport:
     """The application on one machine."""
 

@@ -2,9 +2,8 @@
 
 from collections import Counter
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 BY_TOKEN: Final = "token from "
 """How the name of a caller with the token begins.  Its address follows."""
@@ -12,7 +11,7 @@ KEPT: Final = 50
 """For each person and each kind of action.  The log is one record in etcd."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AuditEntry:
     """One action."""
 
@@ -22,7 +21,7 @@ class AuditEntry:
     wall_s: float
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AuditLogRecord:
     """One record in etcd, oldest first."""
 

@@ -6,7 +6,6 @@ from enum import StrEnum
 from typing import Final
 
 from flightmode.model.deletion_protection_report import StorageProtection
-from flightmode.model.frozen import frozen
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.stanza import Ancestry
 from flightmode.model.timeline import TimelineHistory
@@ -72,7 +71,7 @@ def segment_in_history(history: TimelineHistory, number: int, size: int) -> WalS
     return WalSegment(timeline, number)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StoredFile:
     """A segment or a .history file in the repository."""
 
@@ -89,7 +88,7 @@ class BackupKind(StrEnum):
     INCREMENTAL = "incr"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class BaseBackup:
     """A copy of the whole database, and the WAL that it needs to be consistent."""
 
@@ -117,7 +116,7 @@ class BaseBackup:
         return self.label.partition("_")[0]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StorageTrial:
     """The result of a storage test: what the credentials allow besides writing and reading."""
 
@@ -126,7 +125,7 @@ class StorageTrial:
     """What protects a bucket from this key.  None: the storage is not S3."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RepositoryContents:
     """The backups of one cluster, the oldest first."""
 
@@ -160,7 +159,7 @@ class ArchiveGapCause(StrEnum):
     """The stored file has the right name, and the WAL of another history."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ArchiveGap:
     """A range of lost WAL. A backup from before the gap can't be restored to a time after it."""
 
@@ -172,7 +171,7 @@ class ArchiveGap:
     found_wall_s: float = 0.0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LineageBranch:
     """A period in which the cluster kept every acknowledged commit, also across failovers.
 
@@ -193,7 +192,7 @@ class LineageBranch:
     """A major upgrade has ended it.  No WAL follows `until`, which may lie inside a segment."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LostCommits:
     """A leader has started without WAL that another machine turned out to have (FM633)."""
 
@@ -210,7 +209,7 @@ class LostCommits:
     """Tells apart the losses without a fork.  Empty: it has a fork, or an older version wrote this."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Lineage:
     """Which history was live at which time (B2).  The repository stores it beside the WAL."""
 
@@ -225,7 +224,7 @@ class Lineage:
         return self.branches[-1]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class BackupCatalog:
     """Everything that one look at the repository has found."""
 
@@ -238,7 +237,7 @@ class BackupCatalog:
     """The lineage as the repository has it.  None: an older release wrote the repository."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WalReport:
     """The leader's latest report on how far the cluster's WAL is stored."""
 
@@ -268,7 +267,7 @@ class WalReport:
     """When that storage was found to have lost all backups."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EndMarkerRequest:
     """Asks the leader to commit a transaction and archive it at once, for a restore elsewhere.
 
@@ -279,7 +278,7 @@ class EndMarkerRequest:
     id: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class UserArchiveReport:
     """The progress of a user's own archive_command. The stewards keep it at `archived/<node>`."""
 
@@ -294,7 +293,7 @@ class UserArchiveReport:
     """The last term in which this node took over the previous leader's unarchived WAL."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class BackupRequest:
     """A backup that a person asks for."""
 
@@ -303,7 +302,7 @@ class BackupRequest:
     asked_by: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class BackupReport:
     """The latest report of the node that makes the backups."""
 
@@ -329,7 +328,7 @@ class BackupReport:
     """Empty unless the cluster was upgraded, or made from the backups of another."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class BackupReadBack:
     """The last reading of a full backup and its incremental ones."""
 
@@ -341,7 +340,7 @@ class BackupReadBack:
     """When a reading first had this result."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SecondRehearsal:
     """The result of the second storage's last rehearsal.  `RehearsalReport` explains the fields."""
 
@@ -354,7 +353,7 @@ class SecondRehearsal:
     passed: str | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RehearsalReport:
     """The result of the last rehearsal, which is a test restore from the first storage."""
 
@@ -376,7 +375,7 @@ class RehearsalReport:
     second: SecondRehearsal | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RehearsalRequest:
     """A rehearsal that a person asks for."""
 
@@ -384,7 +383,7 @@ class RehearsalRequest:
     asked_by: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RecoveryTarget:
     """Where recovery stops.  With neither a time nor an LSN, it replays all the WAL it gets."""
 
@@ -397,7 +396,7 @@ class RecoveryTarget:
     """False: the server shuts down at the target, and a later recovery can go on from there."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RecoveryOutcome:
     """How a recovery ended."""
 
@@ -410,7 +409,7 @@ class RecoveryOutcome:
     """The databases whose DROP DATABASE has begun, and is not committed."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WalCommit:
     """A commit or rollback record in the WAL."""
 

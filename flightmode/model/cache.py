@@ -1,9 +1,8 @@
 """The cache: where it lives on its machines, and what its servers and Sentinels say."""
 
 from collections import Counter
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 USER: Final = "flightmode-cache"
 DIRECTORY: Final = "/etc/flightmode/cache"
@@ -59,7 +58,7 @@ PEER_NAME: Final = "cache.flightmode"
 DUTY: Final = "cache"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CacheNode:
     """A node.  Each has a Sentinel."""
 
@@ -68,7 +67,7 @@ class CacheNode:
     has_server: bool
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CacheTopology:
     """Where the servers and Sentinels listen."""
 
@@ -81,7 +80,7 @@ class CacheTopology:
         return tuple(each for each in self.nodes if each.has_server)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CacheSettings:
     """What a node needs to start its server and its Sentinel."""
 
@@ -94,7 +93,7 @@ class CacheSettings:
     run_dir: str = RUN_DIR
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CacheServerState:
     """What a server says about itself."""
 
@@ -112,7 +111,7 @@ class CacheServerState:
     """Whether it nears the limit at which it refuses writes."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SentinelState:
     """One Sentinel's view of the primary and its replicas."""
 
@@ -126,7 +125,7 @@ class SentinelState:
     """The addresses of the replicas that it could promote now."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CacheObservation:
     """The answers of all servers and Sentinels.  Those that gave none are left out."""
 
@@ -160,7 +159,7 @@ class CacheObservation:
         return 2 * count > len(self.cache.nodes)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CacheReport:
     """The report of the steward's duty."""
 

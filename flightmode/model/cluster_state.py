@@ -5,11 +5,11 @@ this one value.
 """
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final
 
 from flightmode.errors.base import LossPreview
-from flightmode.model.frozen import frozen
 from flightmode.model.lsn import Lsn
 from flightmode.model.major_upgrade import MajorUpgradeRecord
 from flightmode.model.old_sentences import resolve_term_cause
@@ -26,7 +26,7 @@ class CommitMode(StrEnum):
     """By the leader alone; no other node is promotable."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Handover:
     """Invites `to` to claim. The leader's PostgreSQL stays stopped until this is withdrawn."""
 
@@ -34,7 +34,7 @@ class Handover:
     why: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LeaderStopReason:
     """Why a leader had no PostgreSQL when it handed over.  No decision reads it."""
 
@@ -45,7 +45,7 @@ class LeaderStopReason:
     """The overload that its machine has measured just before."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ClusterPause:
     """No role changes and no fencing until `until_wall_s` (I7). A pause ends by itself."""
 
@@ -53,7 +53,7 @@ class ClusterPause:
     asked_by: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TimelineSkip:
     """Why a timeline did not take the next number.  Its history does not say that."""
 
@@ -63,7 +63,7 @@ class TimelineSkip:
     """A leader has begun it after a boot, and meant to keep every commit (S15).  False: a failover or a restore has."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StandbyAhead:
     """A standby that has replayed WAL up to `end`, which the primary has lost (FM633)."""
 
@@ -71,7 +71,7 @@ class StandbyAhead:
     end: Lsn
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ClusterState:
     """The value of the `state` key."""
 
@@ -148,7 +148,7 @@ class ClusterState:
         return known or configured
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LeaderChange:
     """One change of leader, kept at `history/<term>`."""
 
@@ -192,7 +192,7 @@ class RequestKind(StrEnum):
     MAJOR_UPGRADE = "major-upgrade"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ClusterRequest:
     """A request with an expiry, kept at `requests/<kind>` or `requests/<kind>/<node>`."""
 
@@ -224,7 +224,7 @@ class ClusterRequest:
     """For a leader that asks (FM634): this cluster wrote the timeline that only the storages know."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StandbyCompletion:
     """What a standby has when a forced failover promotes it."""
 
@@ -248,7 +248,7 @@ class StandbyCompletion:
     """The names of those copies."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RequestOutcome:
     """How the last request of a kind ended, kept at `events/<kind>` or `events/<kind>/<node>`."""
 

@@ -1,9 +1,7 @@
 """A file that flightmode.toml names and that hosts read, such as `backup.ca_file`."""
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import Enum, auto
-
-from flightmode.model.frozen import frozen
 
 
 class FileReader(Enum):
@@ -14,7 +12,7 @@ class FileReader(Enum):
     PROXY = auto()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class NamedFile:
     """The setting, and what the operator's machine has at its path."""
 

@@ -1,15 +1,15 @@
 """What a node has found on the witness and in the storages."""
 
+from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.frozen import frozen
 from flightmode.model.longest_history import Copy, SilentCopy
 
 THIS_NODE: Final = "this node"
 WITNESS_COPY: Final = "the witness"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CopySurvey:
     """One look at the copies that are no database nodes."""
 

@@ -1,9 +1,8 @@
 """The verdict on the customers, and what the stewards observe for it."""
 
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 SITES_PATH: Final = "/sites"
 CAUSES_PATH: Final = "/causes"
@@ -32,7 +31,7 @@ class CustomerVerdict(StrEnum):
         return next((each for each in cls if each == said), cls.UNKNOWN)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WebsiteCheck:
     """One node's latest request to one of the user's own websites."""
 
@@ -43,14 +42,14 @@ class WebsiteCheck:
     """The answer, like "HTTP 500"."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WebsiteChecks:
     """What one node sees of the user's own websites.  It counts for 45 seconds."""
 
     looks: tuple[WebsiteCheck, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HarmCause:
     """Something in PostgreSQL that may explain why customers are hurt."""
 
@@ -62,7 +61,7 @@ class HarmCause:
     """The error that it explains.  Empty if it explains waits."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HarmCauses:
     """What the leader's steward sees in PostgreSQL.  It counts for 15 seconds.
 

@@ -1,8 +1,7 @@
 """What a database node reports about damaged pages on its own disk."""
 
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 PAGES_DUTY: Final = "pages"
 
@@ -12,7 +11,7 @@ def page_report_name(node: str) -> str:
     return f"{PAGES_DUTY}-{node}"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DamagedFile:
     """A file of the database that has a page with a wrong checksum."""
 
@@ -22,7 +21,7 @@ class DamagedFile:
     """What the file holds, such as `table public.orders of database shop`."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PageReport:
     """The result of a node's own checks."""
 

@@ -1,11 +1,12 @@
 """A decision: its rule, its reason and its actions."""
 
+from dataclasses import dataclass
+
 from flightmode.model.action import Action
 from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.frozen import frozen
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Decision:
     """The result of `decide`."""
 

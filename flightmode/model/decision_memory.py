@@ -1,12 +1,13 @@
 """What a node remembers between decisions: one frozen value, passed in and out."""
 
+from dataclasses import dataclass
+
 from flightmode.model.cluster_state import ClusterRequest, StandbyAhead
-from flightmode.model.frozen import frozen
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.member import MemberRecord
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WatchedStandby:
     """A streaming standby: since when it has streamed without a break, and its last reply."""
 
@@ -23,7 +24,7 @@ class WatchedStandby:
     """The start of the iteration that first saw it no longer streaming."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WatchedWitness:
     """The streaming witness: its last sign of life, and the WAL that it must flush next."""
 
@@ -38,7 +39,7 @@ class WatchedWitness:
     """Since when it has kept up without a break; None: it does not, or has not answered yet."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WitnessPace:
     """How the witness has kept its time budget.  It outlasts a connection."""
 
@@ -55,7 +56,7 @@ class WitnessPace:
 _NEVER_LATE = WitnessPace()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CatchUpSpeed:
     """A switchover target's progress: its positions at `since_s`, and its speed until then."""
 
@@ -67,7 +68,7 @@ class CatchUpSpeed:
     replays: float | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DecisionMemory:
     """The state that a node keeps between decisions. Losing it in an agent restart is safe."""
 

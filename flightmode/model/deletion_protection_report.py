@@ -1,9 +1,8 @@
 """What a node's key may do to the backup storage, as a trial has seen it."""
 
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 PROTECTION_DUTY: Final = "protection"
 """The duty that publishes a `ProtectionReport`."""
@@ -11,7 +10,7 @@ NOTICE_DAYS: Final = 7
 """How long old versions must stay, so that a person can notice a theft and copy them."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ObjectLock:
     """The lock on one stored file."""
 
@@ -20,7 +19,7 @@ class ObjectLock:
     """If not, it is a governance lock, which a key with the right to bypass it can lift."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StorageProtection:
     """The findings of one trial.  None always means that the storage did not tell."""
 
@@ -45,7 +44,7 @@ class StorageProtection:
     """The lock on the newest full backup.  It ends at 0 if that backup has none."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ProtectionReport:
     """The last trial of the leader's steward."""
 

@@ -4,10 +4,9 @@ The cluster runs a drill, and a command only asks and watches.  These values are
 and they are also the bodies of the API (`store/codec.py` converts them).
 """
 
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 DRILL_DUTY: Final = "drills"
 """The stewards' duty.  Its report is a `DrillsRecord`."""
@@ -93,7 +92,7 @@ class DrillVerdict(StrEnum):
     NOT_APPLICABLE = "not applicable"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillRefusal:
     """Why the guard refuses."""
 
@@ -104,7 +103,7 @@ class DrillRefusal:
     """Set if the reason ends by itself after this time."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillPlan:
     """What a drill would do now."""
 
@@ -125,13 +124,13 @@ class DrillPlan:
     """Why this cluster has no such drill, if it has none."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillPlanList:
     cluster: str
     plans: tuple[DrillPlan, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillStartRequest:
     """Asks for drills, which run one after the other.  One that goes wrong ends the rest."""
 
@@ -142,13 +141,13 @@ class DrillStartRequest:
     """Up to 32 lower-case letters and digits.  With the same id, the POST may be repeated."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillStartReply:
     id: str
     """The `request` of its drills and results."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillRequest:
     """An accepted `DrillStartRequest`, or a run of the schedule.  It is open until its last drill ends."""
 
@@ -163,7 +162,7 @@ class DrillRequest:
     aborted_by: str = ""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillHoldRequest:
     """A command says that it runs, or that it has ended.  It may be repeated."""
 
@@ -174,7 +173,7 @@ class DrillHoldRequest:
     has_ended: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillHold:
     """A command that changes the cluster.  No drill begins while it runs."""
 
@@ -184,7 +183,7 @@ class DrillHold:
     has_ended: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillMeasurements:
     """What was measured.  None means not measured, never zero."""
 
@@ -199,7 +198,7 @@ class DrillMeasurements:
     """From the fault until the cluster was healthy.  Without a fault: how long the work took."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillWindow:
     """Where and when a drill disturbs the cluster.  Trouble outside it is real."""
 
@@ -217,7 +216,7 @@ class DrillWindow:
         return self.from_wall_s <= wall_s <= self.until_wall_s and node in (None, self.target)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RunningDrill:
     """The drill that runs."""
 
@@ -262,7 +261,7 @@ class RunningDrill:
         return self.term + 1 if is_due and self.plan.kind in NEW_LEADER else 0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillResultRecord:
     """A drill that has ended."""
 
@@ -300,7 +299,7 @@ class DrillResultRecord:
         return is_lost and self.window is not None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillsRecord:
     """The one record that decides.  Every change is a compare-and-swap."""
 
@@ -320,7 +319,7 @@ class DrillsRecord:
         return tuple(each for each in found if each is not None)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillResultHistory:
     """The last results of each kind, oldest first.  The last one that passed is always kept."""
 
@@ -331,7 +330,7 @@ class DrillResultHistory:
         return tuple(each.window for each in self.results if each.window is not None)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WriterReport:
     """What one proxy's writer has measured since the drill began.  Without a drill it is empty."""
 
@@ -355,7 +354,7 @@ class WriterReport:
     """The longest time in which the website did not serve several requests in a row."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WriterOrders:
     """What a proxy's writer has to do now."""
 
@@ -369,7 +368,7 @@ class WriterOrders:
     """Stop and clean up after this time, unless newer orders arrive."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EntryFault:
     """The latest order of an `entry` drill.  It lies with the entry's records."""
 
@@ -384,7 +383,7 @@ class EntryFault:
         return self.is_wanted and abs(wall_s - self.wall_s) <= 12.0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DrillsAnswer:
     """What a command watches.  Its request has ended once `drills.request` is not that one."""
 

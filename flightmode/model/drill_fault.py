@@ -2,10 +2,9 @@
 
 import re
 from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 
 class DrillFaultKind(StrEnum):
@@ -42,7 +41,7 @@ def fault_runner_socket(runner: str) -> str:
     return f"/run/{runner}.sock"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FaultOrder:
     """All that a runner is told."""
 

@@ -5,12 +5,11 @@ needs a default.
 """
 
 from collections.abc import Container, Iterable
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from flightmode.model.drill_fault import FaultOrder
 from flightmode.model.floating_address import FloatingSettings
-from flightmode.model.frozen import frozen
 from flightmode.model.traffic_totals import TrafficTotals
 
 REPORT_PATH: Final = "/entry/report"
@@ -75,7 +74,7 @@ def is_covered_by_certificate(domain: str, names: Container[str]) -> bool:
 # ------------------------------------------------------------------------- settings
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EntryMachine:
     """A machine that runs the application and an entry."""
 
@@ -86,7 +85,7 @@ class EntryMachine:
     """Where customers reach it, each in its shortest spelling."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EntrySite:
     """[entry] of flightmode.toml, with the machines filled in.  `config/entry.py` has the keys."""
 
@@ -143,7 +142,7 @@ class EntrySite:
 # ------------------------------------------------------------------------- what people ask for
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class MachineDrain:
     """A machine whose application gets no new requests."""
 
@@ -156,7 +155,7 @@ class MachineDrain:
     """Whether it has missed a deploy, so that `undrain` would send customers to old code."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class MaintenanceMode:
     """Every entry shows the maintenance page.  Only the health path reaches the application."""
 
@@ -164,7 +163,7 @@ class MaintenanceMode:
     wall_s: float = 0.0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EntryRequests:
     """What people have asked for."""
 
@@ -182,7 +181,7 @@ class EntryRequests:
 # ------------------------------------------------------------------------- what stewards write
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AddressProbe:
     """What one node's probes of one address have found."""
 
@@ -196,7 +195,7 @@ class AddressProbe:
     """Whether the failing probe got through TLS, so that the application may be the cause."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EntryProbes:
     """One node's view of all entries.  An address to which it has no route is left out."""
 
@@ -205,7 +204,7 @@ class EntryProbes:
     looks: tuple[AddressProbe, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DnsRecordSet:
     """All DNS records of one name and type."""
 
@@ -219,7 +218,7 @@ class DnsRecordSet:
     """Whether Cloudflare publishes its own addresses, and forwards the requests to these."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DnsRemoval:
     """The removal of an address, which may still reach the provider."""
 
@@ -229,7 +228,7 @@ class DnsRemoval:
     why: str = ""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AddressEjection:
     """An address that has failed recently."""
 
@@ -239,7 +238,7 @@ class AddressEjection:
     """Whether it still waits for its return."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DnsChange:
     """A change that the provider has confirmed."""
 
@@ -252,7 +251,7 @@ class DnsChange:
     why: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FailoverTrial:
     """The removal and the return of an entry's address, which `preflight` has asked for."""
 
@@ -269,7 +268,7 @@ class FailoverTrial:
         return self.has_passed or bool(self.problem)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DnsDutyState:
     """What the duty `dns` knows and has done."""
 
@@ -295,7 +294,7 @@ class DnsDutyState:
     """Those of the latest request."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CertificateSubject:
     """What a certificate is ordered for, and where."""
 
@@ -304,7 +303,7 @@ class CertificateSubject:
     """Sorted."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class OpenOrder:
     """An order at the authority.  With this record, any node can fetch its certificate."""
 
@@ -313,7 +312,7 @@ class OpenOrder:
     wall_s: float = 0.0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ChallengeRecord:
     """A TXT record that proves to the authority that a domain is ours."""
 
@@ -321,7 +320,7 @@ class ChallengeRecord:
     value: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CertificateIssuance:
     """A certificate that the authority has issued, or may have."""
 
@@ -329,7 +328,7 @@ class CertificateIssuance:
     counts_until_wall_s: float
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AcmeAttempts:
     """The orders since the last certificate.  Times are by the authority's clock."""
 
@@ -342,7 +341,7 @@ class AcmeAttempts:
     order: OpenOrder | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SiteCertificate:
     """The site's certificate from an ACME authority, and the state of its renewal."""
 
@@ -379,7 +378,7 @@ class SiteCertificate:
         return replace(self, account_key="", pem="", attempts=replace(self.attempts, order=None))
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DnsProviderTrial:
     """One node's test of the DNS provider."""
 
@@ -400,7 +399,7 @@ class DnsProviderTrial:
 # ------------------------------------------------------------------------- entries and nodes
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EntryOrders:
     """What an entry must do."""
 
@@ -421,7 +420,7 @@ class EntryOrders:
     """Whether a command is about to drain or undrain, so that the entry must ask again soon."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AppState:
     """One machine's application, as one entry sees it."""
 
@@ -436,7 +435,7 @@ class AppState:
     """Whether it is up, but another check may still turn requests away, as after a restart."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EntryReport:
     """The state of one entry, as read from its HAProxy."""
 

@@ -1,9 +1,9 @@
 """What `provision` tells the controller of one entry, and where an entry keeps its files."""
 
+from dataclasses import dataclass
 from typing import Final
 
 from flightmode.model.entry import EntrySite
-from flightmode.model.frozen import frozen
 from flightmode.model.staging_site import StagingSite
 
 USER: Final = "flightmode-entry"
@@ -20,7 +20,7 @@ PEER_NAME: Final = "entry.flightmode"
 """The DNS name in the certificate with which entries talk to each other."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EntrySettings:
     """The content of settings.json."""
 

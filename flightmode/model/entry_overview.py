@@ -1,6 +1,6 @@
 """All that one node knows of the web entry: the answer of GET /entry."""
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from flightmode.model.entry import (
@@ -13,7 +13,6 @@ from flightmode.model.entry import (
     SiteCertificate,
 )
 from flightmode.model.floating_address import FloatingRecord
-from flightmode.model.frozen import frozen
 
 PATH: Final = "/entry"
 HURRY_QUERY: Final = "hurry"
@@ -25,7 +24,7 @@ MAINTENANCE_PATH: Final = "/entry/maintenance"
 TRIAL_PATH: Final = "/entry/trial"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LatestEntryReport:
     """The latest report of one entry."""
 
@@ -33,7 +32,7 @@ class LatestEntryReport:
     report: EntryReport
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EntryOverview:
     """The entries' reports, and the records in etcd."""
 
@@ -59,7 +58,7 @@ class EntryOverview:
     floating: FloatingRecord = field(default_factory=FloatingRecord)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AddressChange:
     """A change of where customers connect, in words."""
 

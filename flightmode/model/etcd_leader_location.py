@@ -1,9 +1,9 @@
 """The location of etcd's leader, as one node observed it."""
 
-from flightmode.model.frozen import frozen
+from dataclasses import dataclass
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EtcdLeaderLocation:
     """The node whose etcd member leads, and the nodes whose members are healthy (`well`)."""
 

@@ -1,9 +1,9 @@
 """The space that etcd has left, as one node measured it."""
 
-from flightmode.model.frozen import frozen
+from dataclasses import dataclass
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EtcdMemberSpace:
     """The size of one etcd member's database file. etcd never shrinks the file by itself."""
 
@@ -19,7 +19,7 @@ class EtcdMemberSpace:
     """
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EtcdSpace:
     """The quota of the etcd cluster, and the space that its members use."""
 

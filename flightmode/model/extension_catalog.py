@@ -2,9 +2,8 @@
 
 import re
 from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 PRELOAD: Final = "shared_preload_libraries"
 OWN_PACKAGE: Final = re.compile(r"postgresql-\{major\}-[a-z0-9]([a-z0-9.-]*[a-z0-9])?")
@@ -12,7 +11,7 @@ OWN_PACKAGE: Final = re.compile(r"postgresql-\{major\}-[a-z0-9]([a-z0-9.-]*[a-z0
 _CRON_WORKERS: Final = "cron.use_background_workers"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ExtensionNeeds:
     """What an extension needs on a node."""
 

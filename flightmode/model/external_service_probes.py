@@ -1,9 +1,7 @@
 """What a node has proved of the outside services that it needs when another node is lost."""
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 CONFIRMED: Final = 3
 """This many failures in a row count.  Fewer may be lost requests."""
@@ -12,14 +10,14 @@ _LATE_S: Final = 300.0
 """Enough for `CONFIRMED` tries that each run into their timeout, and a restart."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class InconclusiveProof:
     """The result of a try that shows neither that a service works nor that it fails."""
 
     why: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ServiceProof:
     """The state of one need on one node."""
 
@@ -55,7 +53,7 @@ class ServiceProof:
         return replace(self, failures=self.failures + 1, problem=problem)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class NodeProofs:
     """One node's record in etcd.  It lists all its needs, also those that it has not tried yet."""
 

@@ -1,8 +1,8 @@
 """A node's periodic checks, outside its main loop, of what the next failover will need."""
 
+from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.frozen import frozen
 from flightmode.model.replaced_dir import ReplacedDir
 
 SEEN_FOR_S: Final = 60.0
@@ -13,7 +13,7 @@ CHOSEN_PER_MACHINE: Final = frozenset(
 """Settings that Flightmode fits to each node's file system, logical slots and memory."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class NodeReadiness:
     """The result of a node's self-check. It is part of the member record, written every second."""
 
@@ -52,7 +52,7 @@ class NodeReadiness:
     """The timeline of each of those."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SecretsProgress:
     """Which changes of a node's secrets are not finished.  A witness knows of none."""
 
@@ -62,7 +62,7 @@ class SecretsProgress:
     """`secrets renew` has begun, and not yet given every process the new heartbeat key."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EtcdMemberHealth:
     """The health of etcd's members, as one node observed it."""
 
@@ -74,7 +74,7 @@ class EtcdMemberHealth:
     """The nodes whose member has been unhealthy, each with the last such time (own clock)."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ReadinessSurvey:
     """One node's latest checks of its own readiness and of etcd's members."""
 

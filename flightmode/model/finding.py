@@ -1,8 +1,7 @@
 """A finding: what one rule says about one thing."""
 
+from dataclasses import dataclass
 from enum import StrEnum
-
-from flightmode.model.frozen import frozen
 
 
 class Level(StrEnum):
@@ -22,7 +21,7 @@ class Level(StrEnum):
     """Evidence that all is well, for `preflight`."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Finding:
     """What one rule says about one thing."""
 

@@ -2,10 +2,9 @@
 
 from collections import Counter
 from collections.abc import Iterable
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 PATH: Final = "/first-aid"
 REPORT_PATH: Final = "/first-aid/report"
@@ -40,7 +39,7 @@ class RemedyOutcome(StrEnum):
     """The session had moved on, so nothing was done."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Remedy:
     """Something that the rule would do now.  Its texts hold no literals of any statement."""
 
@@ -56,7 +55,7 @@ class Remedy:
     """Why the remedy would be useless, and what a person can do."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AppliedRemedy:
     """A remedy that was tried."""
 
@@ -73,7 +72,7 @@ class AppliedRemedy:
     """The ID of the person's request."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RemedyRequest:
     """A person's request for remedies that the rule has chosen."""
 
@@ -82,7 +81,7 @@ class RemedyRequest:
     remedies: tuple[str, ...]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FirstAidReport:
     """What the primary's steward would do, and what was done."""
 
@@ -90,7 +89,7 @@ class FirstAidReport:
     acts: tuple[AppliedRemedy, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FirstAidState:
     """What one node knows of first aid."""
 

@@ -1,8 +1,7 @@
 """One address for the whole site: a floating address that has one holder, or an anycast address."""
 
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 SECRET: Final = "floating"
 """The secret that the hook gets on its standard input."""
@@ -12,7 +11,7 @@ CLOUDS: Final = ("hetzner", "digitalocean")
 """The recipes that need a token."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FloatingSettings:
     """[entry.floating] of flightmode.toml.  `config/entry.py` has the keys."""
 
@@ -24,7 +23,7 @@ class FloatingSettings:
     api_url: str | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FloatingAddressMove:
     """A move of the address that the hook has confirmed."""
 
@@ -34,7 +33,7 @@ class FloatingAddressMove:
     why: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FloatingRecord:
     """What the duty `floating` wants, and what the hook has seen."""
 

@@ -1,18 +1,17 @@
 """What an entry's HAProxy is configured from, and what its workers show."""
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from flightmode.model.entry import EntryRequests
 from flightmode.model.entry_controller_settings import EntrySettings
-from flightmode.model.frozen import frozen
 
 ROUTER_SOCKET: Final = "router.sock"
 """The socket in the run directory on which the current worker listens."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HaproxySetup:
     """What `provision` has shipped.
 
@@ -28,7 +27,7 @@ class HaproxySetup:
     has_ipv6: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HaproxyPlan:
     """All that HAProxy's configuration is rendered from.  It is stored, to survive a reboot."""
 
@@ -49,7 +48,7 @@ class HaproxyPlan:
         return setup.page, setup.peer_certificate, setup.peer_authority, self.certificate
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HaproxyStatsRow:
     """One server or backend in HAProxy's statistics."""
 
@@ -66,7 +65,7 @@ class HaproxyStatsRow:
     """Its HTTP status."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HaproxyWorker:
     """One process of HAProxy."""
 
@@ -75,7 +74,7 @@ class HaproxyWorker:
     """By `BACKEND/SERVER`, or by `BACKEND` for its sums."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HaproxyWorkers:
     """The worker that takes new connections, and those from before a reload."""
 

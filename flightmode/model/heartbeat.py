@@ -3,10 +3,10 @@
 All times are CLOCK_BOOTTIME of the receiving node.
 """
 
-from flightmode.model.frozen import frozen
+from dataclasses import dataclass
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HeartbeatTimes:
     """When each heartbeat of one database node last arrived; None: not since listening began."""
 
@@ -25,7 +25,7 @@ class HeartbeatTimes:
         return agent_udp_s, agent_tcp_s, fence_s
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RoundTrip:
     """The shortest recent round trip to another node."""
 
@@ -33,7 +33,7 @@ class RoundTrip:
     ms: int
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HostStall:
     """A time in which a database node's host stood still, and after which it continued."""
 
@@ -42,7 +42,7 @@ class HostStall:
     lasted_s: float
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ReceivedHeartbeats:
     """The heartbeats that a node has received, and since when it has been listening."""
 

@@ -1,12 +1,12 @@
 """What a node's API tells the steward for the record, and which texts the record may hold."""
 
 import re
+from dataclasses import dataclass
 from typing import Final
 
 from flightmode.errors import find_error_class
 from flightmode.model.cluster_state import LeaderChange
 from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.frozen import frozen
 from flightmode.model.history_record import ClusterSample, HistoryEvent, HistoryEventKind
 from flightmode.model.traffic_totals import TrafficTotals
 
@@ -22,7 +22,7 @@ OWN_KEY: Final = "#"
 _QUOTATION: Final = re.compile(r"(FM\d{3}):.*|[\"«“„‘「].*|(?<!\w)'.*", re.DOTALL)  # noqa: RUF001
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RecordNewsRequest:
     """A steward's request for news."""
 
@@ -33,7 +33,7 @@ class RecordNewsRequest:
     """The nodes that do not record, each with the reason."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ReportedTotals:
     """The last counts of a proxy or an entry."""
 
@@ -43,7 +43,7 @@ class ReportedTotals:
     totals: TrafficTotals
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RecordNews:
     """What a node sees now, and what it has seen since the last request."""
 

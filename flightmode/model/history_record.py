@@ -5,11 +5,11 @@ here may hold a value of a query.  All of it is stored or sent, so a new field n
 """
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
 from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.frozen import frozen
 from flightmode.model.old_sentences import parse_failed_action, resolve_term_cause
 from flightmode.model.term_cause import TermCause
 
@@ -91,7 +91,7 @@ class HistoryEventKind(StrEnum):
     """Facts are missing: a damaged file was set aside, or `count` events were left out."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HistoryEvent:
     """Something that happened at one moment."""
 
@@ -129,7 +129,7 @@ class HistoryEvent:
         return resolve_term_cause(recorded, self.term, self.text)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class VerdictSpan:
     """A time with one verdict.  Nothing was recorded between two spans that do not touch."""
 
@@ -138,7 +138,7 @@ class VerdictSpan:
     customers: CustomerVerdict
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class VerdictDay:
     """The seconds of each verdict in one day of UTC.  The rest of the day was not recorded."""
 
@@ -150,7 +150,7 @@ class VerdictDay:
     unknown_s: float = 0.0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TrafficCount:
     """What one process of a proxy or an entry counted between two of its reports.
 
@@ -171,7 +171,7 @@ class TrafficCount:
     failed_before: int = 0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RecordedClockOffset:
     """At `wall_s`, the clock of `node` was `ahead_s` ahead of the recorder's.
 
@@ -184,7 +184,7 @@ class RecordedClockOffset:
     error_s: float = 0.0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ClusterSample:
     """The cluster at one moment, as one node saw it.  None is unknown."""
 
@@ -210,7 +210,7 @@ class ClusterSample:
     """How many of the transactions fell into each bucket of `LATENCY_BOUNDS_S`."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SeriesPoint:
     """The samples of one step, from `wall_s` on.  None is unknown."""
 
@@ -229,7 +229,7 @@ class SeriesPoint:
     failed_requests: int = 0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HistoryPage:
     """One page of what a node has recorded about a period.  Each list is oldest first."""
 
@@ -247,7 +247,7 @@ class HistoryPage:
     """If not empty, ask again with this `after`, and join the lists."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SamplesPage:
     """One page of a node's samples."""
 
@@ -257,7 +257,7 @@ class SamplesPage:
     after: str = ""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HistorySeries:
     """A period in even steps, for plots."""
 
@@ -270,7 +270,7 @@ class HistorySeries:
     """The longest pause of each step that has one."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class UptimePage:
     """One page of what is kept for `UPTIME_KEPT_DAYS`."""
 
@@ -284,7 +284,7 @@ class UptimePage:
     offsets: tuple[RecordedClockOffset, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RecorderStatus:
     """A node's clock, and whether it records."""
 

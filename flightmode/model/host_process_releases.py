@@ -2,9 +2,8 @@
 
 import re
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 RELEASES: Final = "/opt/flightmode"
 """Holds one virtual environment for each release."""
@@ -23,7 +22,7 @@ USER_AGENT: Final = "flightmode/"
 """A proxy's requests to the nodes carry this header, followed by the proxy's release."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class HostProcess:
     """One running process."""
 

@@ -1,9 +1,8 @@
 """Scheduled jobs and their runs.  All times here are seconds since 1970 on the database's clock."""
 
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 DATABASE: Final = "flightmode_jobs"
 """Holds the runs.  It belongs to the superuser, so no migration or dump of a user meets it."""
@@ -22,7 +21,7 @@ SILENT_S: Final = LEASE_S + GRACE_S + 30.0
 The margin covers a difference between the clocks of the old and the new primary."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ScheduledJob:
     """One table [jobs.NAME]."""
 
@@ -40,7 +39,7 @@ class ScheduledJob:
         return " ".join((*self.schedule.upper().split(), self.time_zone))
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JobRunnerSettings:
     """What `provision` ships to a machine's runner."""
 
@@ -68,7 +67,7 @@ class JobRunState(StrEnum):
     """Also stands for the due times that follow it, up to the next run."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JobRun:
     """One attempt at one due time."""
 
@@ -83,7 +82,7 @@ class JobRun:
     """Negative: the number of the signal that ended it."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JobHistory:
     """What the database knows of one job."""
 
@@ -96,7 +95,7 @@ class JobHistory:
     """The oldest first."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JobsSnapshot:
     """One consistent reading of all jobs."""
 
@@ -104,7 +103,7 @@ class JobsSnapshot:
     jobs: dict[str, JobHistory]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DueJobRun:
     """A run that may be claimed now."""
 
@@ -116,7 +115,7 @@ class DueJobRun:
     """A claim that is confirmed only after this time counts as missed."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JobStatus:
     """One job in the steward's report."""
 
@@ -131,7 +130,7 @@ class JobStatus:
     """Whether it skips due times, because the database's clock was ahead."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JobsReport:
     """The report of the duty `jobs`.  It is in etcd, so it has no output."""
 
@@ -143,7 +142,7 @@ class JobsReport:
     """Why the latest reading failed."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JobRunWithOutput:
     """A run with its output.  Bytes that are not UTF-8 appear as \\xNN."""
 
@@ -151,7 +150,7 @@ class JobRunWithOutput:
     output: str = ""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CachedJobRuns:
     """The leader's copy of one job's runs, which its API serves.  The newest comes first."""
 

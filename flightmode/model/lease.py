@@ -1,9 +1,9 @@
 """A peer lease: a promotable standby's promise to the leader, given while etcd is silent (S6)."""
 
-from flightmode.model.frozen import frozen
+from dataclasses import dataclass
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PeerLease:
     """A standby's promise to this leader not to claim for a given time."""
 

@@ -1,15 +1,15 @@
 """Logical replication consumers: the slots that record each consumer's position."""
 
+from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.frozen import frozen
 from flightmode.model.lsn import Lsn
 
 SLOTS_DUTY: Final = "slots"
 """The duty that publishes `ConsumersReport` and a `SlotsReport`."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LogicalSlot:
     """One logical replication slot (pg_replication_slots)."""
 
@@ -28,7 +28,7 @@ class LogicalSlot:
     """The WAL that the slot needs was removed, so the slot is unusable."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ConsumersReport:
     """A node's report on its logical slots. The stewards keep it at `slots/<node>`."""
 
@@ -42,7 +42,7 @@ class ConsumersReport:
     """The databases with unlogged tables, which standbys lack.  Only the leader reports them."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SlotsReport:
     """The names of the leader's logical slots, by which the next leader learns what it lacks."""
 

@@ -1,14 +1,14 @@
 """A login that one node's PostgreSQL refuses, and that the other nodes try on theirs (S10)."""
 
+from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.frozen import frozen
 from flightmode.model.lsn import Lsn
 
 ANY_DATABASE: Final = ""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LoginRefusal:
     """One unbroken series of refusals.  The value stays the same as long as the series lasts."""
 
@@ -21,7 +21,7 @@ class LoginRefusal:
     """That node's WAL position after the first refusal.  An `ALTER` that has caused it lies before."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LoginChecks:
     """What a node knows from its own logins."""
 

@@ -8,14 +8,14 @@ The callers pass only copies with the cluster's system identifier.
 """
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from itertools import pairwise
 
-from flightmode.model.frozen import frozen
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.timeline import TimelineHistory
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WalRange:
     """WAL without a hole."""
 
@@ -23,7 +23,7 @@ class WalRange:
     end: Lsn
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Base:
     """Data on which WAL can be replayed: a data directory, or a base backup."""
 
@@ -35,7 +35,7 @@ class Base:
     """The label of the backup.  None: it is a node's data directory."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Copy:
     """What a node, the witness or a storage was seen to hold.  All positions lie on `history`."""
 
@@ -53,7 +53,7 @@ class Copy:
         return max([NOWHERE, *(each.end for each in self.wal), *(each.stop for each in self.bases)])
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SilentCopy:
     """A copy that did not answer.  It may hold anything, and proves nothing."""
 
@@ -61,7 +61,7 @@ class SilentCopy:
     why: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Piece:
     """A part of the WAL, and the name of a copy that has it."""
 
@@ -70,7 +70,7 @@ class Piece:
     end: Lsn
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LongestHistory:
     """How far the copies lead together, and how to get there."""
 

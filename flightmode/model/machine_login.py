@@ -2,11 +2,11 @@
 
 import re
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from ipaddress import IPv6Address
 from typing import Any, Final
 
 from flightmode.model.api_and_ssh_address import SSH_PORT, SSH_USER
-from flightmode.model.frozen import frozen
 
 LOGIN_KEYS: Final = ("ssh_user", "ssh_port", "ssh_alias")
 """The keys of a machine's table that only say how the operator reaches it."""
@@ -21,7 +21,7 @@ _DESTINATION: Final = (
 )
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class MachineLogin:
     """As whom, and where, SSH logs in to one machine."""
 

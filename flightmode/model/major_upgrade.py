@@ -4,11 +4,10 @@ So each change of phase is a swap of the one key, and excludes any claim of the 
 record stays after the end, until the next upgrade begins.
 """
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
-from flightmode.model.frozen import frozen
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.upgrade_disk_state import UpgradeStage
 
@@ -65,7 +64,7 @@ class UpgradeStepKind(StrEnum):
     CANCEL = "cancel the running step"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class MajorUpgradeRecord:
     """One attempt to move the cluster to another major version.  Times are the leader's."""
 
@@ -127,7 +126,7 @@ class MajorUpgradeRecord:
         return known.get(system_identifier)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class UpgradeReport:
     """What a database node tells the others of its part, in its member record."""
 

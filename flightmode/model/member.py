@@ -1,10 +1,10 @@
 """The record that a node publishes at `members/<node>`, and how other nodes see it."""
 
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
 from flightmode.model.failover_readiness_results import NodeReadiness, SecretsProgress
-from flightmode.model.frozen import frozen
 from flightmode.model.heartbeat import RoundTrip
 from flightmode.model.login_refusal import LoginRefusal
 from flightmode.model.lsn import NOWHERE, Lsn
@@ -29,7 +29,7 @@ class NodeKind(StrEnum):
     WITNESS = "witness"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ClusterNode:
     """A node as configured in flightmode.toml."""
 
@@ -42,7 +42,7 @@ class ClusterNode:
     heartbeat_port: int = 8009
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class MemberRecord:
     """A node's report about itself."""
 
@@ -118,7 +118,7 @@ class MemberRecord:
         return tuple(each for each in self.replaced if each.endswith(AHEAD_SUFFIX))
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ObservedMember:
     """A member's record, and when this node first saw its last change (own clock)."""
 

@@ -1,10 +1,10 @@
 """What becomes of the data directory that a clone replaces (I10)."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from flightmode.model.frozen import frozen
 from flightmode.model.longest_history import Copy
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import DataDirectory
@@ -46,7 +46,7 @@ OldDataJudge = Callable[[DataDirectory, Copy | None, Lsn], OldDataFate]
 """Takes the directory, its WAL if that can be read, and the leader's position now."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CloneSource:
     """Where the leader was when a clone judged the data that it replaces."""
 

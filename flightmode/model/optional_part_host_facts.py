@@ -1,13 +1,12 @@
 """What `provision` has found on a host of the web entry, the cache and the application."""
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from flightmode.model import app_paths
-from flightmode.model.frozen import frozen
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PortHolder:
     """A process that listens on a port."""
 
@@ -16,7 +15,7 @@ class PortHolder:
     program: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class EntryHostFacts:
     """What a host has of an entry, and what is in its way."""
 
@@ -35,7 +34,7 @@ class EntryHostFacts:
     """The other machines that use the application's port, as long as it is open."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CacheFacts:
     """What a host has of the cache, and what is in its way."""
 
@@ -55,7 +54,7 @@ class CacheFacts:
     holders: tuple[PortHolder, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AppFacts:
     """What a host has of the application."""
 

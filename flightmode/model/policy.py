@@ -1,10 +1,11 @@
 """The settings that a decision may depend on.  Times in seconds."""
 
-from flightmode.model.frozen import frozen
+from dataclasses import dataclass
+
 from flightmode.model.member import ClusterNode, NodeKind
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Policy:
     """The settings from flightmode.toml. They are meant to be equal on all nodes."""
 

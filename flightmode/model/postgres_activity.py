@@ -1,15 +1,14 @@
 """One look at the sessions, the locks and the transaction IDs of the primary."""
 
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 CLIENT: Final = "client backend"
 PREPARED: Final = 0
 """The pid that `pg_blocking_pids` gives to a prepared transaction."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LockWait:
     """The lock that a session waits for."""
 
@@ -22,7 +21,7 @@ class LockWait:
     """The sessions that hold the lock, or are ahead in its queue."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PostgresSession:
     """A row of pg_stat_activity.  Times in microseconds identify it, and are the server's."""
 
@@ -48,7 +47,7 @@ class PostgresSession:
         return self.state.startswith("idle in transaction")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class VacuumHorizon:
     """The oldest thing that keeps VACUUM from freezing rows."""
 
@@ -59,7 +58,7 @@ class VacuumHorizon:
     age: int
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PostgresActivity:
     """What the primary is doing."""
 

@@ -1,8 +1,8 @@
 """The state of the local PostgreSQL, as observed at one moment."""
 
+from dataclasses import dataclass
 from enum import StrEnum
 
-from flightmode.model.frozen import frozen
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.timeline import TimelineHistory
 
@@ -34,7 +34,7 @@ class PostgresRole(StrEnum):
 _OF_A_STANDBY = ("in archive recovery", "shut down in recovery")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DataDirectory:
     """The state of a data directory, read from pg_controldata and from its files."""
 
@@ -70,7 +70,7 @@ class DataDirectory:
         return self.control_state in ("shut down", "shut down in recovery")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WalReceiver:
     """The WAL receiver of a standby (pg_stat_wal_receiver)."""
 
@@ -84,7 +84,7 @@ class WalReceiver:
     """Each new connection has a new process."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ReplicationRow:
     """One row of pg_stat_replication on a primary."""
 
@@ -102,7 +102,7 @@ class ReplicationRow:
     """The walsender's pid. Each new connection has a new walsender."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PhysicalSlot:
     """One physical replication slot (pg_replication_slots)."""
 
@@ -112,7 +112,7 @@ class PhysicalSlot:
     """reserved | extended | unreserved | lost"""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WalRetention:
     """From where our own slots keep WAL (restart_lsn).  A lost slot is left out."""
 
@@ -127,7 +127,7 @@ NOT_OURS = ("?",)
 """The value of `PostgresView.sync_names` for a setting that Flightmode did not write."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SyncProof:
     """Proof that every commit after `since` waits for `names`, until the postmaster restarts."""
 
@@ -136,7 +136,7 @@ class SyncProof:
     started: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PostgresView:
     """The local Postgres."""
 
@@ -213,7 +213,7 @@ class PostgresView:
         return next((slot for slot in self.slots if slot.name == name), None)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PrimaryProbe:
     """The result of probing the primary with a new connection and a small write (S10)."""
 
@@ -234,7 +234,7 @@ class PrimaryProbe:
 NOT_PROBED = PrimaryProbe()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FenceView:
     """The state that the fence reports."""
 

@@ -1,11 +1,10 @@
 """The progress of provisioning, and where its time went."""
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 
-from flightmode.model.frozen import frozen
 
-
-@frozen
+@dataclass(frozen=True, slots=True)
 class ProvisionProgress:
     """A step that is under way (`ended` is False) or has ended."""
 
@@ -26,7 +25,7 @@ class ProvisionProgress:
     compiles: bool = False
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ProvisionTiming:
     """The durations of the phases of a provisioning run. They add up to its total time."""
 

@@ -4,16 +4,15 @@ The leader announces the stop in its member record.  Each proxy then holds new t
 tells the leader so.  No acknowledged commit depends on this: it only spares clients an error.
 """
 
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 PATH: Final = "/planned-stop"
 SILENT_S: Final = 10.0
 """A planned stop does not wait for a proxy that has been silent for this long."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StopConfirmation:
     """A proxy's word that it starts no transaction on the primary."""
 
@@ -26,7 +25,7 @@ class StopConfirmation:
     """Whether all of its transactions have ended."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StopAnnouncement:
     """The write to etcd that announced a planned stop."""
 
@@ -38,7 +37,7 @@ class StopAnnouncement:
         return said is not None and said.term == self.term and said.revision >= self.revision
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ProxyRoster:
     """The live proxies that the leader's API knows."""
 

@@ -1,9 +1,9 @@
 """What a proxy's clients got: the proxy's counters, and the report that it sends to the nodes."""
 
+from dataclasses import dataclass
 from typing import Final
 
 from flightmode.model.app_report import AppReport
-from flightmode.model.frozen import frozen
 from flightmode.model.traffic_totals import TrafficTotals
 
 PATH: Final = "/traffic"
@@ -24,7 +24,7 @@ Timeline = tuple[int, ...]
 """A count for each sample of the last minute, oldest first.  Empty if all are zero."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ErrorCount:
     """How often clients got one kind of error since the proxy started."""
 
@@ -36,7 +36,7 @@ class ErrorCount:
     """Whether the client was an interactive tool such as psql."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PoolQueue:
     """The clients of one pool that wait right now."""
 
@@ -52,7 +52,7 @@ class PoolQueue:
     """Why the last login to a server failed."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PoolCounts:
     """One pool's counters since the proxy started.  The proxy's own probe is not counted."""
 
@@ -66,7 +66,7 @@ class PoolCounts:
     queue: PoolQueue = PoolQueue()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ProxySample:
     """A proxy's counters at one moment."""
 
@@ -76,7 +76,7 @@ class ProxySample:
     """The logins that failed."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RecentErrors:
     """The recent errors of one kind."""
 
@@ -96,7 +96,7 @@ class RecentErrors:
     timeline: Timeline = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PoolTraffic:
     """What the clients of one database and role got in the last minute."""
 
@@ -112,7 +112,7 @@ class PoolTraffic:
     queue: PoolQueue = PoolQueue()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class IdleProbeResult:
     """The result of a proxy's own login and statement, which it tries while it is idle."""
 
@@ -121,7 +121,7 @@ class IdleProbeResult:
     why: str = ""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LibraryLoadFailure:
     """A node that accepts a proxy's login only without the server library."""
 
@@ -129,7 +129,7 @@ class LibraryLoadFailure:
     why: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ServerLibraryUse:
     """Where and why a proxy works without its library in PostgreSQL."""
 
@@ -140,7 +140,7 @@ class ServerLibraryUse:
     failures: tuple[LibraryLoadFailure, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ProxyTraffic:
     """A proxy's report about the last minute."""
 

@@ -1,9 +1,9 @@
 """What a node reports about a data directory that a newer copy has replaced."""
 
-from flightmode.model.frozen import frozen
+from dataclasses import dataclass
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ReplacedDir:
     """One directory beside the live data."""
 

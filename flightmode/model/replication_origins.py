@@ -5,9 +5,8 @@ server dies in recovery.  So origins are only created once every known reader of
 """
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 ORIGINS: Final = 128
 PREFIX: Final = "flightmode_proxy_"
@@ -29,7 +28,7 @@ def origin_limit_setting(pg_major: int) -> str:
     return "max_replication_slots"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class OriginCapacity:
     """What a running server reports.  Settings that wait for a restart don't count."""
 
@@ -43,7 +42,7 @@ class OriginCapacity:
     """The physical slots and replication connections that belong to no node."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class OriginsReport:
     """What the duty `origins` has found.  It is only written when it changes."""
 

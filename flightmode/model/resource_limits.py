@@ -1,9 +1,8 @@
 """What runs out or expires in a cluster, as the stewards measure it."""
 
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 LIMITS_DUTY: Final = "limits"
 """The leader's duty, which measures PostgreSQL.  Its report has the same name."""
@@ -33,7 +32,7 @@ class LimitKind(StrEnum):
     VACUUM_HELD = "vacuum-held"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LimitGauge:
     """A supply that can be used up."""
 
@@ -60,7 +59,7 @@ class LimitGauge:
         return min(1.0, self.used / self.size) if self.size > 0 else 1.0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LimitDeadline:
     """Something that ends at a known time."""
 
@@ -75,7 +74,7 @@ class LimitDeadline:
     """Whether it may become an alarm."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LimitHazard:
     """A state that leads to an outage if it stays, such as autovacuum being off."""
 
@@ -94,7 +93,7 @@ class LimitHazard:
     """It already does harm, so it is an alarm."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class UncheckedKeys:
     """Keys that a look could not compare with their sequences."""
 
@@ -105,7 +104,7 @@ class UncheckedKeys:
     """Nobody can close it, so it is no failed look.  `preflight` names it beside its GO."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LimitMeasurements:
     """The result of one look."""
 
@@ -123,7 +122,7 @@ class LimitMeasurements:
         )
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LimitsReport:
     """The scarcest supplies, with their history: one record in etcd."""
 

@@ -1,10 +1,11 @@
 """What the backups restore, in the few words that an agent reads before each decision."""
 
-from flightmode.model.frozen import frozen
+from dataclasses import dataclass
+
 from flightmode.model.longest_history import Copy
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RestorableWal:
     """The newest usable backup of each storage that answers, with the WAL that follows it without a gap."""
 

@@ -1,9 +1,9 @@
 """The report on the second storage of the backups."""
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 
-from flightmode.model.frozen import frozen
 from flightmode.model.restorable_wal import RestorableWal
 
 SECOND_DUTY: Final = "second-storage"
@@ -13,7 +13,7 @@ BackupsAnswer = Mapping[str, Any]
 """The JSON of GET /backups.  An older release lacks `second` and `place`."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SecondStorageReport:
     """What the leader's steward has last seen in the second storage."""
 

@@ -1,16 +1,14 @@
 """The keys with which the database nodes sign what they put into etcd.  The witness has none."""
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 ORDER_KEY: Final = "order-key"
 """The file in secrets/.  It has one word a line."""
 _UNSIGNED: Final = "accept-unsigned"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class OrderKeys:
     """The content of that file."""
 

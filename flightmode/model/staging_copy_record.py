@@ -1,8 +1,7 @@
 """The record that is stored next to a staging copy of the database."""
 
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 STAGING_USER: Final = "flightmode-staging"
 """The default system user of a copy."""
@@ -17,7 +16,7 @@ SETTINGS: Final = "proxy.json"
 """The file in it with the settings of the copy's proxy."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StagingCopyRecord:
     """A staging copy's settings and state. The local steward reads them, also after a reboot."""
 

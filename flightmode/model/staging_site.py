@@ -2,9 +2,8 @@
 
 import base64
 import hashlib
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 LOGIN: Final = "staging"
 """The user name that a browser asks for."""
@@ -12,7 +11,7 @@ SECRET: Final = "staging-site"
 """The file in secrets/ with the password."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StagingSite:
     """Where the entries send the requests for the staging site."""
 

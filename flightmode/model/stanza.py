@@ -1,14 +1,13 @@
 """The clusters of one name in a backup storage.  Each writes to its own pgBackRest stanza (B4)."""
 
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 UPGRADES: Final = "flightmode.upgrades"
 """The file in the data directory that lists its major upgrades, oldest first, as JSON."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StanzaUpgrade:
     """A major upgrade.  It ends one stanza and begins the next, because no WAL crosses it."""
 
@@ -24,7 +23,7 @@ class StanzaUpgrade:
     """The old version's system identifier.  Older releases did not record it."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ClusterOrigin:
     """How a cluster began.  The first one has only its `stanza`, which is the cluster name."""
 
@@ -51,7 +50,7 @@ Ancestry = tuple[ClusterOrigin, ...]
 """A cluster's ancestors, oldest first, and then the cluster itself."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StoredCluster:
     """What the storage shows of one cluster."""
 

@@ -1,14 +1,13 @@
 """The statements on which the primary has spent the most time, from pg_stat_statements."""
 
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 PATH: Final = "/statements"
 """GET answers `TopStatements` of that node's own server."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatementStats:
     """All runs of one statement in one database."""
 
@@ -21,7 +20,7 @@ class StatementStats:
     """Its part of the time of all statements, from 0 to 1."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TopStatements:
     """The most costly statements first."""
 

@@ -5,11 +5,10 @@ an answer.  A command must not act on a default, so it accepts only an answer wi
 """
 
 import math
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from flightmode.model.finding import Finding
-from flightmode.model.frozen import frozen
 from flightmode.model.old_sentences import resolve_term_cause
 from flightmode.model.replaced_dir import ReplacedDir
 from flightmode.model.term_cause import TermCause
@@ -22,7 +21,7 @@ OPTIONAL_KEYS: Final = frozenset(
 """The keys that an older release lacks, and those of `FullStatus`."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatusNode:
     """One node of the cluster."""
 
@@ -56,7 +55,7 @@ class StatusNode:
     has_room_for_copy: bool | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatusTerm:
     """The current term, and why it began."""
 
@@ -78,7 +77,7 @@ class StatusTerm:
         return resolve_term_cause(self.cause, self.term, self.reason)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatusRequest:
     """A request that is not finished yet."""
 
@@ -89,7 +88,7 @@ class StatusRequest:
     expires_wall_s: float
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatusUpgrade:
     """The cluster's PostgreSQL major, and its last upgrade."""
 
@@ -101,7 +100,7 @@ class StatusUpgrade:
     """Not decoded, because a newer release may have a phase that this one does not know."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatusWitnessWal:
     """The witness's copy of the WAL."""
 
@@ -112,7 +111,7 @@ class StatusWitnessWal:
     older_logs: int | None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatusEntryMachine:
     """One machine with a web entry."""
 
@@ -121,7 +120,7 @@ class StatusEntryMachine:
     in_dns: bool | None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatusEntry:
     """The web entries."""
 
@@ -131,7 +130,7 @@ class StatusEntry:
     certificate_ends_wall_s: float | None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatusWorker:
     """One worker on one machine."""
 
@@ -140,7 +139,7 @@ class StatusWorker:
     runs_once: bool | None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatusAppMachine:
     """One machine of the application."""
 
@@ -151,7 +150,7 @@ class StatusAppMachine:
     local_files: int | None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Status:
     """The cluster as one node sees it."""
 
@@ -190,7 +189,7 @@ class Status:
         return bool(self.node) and not self.store_reachable and self.store_age_s is None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatusProcess:
     """One process of Flightmode, and its release."""
 
@@ -200,7 +199,7 @@ class StatusProcess:
     state: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FullStatus(Status):
     """The status with what `flightmode status` adds from other routes.  `fetch_full_status` describes that."""
 

@@ -1,15 +1,14 @@
 """The names and the report of the status page for customers."""
 
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 STATUS_PAGE_DUTY: Final = "status-page"
 KEY_ID: Final = "status-key-id"
 KEY: Final = "status-key"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StatusPagePush:
     """The last attempt to push the page."""
 

@@ -1,8 +1,7 @@
 """Why a term began, as data.  A term's `reason` says the same to a person."""
 
+from dataclasses import dataclass
 from enum import StrEnum
-
-from flightmode.model.frozen import frozen
 
 
 class TermKind(StrEnum):
@@ -29,7 +28,7 @@ class TermKind(StrEnum):
     UNKNOWN = "unknown"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TermCause:
     """Why one term began."""
 

@@ -1,10 +1,11 @@
 """Timeline histories, and where two of them diverge (PostgreSQL manual, 26.3.5 Timelines)."""
 
-from flightmode.model.frozen import frozen
+from dataclasses import dataclass
+
 from flightmode.model.lsn import NOWHERE, Lsn
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TimelineSwitch:
     """One line of a .history file: `timeline` ended at `end`, where the next timeline began."""
 
@@ -12,7 +13,7 @@ class TimelineSwitch:
     end: Lsn
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TimelineHistory:
     """A server's current timeline and its ancestors, oldest first."""
 
@@ -53,7 +54,7 @@ class TimelineHistory:
         return end is None or position <= end
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StoredTimeline:
     """The highest timeline in the backup repository, also if a copy of the cluster stored it."""
 

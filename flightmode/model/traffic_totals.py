@@ -3,10 +3,10 @@
 The counts only grow.  So a lost report loses nothing, and a report that two nodes hear counts once.
 """
 
-from flightmode.model.frozen import frozen
+from dataclasses import dataclass
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ProxyPause:
     """A time in which a proxy held clients, because it had no primary."""
 
@@ -16,7 +16,7 @@ class ProxyPause:
     clients: int = 0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TrafficTotals:
     """The counts of one process."""
 

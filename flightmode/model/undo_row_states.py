@@ -1,9 +1,9 @@
 """What an undo finds out about the rows of a transaction."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from enum import StrEnum
 
-from flightmode.model.frozen import frozen
 from flightmode.model.plural import format_count
 
 
@@ -30,7 +30,7 @@ Values = Mapping[str, str | None]
 """The columns of a row as text.  Long values are cut off."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class UndoRowExample:
     """One row before the transaction, after it, and today.  None: it does not exist then."""
 
@@ -40,7 +40,7 @@ class UndoRowExample:
     today: Values | None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class UserTrigger:
     """A trigger that the application's writes fire, and an undo does not."""
 
@@ -50,7 +50,7 @@ class UserTrigger:
     """Whether it was added after the transaction."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TableRepair:
     """What an undo does to one table."""
 

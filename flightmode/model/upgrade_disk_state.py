@@ -1,8 +1,7 @@
 """What a node's disk shows of a major upgrade, and what prevents one."""
 
+from dataclasses import dataclass
 from enum import StrEnum
-
-from flightmode.model.frozen import frozen
 
 
 class UpgradeStage(StrEnum):
@@ -22,7 +21,7 @@ class UpgradeStage(StrEnum):
     """The work after the upgrade is done.  Only the old directory is left to remove."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class UpgradeDiskState:
     """The state of this node's directories."""
 
@@ -36,7 +35,7 @@ class UpgradeDiskState:
     """What `finish` could not do, such as the update of an extension."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class UpgradeObstacle:
     """One reason why the upgrade can't begin."""
 
@@ -47,7 +46,7 @@ class UpgradeObstacle:
     """What to do about it; a command, if there is one."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class UpgradeWarning:
     """What a rehearsal tells the owner."""
 

@@ -1,11 +1,12 @@
 """Everything that a decision may depend on, frozen at one moment."""
 
+from dataclasses import dataclass
+
 from flightmode.errors.base import LossPreview, read_code
 from flightmode.model.cluster_state import ClusterRequest, ClusterState, StandbyCompletion
 from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.etcd_space import NOT_MEASURED, EtcdSpace
 from flightmode.model.failover_readiness_results import NOT_SURVEYED, ReadinessSurvey
-from flightmode.model.frozen import frozen
 from flightmode.model.heartbeat import NOT_LISTENING, ReceivedHeartbeats
 from flightmode.model.lease import PeerLease
 from flightmode.model.login_refusal import NO_LOGINS, LoginChecks
@@ -20,7 +21,7 @@ from flightmode.model.wal_samples import WalMatch
 from flightmode.model.witness_wal import WalSendReport
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StoreView:
     """What this node knows of etcd's content, and how reliable that knowledge is."""
 
@@ -64,7 +65,7 @@ class StoreView:
         return next((seen.member for seen in self.members if seen.member.name == name), None)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LastRenewal:
     """This node's last swap that etcd confirmed while the node led `term`."""
 
@@ -93,7 +94,7 @@ class JobKind:
     SETTINGS = "settings"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RunningAgentJob:
     """The long job that runs now."""
 
@@ -104,7 +105,7 @@ class RunningAgentJob:
     """The leader whose data the job copies; empty if the job copies nothing."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JobResult:
     """How the last job of a kind ended."""
 
@@ -128,7 +129,7 @@ class JobResult:
         return None if self.error is None else read_code(self.error)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class MajorView:
     """This node's part of the major upgrade that the state records."""
 
@@ -147,7 +148,7 @@ class MajorView:
 NO_UPGRADE = MajorView()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class View:
     """One moment, as one node sees it.  `decide` reads this and nothing else."""
 

@@ -4,17 +4,17 @@ PostgreSQL compares only timelines and positions, and a primary that was reset t
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from flightmode.model.frozen import frozen
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory
 
 _OLDEST_KEPT: Final = 3
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WalSample:
     """The digest of the WAL just before `end`, as a standby has replayed it."""
 
@@ -24,7 +24,7 @@ class WalSample:
     digest: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PrimaryWal:
     """A primary's WAL.  It must be read after the samples were taken, and before the primary's own digests."""
 
@@ -33,7 +33,7 @@ class PrimaryWal:
     flushed: Lsn
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WalMatch:
     """Whether a longer standby has the bytes with which a starting leader's WAL ends."""
 

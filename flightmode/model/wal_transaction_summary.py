@@ -1,18 +1,18 @@
 """Committed transactions as the WAL shows them, and the IDs by which a user names them."""
 
 import re
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
 from flightmode.errors import RequestWrong
-from flightmode.model.frozen import frozen
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import TimelineHistory
 
 _ID: Final = re.compile(r"([0-9]{1,9})-([0-9A-Fa-f]{1,16})")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TransactionId:
     """The place of a commit record, written as `2-1A3F12C8`.  It is the same on every node."""
 
@@ -56,7 +56,7 @@ class ObjectLoss(StrEnum):
     """The WAL that names the object can't be read."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ObjectChange:
     """What one transaction did to one table, schema or database."""
 
@@ -73,7 +73,7 @@ class ObjectChange:
         return self.inserted + self.updated + self.deleted
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TransactionSummary:
     """A committed transaction, with its subtransactions."""
 

@@ -1,10 +1,10 @@
 """The copy of the WAL on the witness: what the sender is told, and what comes back."""
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Final
 
 from flightmode.model.backup_archive import WalCommit
-from flightmode.model.frozen import frozen
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.timeline import TimelineHistory
 
@@ -13,7 +13,7 @@ WAL_PORT: Final = 8010
 _FAR_BEHIND_BYTES: Final = 64 << 20
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WalSendOrder:
     """What a leader wants of its sender."""
 
@@ -25,7 +25,7 @@ class WalSendOrder:
     """Whether commits wait for the witness.  Otherwise the sender gathers WAL for 20 ms."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WalSendReport:
     """What pg_stat_replication does not say about the sender."""
 
@@ -37,7 +37,7 @@ class WalSendReport:
     """How many other logs the witness has.  A forced failover or a restore in place leaves one."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WitnessWalProgress:
     """How far the witness is, as the primary's agent sees it."""
 
@@ -56,7 +56,7 @@ class WitnessWalProgress:
         return self.lag_bytes is not None and self.lag_bytes <= _FAR_BEHIND_BYTES
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FetchedWal:
     """WAL from the witness, without a hole, and proven to be a primary's.
 
@@ -75,7 +75,7 @@ class FetchedWal:
     """Why it ends before the witness's log does."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ListedLog:
     """A log that the witness says it has.  Only a fetch proves it."""
 
@@ -88,7 +88,7 @@ class ListedLog:
     """A later primary had other WAL at the same positions, or the witness does not say."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LogTail:
     """The part of a log that is not in the cluster's history."""
 
@@ -99,7 +99,7 @@ class LogTail:
     """Nobody is known to have given it up.  The witness only gets flushed WAL, so a disk has lost each whole record."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class WitnessLog:
     """Fetched WAL, as the plan of a restore sees it."""
 
@@ -125,7 +125,7 @@ class WitnessLog:
         return max(self.end, self.unread_end, *(each.end for each in self.older))
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FetchedWalEnd:
     """How far a recovery gets with fetched WAL."""
 
@@ -138,7 +138,7 @@ class FetchedWalEnd:
     """The newest commit in this WAL.  None: it has no commit."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class StandbyWal:
     """The WAL of a detached standby that has replayed all that it has."""
 

@@ -1,8 +1,7 @@
 """The lease of a worker that runs once: its row in PostgreSQL, and what a machine knows of it."""
 
+from dataclasses import dataclass
 from typing import Final
-
-from flightmode.model.frozen import frozen
 
 ROUND_S: Final = 5.0
 """How often a machine renews its lease, or looks at another's."""
@@ -20,7 +19,7 @@ TAKE_OVER_S: Final = LEASE_S + GONE_S + 10.0
 that run at different speeds."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LeaseRow:
     """One reading of a worker's row.  Without a row, the last three fields are empty."""
 
@@ -31,7 +30,7 @@ class LeaseRow:
     renewals: int = 0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LeaseMemory:
     """What one machine remembers, also across a restart of its proxy.  A boot empties it."""
 
