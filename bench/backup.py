@@ -38,7 +38,7 @@ from flightmode.demo.lab.run_commands import run
 from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, check_ledger
 from flightmode.pki import client_context
 from flightmode.postgres.system.os_user import look_up_system_user
-from flightmode.provision.systemd_units import STEWARD_WEIGHT
+from flightmode.provision.desired.systemd_units import STEWARD_WEIGHT
 from flightmode.store.etcd import EtcdStore
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")

@@ -34,7 +34,7 @@ from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, LedgerVerdict, WriteGap, check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
 STALL_S = 1.0

@@ -47,7 +47,7 @@ from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
 from flightmode.demo.load.lost_commit_check import check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.errors import RehearsalFailed
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.policy import Policy
 from flightmode.polling import Poll
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")

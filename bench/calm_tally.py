@@ -12,7 +12,7 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import DATABASES
 from flightmode.demo.load.lost_commit_check import CommitOutcome
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
 
 _CLOCK = SystemClock()
 _LOOK_S = 0.1

@@ -17,9 +17,9 @@ import clean_exit
 import typer
 from postgres_servers import BIN, HOST, Server, give, room, server_user
 
-from flightmode.model.backup_archive import WalSegment
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.backup_archive import WalSegment
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.parts.undo.changes.current_names import read_catalogs
 from flightmode.parts.undo.changes.ranking import ChangesQuery, TransactionRanking
 from flightmode.parts.undo.changes.wal_scan import WalScan, copy_segment

@@ -22,7 +22,7 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.config_files import chown_to_node_user
 from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from flightmode.model.history_record import FILE
+from flightmode.model.monitoring.history_record import FILE
 from tests.browser import browser
 from tests.dashboard_page import forwarded, show_month
 from tests.record_month import fill_month

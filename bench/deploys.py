@@ -36,8 +36,8 @@ from other_checkout import ROOT, run_child
 from web_customers import Customers, Request, summary
 from web_site import DOMAIN
 
-from flightmode.model.app_paths import HOME, WEB_UNIT
-from flightmode.model.entry import REPORT_EVERY_S
+from flightmode.model.app.app_paths import HOME, WEB_UNIT
+from flightmode.model.web.entry import REPORT_EVERY_S
 from hosts.image import image_with_packages
 from hosts.installation import Installation
 from hosts.machine import Disk

@@ -15,7 +15,7 @@ from pathlib import Path
 from chaos.lab import ChaosLab
 from flightmode.agent.clock import Clock
 from flightmode.agent.journal_replay import read_journal_records
-from flightmode.config.derived_values import locations_of
+from flightmode.config.derived.derived_values import locations_of
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, DATABASES
 from flightmode.demo.failure_scenarios import ScenarioResult

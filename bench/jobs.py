@@ -23,12 +23,12 @@ import psycopg
 import tomlkit
 import typer
 
-from flightmode.config.cron_schedule import next_due_time
-from flightmode.config.derived_values import jobs_of
+from flightmode.config.derived.cron_schedule import next_due_time
+from flightmode.config.derived.derived_values import jobs_of
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from flightmode.model.jobs import DATABASE, JobRunnerSettings
+from flightmode.model.app.jobs import DATABASE, JobRunnerSettings
 from flightmode.parts.app.provision.units import RUN_SCRIPT
 from flightmode.store import codec
 

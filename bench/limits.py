@@ -18,7 +18,7 @@ import psutil
 from postgres_servers import BIN, HOST, Server, eventually, room, server_user
 
 from flightmode.health.resource_trends import HOUR_S, merge_with_history
-from flightmode.model.resource_limits import LimitMeasurements, LimitsReport
+from flightmode.model.monitoring.resource_limits import LimitMeasurements, LimitsReport
 from flightmode.postgres.limits import measure_server_wide_usage as whole_server
 from flightmode.postgres.limits.measure_per_database_usage import DatabaseLimits
 from flightmode.postgres.settings import PostgresConfig

@@ -24,7 +24,7 @@ from flightmode.demo.cluster.host_names import APP, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.load.lost_commit_check import check_ledger, longest_write_gap
 from flightmode.demo.load.proxied_workload import ProxiedWorkload, summarize_errors
-from flightmode.model.major_upgrade import ENDED, PATH, UpgradePhase
+from flightmode.model.postgres.major_upgrade import ENDED, PATH, UpgradePhase
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client, submit_and_wait
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library

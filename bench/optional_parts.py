@@ -9,13 +9,13 @@ import psutil
 from ports import free_port
 
 from flightmode.config import Config, parse_config
-from flightmode.config.derived_values import jobs_of
+from flightmode.config.derived.derived_values import jobs_of
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
-from flightmode.model import cache
-from flightmode.model.jobs import JobRunnerSettings
+from flightmode.model.app import cache
+from flightmode.model.app.jobs import JobRunnerSettings
 from flightmode.parts.cache.provision.credentials import read_cache_credentials
-from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.desired.desired_state import HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.store import codec
 

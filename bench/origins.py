@@ -2,7 +2,7 @@
 
 from postgres_servers import Server
 
-from flightmode.model.replication_origins import NAMES, ORIGINS, origin_limit_setting
+from flightmode.model.postgres.replication_origins import NAMES, ORIGINS, origin_limit_setting
 from flightmode.postgres.replication_origins import CREATE, FUNCTIONS
 
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 import psycopg
 from outage_shop import Shop
 
-from flightmode.config.derived_values import locations_of
+from flightmode.config.derived.derived_values import locations_of
 from flightmode.demo.cluster.host_names import APP
 
 END_SESSIONS = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename = 'app'"

@@ -15,7 +15,7 @@ from patroni_install import install_patroni
 from proxy_peers import PGBOUNCER, TUNED
 
 from flightmode.config import etcd_endpoints
-from flightmode.config.derived_values import locations_of
+from flightmode.config.derived.derived_values import locations_of
 from flightmode.demo.cluster.api_client import request_switchover
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.config_files import chown_to_node_user, node_user
@@ -24,7 +24,7 @@ from flightmode.demo.lab.cpu_priority import raise_cpu_priority
 from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.lab.run_commands import run
 from flightmode.errors import RehearsalFailed, StoreError
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.pki import CertificateAuthority, client_context, read_secret
 from flightmode.polling import Poll
 from flightmode.store.etcd import EtcdStore

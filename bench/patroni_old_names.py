@@ -15,7 +15,7 @@ from psycopg import AsyncConnection
 
 _THIS_TREE = Path(__file__).resolve().parents[1] / "flightmode"
 _MODULES = {
-    "config.derived_values": "config.derive",
+    "config.derived.derived_values": "config.derive",
     "demo.cluster.config_files": "demo.cluster.files",
     "demo.cluster.host_names": "demo.cluster.names",
     "demo.lab.cleanup_record": "demo.lab.run_record",
@@ -23,7 +23,7 @@ _MODULES = {
     "demo.lab.lab_interface": "demo.lab.port",
     "demo.lab.namespace_lab": "demo.lab.namespaces",
     "demo.lab.run_commands": "demo.lab.commands",
-    "model.postgres_state": "model.server",
+    "model.postgres.postgres_state": "model.server",
 }
 """Today's name, and the old one."""
 _MEMBERS = {

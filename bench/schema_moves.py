@@ -17,9 +17,9 @@ from schema_servers import Servers
 from schema_values import NEW_OWNER
 from schema_verdict import Grade, Trial, Verdict
 
-from flightmode.config.database_owner_rules import password_file_name
+from flightmode.config.rules.database_owner_rules import password_file_name
 from flightmode.errors import FlightmodeError, NotFollowing, UpgradeBlocked, UpgradeFailed
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations import database_url_and_shell
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress_events import Caution, News, ignore_progress

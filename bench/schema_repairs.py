@@ -15,9 +15,9 @@ from schema_servers import Servers, SharedScratch, copy_node, drop_strays, share
 from schema_verdict import Trial, Verdict
 
 from flightmode.errors import FlightmodeError, RequestWrong, UndoRefused
-from flightmode.model.lsn import Lsn
-from flightmode.model.undo_row_states import row_states_to_undo
-from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.model.backups.undo_row_states import row_states_to_undo
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.wal_transaction_summary import TransactionId
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.parts.undo.operations.undo import UndoOperation, UndoResult

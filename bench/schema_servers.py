@@ -14,8 +14,8 @@ from schema_comparison import Answers, record_answers
 from schema_grammar import Case
 from schema_values import NEW_OWNER
 
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
+from flightmode.model.wal.lsn import Lsn
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Report
 from flightmode.parts.undo.operations.look_after_commit import AfterCommitLook

@@ -41,7 +41,7 @@ from flightmode.demo.cluster.config_files import chown_to_node_user
 from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.run_commands import run
-from flightmode.model.major_upgrade import UpgradePhase
+from flightmode.model.postgres.major_upgrade import UpgradePhase
 from flightmode.operations.backups.list_and_request import fetch_backups
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import load_cluster_dir

@@ -40,13 +40,13 @@ from web_cluster import POSTGRES, ROOM, WebCluster, web_cluster
 from web_customers import Customers, Orders, summary
 
 import flightmode
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derived_values import api_url
 from flightmode.config.status_page import StatusPage
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.config_files import chown_to_node_user
 from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from flightmode.model import jobs
+from flightmode.model.app import jobs
 from flightmode.parts.cache.provision.credentials import cache_secrets, cache_url
 from flightmode.pki import client_context
 from flightmode.pki.private_files import write_private

@@ -21,8 +21,8 @@ from other_checkout import ROOT, measure_checkout, write_figures
 
 from flightmode.backup.timeline_lineage import FIRST
 from flightmode.backup.wal_gaps import segments_to_verify_on_day
-from flightmode.daemon.service_proof_duty import EVERY_S, THOROUGH_S
-from flightmode.model.backup_archive import BackupKind
+from flightmode.daemon.duties.service_proof_duty import EVERY_S, THOROUGH_S
+from flightmode.model.backups.backup_archive import BackupKind
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.pgbackrest import PgBackRest

@@ -15,9 +15,9 @@ from typing import Any, cast
 import clean_exit
 
 from flightmode.backup.restore_plan import plan_restore
-from flightmode.model.backup_archive import BackupKind, BaseBackup, Lineage, LineageBranch, RepositoryContents
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.backup_archive import BackupKind, BaseBackup, Lineage, LineageBranch, RepositoryContents
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.steward.backups.verify_stored_wal import StoredWalAudit

@@ -19,8 +19,8 @@ from web_customers import Door
 from chaos.entries import Entries, real_entries
 from chaos.knot import real_knot
 from chaos.pebble import real_pebble
-from flightmode.config.derive_entry_site import CA_SECRET, DNS_SECRET, site_of
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derive_entry_site import CA_SECRET, DNS_SECRET, site_of
+from flightmode.config.derived.derived_values import api_url
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.config_files import chown_to_node_user
 from flightmode.demo.cluster.host_names import NODES, WITNESS

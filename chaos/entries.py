@@ -21,9 +21,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from flightmode.model import nginx_paths
-from flightmode.model.entry import EntryMachine, EntrySite
-from flightmode.model.entry_controller_settings import CERTIFICATE, PAGE, SETTINGS, EntrySettings
+from flightmode.model.web import nginx_paths
+from flightmode.model.web.entry import EntryMachine, EntrySite
+from flightmode.model.web.entry_controller_settings import CERTIFICATE, PAGE, SETTINGS, EntrySettings
 from flightmode.parts.entry.haproxy.master_socket import SOCKET
 from flightmode.parts.entry.haproxy.validate import PROGRAM
 from flightmode.parts.entry.rules.nginx_config import render_nginx_config

@@ -18,7 +18,7 @@ from chaos.restart_dead import start_what_died
 from chaos.schedule import Plan, Strike, commits_go_on, takes_hosts
 from chaos.storage import Storage
 from flightmode.agent.clock import Clock
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derived_values import api_url
 from flightmode.demo.cluster.cluster import DemoCluster, DemoClusterState
 from flightmode.demo.cluster.host_names import DATABASES, NODES
 from flightmode.errors import FlightmodeError

@@ -5,8 +5,8 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from flightmode.provision.locale_generation import USUAL_LOCALE
-from flightmode.provision.proxy_library_steps import pack_builder
+from flightmode.provision.commands.locale_generation import USUAL_LOCALE
+from flightmode.provision.packages.proxy_library_steps import pack_builder
 from hosts.commands import run
 from hosts.image import CACHE, chroot, image_with_packages, made_once
 

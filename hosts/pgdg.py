@@ -20,7 +20,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from chaos.programs import ROOT
-from flightmode.provision.install_postgres_packages import ADDRESS, KEYS
+from flightmode.provision.packages.install_postgres_packages import ADDRESS, KEYS
 from hosts.commands import HostsFailed, run
 from hosts.image import CACHE, SUITE, made_once, sources_of
 from hosts.lab import Hosts

@@ -12,12 +12,12 @@ import sys
 import tempfile
 from pathlib import Path
 
-from flightmode.model.host_process_releases import RELEASES
-from flightmode.provision.desired_state import HostRole
+from flightmode.model.hosts.host_process_releases import RELEASES
+from flightmode.provision.desired.desired_state import HostRole
+from flightmode.provision.packages.supported_distros import SYSTEMS
 from flightmode.provision.release.binaries_and_platforms import HostPlatform
 from flightmode.provision.release.install import unpack_command
 from flightmode.provision.release.wheels import build_release
-from flightmode.provision.supported_distros import SYSTEMS
 from hosts.commands import HostsFailed, run
 from hosts.image import chroot, made_once
 from hosts.installation import CHECKOUT, Installation

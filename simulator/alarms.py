@@ -24,10 +24,10 @@ from flightmode.alert.merge_offline_alerts import OfflineBook, merge_offline_boo
 from flightmode.alert.status_signals import FAILOVER_S, PERHAPS
 from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
 from flightmode.health.finding_codes import Unseen
-from flightmode.model.api_and_ssh_address import STALE_S
-from flightmode.model.cluster_state import RequestKind
-from flightmode.model.old_sentences import says_customers_are_fine
-from flightmode.model.status import Status
+from flightmode.model.cluster.cluster_state import RequestKind
+from flightmode.model.cluster.old_sentences import says_customers_are_fine
+from flightmode.model.hosts.api_and_ssh_address import STALE_S
+from flightmode.model.monitoring.status import Status
 from flightmode.store import codec
 from simulator.conditions import Weather
 from simulator.fault import Fault

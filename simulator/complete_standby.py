@@ -5,11 +5,11 @@ from collections.abc import Callable
 from typing import Any
 
 from flightmode.errors import ArchiveUnreachable, ServerRefusedConnection, StandbyIncomplete
-from flightmode.model.copy_survey import WITNESS_COPY, CopySurvey
-from flightmode.model.longest_history import Copy, LongestHistory, Piece, SilentCopy, WalRange
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.witness_wal import StandbyWal
+from flightmode.model.backups.witness_wal import StandbyWal
+from flightmode.model.wal.copy_survey import WITNESS_COPY, CopySurvey
+from flightmode.model.wal.longest_history import Copy, LongestHistory, Piece, SilentCopy, WalRange
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from simulator.data_copy import put_in_place
 from simulator.history import CopiesHeld, StandbyWalChanged
 from simulator.postgres import SimServer

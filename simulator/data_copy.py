@@ -6,8 +6,8 @@ Each takes time, and may be interrupted.
 from collections.abc import Awaitable, Callable
 
 from flightmode.errors import PostgresCommandFailed, SourceNotReady
-from flightmode.model.longest_history import build_node_copy
-from flightmode.model.old_data import CloneSource, OldDataFate, OldDataJudge
+from flightmode.model.postgres.old_data import CloneSource, OldDataFate, OldDataJudge
+from flightmode.model.wal.longest_history import build_node_copy
 from simulator.history import Discarded, TimelineBegan
 from simulator.postgres import SimServer
 from simulator.processes import PRIMARY

@@ -3,7 +3,7 @@
 The plan is a list, drawn from the seed or written out.
 """
 
-from flightmode.model.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.fault import Fault

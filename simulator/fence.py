@@ -6,7 +6,7 @@ from typing import TypeVar
 
 from flightmode.errors import FenceUnreachable
 from flightmode.fence.port import FenceEvent, FenceReport, FenceStartRequest, PrimaryFenced
-from flightmode.model.postgres_state import FenceView, PostgresRole
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole
 from simulator.host import Host
 from simulator.late_answers import Fate
 from simulator.memory.fence import MemoryFence

@@ -6,9 +6,9 @@ from random import Random
 
 from flightmode.agent.loop import Agent
 from flightmode.errors.node_reports import LeaderLacksWal
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.member import MemberRecord
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.member import MemberRecord
 from flightmode.store import codec, keys
 from simulator.fault import Fault
 from simulator.fault_plan import Faults

@@ -6,7 +6,7 @@ from dataclasses import replace
 from flightmode.heartbeat.datagram import ReplayGuard
 from flightmode.heartbeat.last_heard import HeartbeatChannel, HeartbeatSerial, HeartbeatTracker
 from flightmode.heartbeat.port import PeerLeases
-from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
+from flightmode.model.cluster.heartbeat import ReceivedHeartbeats, RoundTrip
 from simulator.host import Host
 
 BEAT_S = 0.25

@@ -11,7 +11,7 @@ from random import Random
 from typing import Any
 
 from flightmode.heartbeat.last_heard import HeartbeatChannel, HeartbeatSerial
-from flightmode.model.lease import PeerLease
+from flightmode.model.cluster.lease import PeerLease
 from simulator.heartbeat_port import BEAT_S, SimPulse
 from simulator.network import Network, Stream
 from simulator.node import SimNode

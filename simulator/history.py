@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from flightmode.model.cluster_state import ClusterState, RequestKind
+from flightmode.model.cluster.cluster_state import ClusterState, RequestKind
 
 Rows = frozenset[int]
 

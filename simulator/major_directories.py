@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from flightmode.errors import PostgresCommandFailed, SourceNotReady
-from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeObstacle, UpgradeStage
+from flightmode.model.postgres.upgrade_disk_state import UpgradeDiskState, UpgradeObstacle, UpgradeStage
 from simulator.postgres import SimServer
 from simulator.processes import DOWN, PRIMARY
 from simulator.wal import Data, Wal

@@ -13,10 +13,10 @@ from flightmode.agent.loop import Agent
 from flightmode.agent.observe import NodeIdentity
 from flightmode.agent.wal_order_keeper import WalOrderKeeper
 from flightmode.decide.describe_actions import describe_action
-from flightmode.model.decision import Decision
-from flightmode.model.member import ClusterNode, NodeKind
-from flightmode.model.policy import Policy
-from flightmode.model.view import View
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import ClusterNode, NodeKind
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.view import View
 from flightmode.postgres.port import OtherCopies
 from flightmode.witness_wal.port import WalSender
 from simulator.fence import FenceProcess, SimFence

@@ -7,7 +7,7 @@ and is judged again in the next round.
 from typing import Any
 
 from flightmode.decide.old_data_expiry import find_expiry_time
-from flightmode.model.member import MemberRecord
+from flightmode.model.cluster.member import MemberRecord
 from flightmode.store import codec, keys
 from simulator.history import Discarded
 from simulator.node import CLUSTER

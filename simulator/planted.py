@@ -360,7 +360,7 @@ MUTANTS = (
         "a promotion that was cut in two goes on as a primary",
         (
             (
-                "model/postgres_state.py",
+                "model/postgres/postgres_state.py",
                 "not self.standby_signal and self.control_state not in _OF_A_STANDBY",
                 "not self.standby_signal",
             ),

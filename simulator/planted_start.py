@@ -16,7 +16,7 @@ OVERLOOKS_SKIP = (_ONLY, "_ENDLESS, leader) is not None", "Lsn(0), leader) is no
 COMPARES_NOTHING = (_START, "if not _must_compare(view):", "if True:")
 """The comparison also holds back a leader that a restored etcd names, so those bugs need this too."""
 
-COMPARES_NO_BYTES = ("model/wal_samples.py", "if not is_same_system or not", "if True or not")
+COMPARES_NO_BYTES = ("model/wal/wal_samples.py", "if not is_same_system or not", "if True or not")
 """A standby's samples keep it from following any other history, so the bugs that let it follow need this too."""
 
 _BUGS: tuple[tuple[str, str, str, *tuple[_Edit, ...]], ...] = (

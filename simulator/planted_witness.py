@@ -194,7 +194,7 @@ _BY_PLAN = (
         "a-forced-standby-with-another-history",
         Mutant(
             "a forced standby accepts another history",
-            (("model/longest_history.py", "find_shared_end(copy.history, history, reached) and", "reached and"),),
+            (("model/wal/longest_history.py", "find_shared_end(copy.history, history, reached) and", "reached and"),),
             breaks=("S14",),
         ),
     ),

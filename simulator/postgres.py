@@ -9,8 +9,8 @@ from random import Random
 
 from flightmode.errors import FenceRefused
 from flightmode.fence.port import FenceStartRequest
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.old_data import CloneSource
+from flightmode.model.postgres.old_data import CloneSource
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from simulator.conditions import Weather
 from simulator.history import Discarded, Rows, TimelineBegan
 from simulator.host import Host

@@ -20,10 +20,8 @@ from flightmode.errors import (
     SourceNotReady,
     SyncNamesUnproven,
 )
-from flightmode.model.longest_history import Copy, build_node_copy
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.old_data import OldDataJudge
-from flightmode.model.postgres_state import (
+from flightmode.model.postgres.old_data import OldDataJudge
+from flightmode.model.postgres.postgres_state import (
     NOT_OURS,
     FenceView,
     PhysicalSlot,
@@ -34,7 +32,9 @@ from flightmode.model.postgres_state import (
     WalReceiver,
     WalRetention,
 )
-from flightmode.model.wal_samples import WalMatch
+from flightmode.model.wal.longest_history import Copy, build_node_copy
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.wal_samples import WalMatch
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S, StartCommand
 from simulator.data_copy import begin_timeline, clone, initdb, refill, rewind
 from simulator.logins import check_login

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from random import Random
 from typing import Protocol
 
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from simulator.conditions import Weather
 from simulator.history import SentNoMore
 from simulator.host import Host

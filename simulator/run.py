@@ -10,8 +10,8 @@ from random import Random
 import structlog
 
 from flightmode.decide.detect_leader_host_loss import survivable_stall_s
-from flightmode.model.cluster_state import CommitMode, RequestKind
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.cluster_state import CommitMode, RequestKind
+from flightmode.model.cluster.policy import Policy
 from simulator import checkers, rare_faults, schedule, witness_faults
 from simulator import conditions as weather
 from simulator.checkers import Violation

@@ -8,7 +8,7 @@ checkpointer's, each walsender reloads for itself: a new setting takes effect in
 from collections import deque
 from collections.abc import Callable
 
-from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from simulator.processes import PRIMARY
 from simulator.replication import Sender, Streaming
 from simulator.wal import Record

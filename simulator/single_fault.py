@@ -8,7 +8,7 @@ pause, or after an operator's action.
 from collections.abc import Callable
 from random import Random
 
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.policy import Policy
 from simulator.fault import Fault
 from simulator.history import Extended, History, StateChanged
 from simulator.processes import ANYBODY, NOBODY, NOWHERE

@@ -6,7 +6,7 @@ stop by itself: by its deadline, or as soon as it can learn of the new leader.
 
 from collections.abc import Callable, Mapping
 
-from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
 from simulator.history import History, RanBeside
 from simulator.node import SimNode
 from simulator.store import Etcd

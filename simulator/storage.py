@@ -1,10 +1,10 @@
 """The backups of a run whose witness gets WAL.  They lag, and their storage can be away."""
 
 from flightmode.backup.restorable_periods import list_restorable_copies
-from flightmode.model.backup_archive import ArchiveGap, BackupKind, BaseBackup, LineageBranch
-from flightmode.model.longest_history import Base, Copy, WalRange, find_shared_end
-from flightmode.model.lsn import Lsn
-from flightmode.model.restorable_wal import RestorableWal
+from flightmode.model.backups.backup_archive import ArchiveGap, BackupKind, BaseBackup, LineageBranch
+from flightmode.model.wal.longest_history import Base, Copy, WalRange, find_shared_end
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.restorable_wal import RestorableWal
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.node import CLUSTER

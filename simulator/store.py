@@ -12,7 +12,7 @@ from random import Random
 from typing import Any, TypeVar
 
 from flightmode.errors import StoreUnknown
-from flightmode.model.etcd_leader_location import EtcdLeaderLocation
+from flightmode.model.cluster.etcd_leader_location import EtcdLeaderLocation
 from flightmode.store.port import Compare, Op, StoreChange, StoreSnapshot, Txn
 from simulator.host import Host
 from simulator.loop import VirtualLoop

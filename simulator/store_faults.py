@@ -1,6 +1,6 @@
 """The faults of etcd: lost members, lost answers, doubtful swaps, and lost data."""
 
-from flightmode.model.cluster_state import ClusterState
+from flightmode.model.cluster.cluster_state import ClusterState
 from flightmode.store import codec, keys
 from flightmode.store.port import Op, Put, StoreSnapshot
 from simulator.fault import Fault, Undoing

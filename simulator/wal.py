@@ -4,10 +4,10 @@ from bisect import bisect_right
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.postgres_state import DataDirectory
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.wal_samples import WalSample
+from flightmode.model.postgres.postgres_state import DataDirectory
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.wal.wal_samples import WalSample
 
 FIRST_TIMELINE = TimelineHistory(1)
 BEGIN = Lsn(0x1000000)

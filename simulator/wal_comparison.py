@@ -1,8 +1,8 @@
-"""Runs the rules of `model/wal_samples.py` for one life of an agent.  A sample is one record."""
+"""Runs the rules of `model/wal/wal_samples.py` for one life of an agent.  A sample is one record."""
 
 from flightmode.errors import SourceNotReady
-from flightmode.model import wal_samples
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal import wal_samples
+from flightmode.model.wal.lsn import Lsn
 from simulator.processes import PRIMARY, STANDBY
 from simulator.replication import Receiver, Streaming
 from simulator.wal import Wal

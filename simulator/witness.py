@@ -2,10 +2,10 @@
 
 from dataclasses import dataclass
 
-from flightmode.model.cluster_state import CommitMode
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.witness_wal import WalSendOrder, WalSendReport
+from flightmode.model.backups.witness_wal import WalSendOrder, WalSendReport
+from flightmode.model.cluster.cluster_state import CommitMode
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from simulator.history import Committed, WitnessTrimmed
 from simulator.network import Stream
 from simulator.postgres import SimServer

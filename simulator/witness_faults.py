@@ -3,7 +3,7 @@
 from functools import partial
 from random import Random
 
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.policy import Policy
 from simulator.complete_standby import SimCompleter, note_reachable_copies
 from simulator.fault import Fault
 from simulator.forgetful_disks import ForgetfulDisks

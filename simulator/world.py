@@ -6,9 +6,9 @@ from itertools import count
 from random import Random
 
 from flightmode.decide.client_routing import compute_route
-from flightmode.model.cluster_state import ClusterRequest, ClusterState, CommitMode, RequestKind, RequestOutcome
-from flightmode.model.member import ClusterNode, MemberRecord, NodeKind
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.cluster_state import ClusterRequest, ClusterState, CommitMode, RequestKind, RequestOutcome
+from flightmode.model.cluster.member import ClusterNode, MemberRecord, NodeKind
+from flightmode.model.cluster.policy import Policy
 from flightmode.proxy.topology import ProxyOutlook, build_topology_update
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Op, Put, Txn

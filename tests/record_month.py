@@ -6,8 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import (
+from flightmode.model.monitoring.history_record import (
     ClusterSample,
     HistoryEvent,
     HistoryEventKind,
@@ -15,6 +14,7 @@ from flightmode.model.history_record import (
     TrafficCount,
     VerdictSpan,
 )
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter
 
 DAY_S: Final = 86400

@@ -14,7 +14,7 @@ import psycopg
 
 from chaos.disks import FILLER
 from chaos.lab import ChaosLab
-from flightmode.config.derived_values import contacts_of, locations_of
+from flightmode.config.derived.derived_values import contacts_of, locations_of
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import WITNESS
 from flightmode.demo.lab.run_commands import run_in_thread

@@ -23,14 +23,14 @@ from flightmode.agent.wakeup import WakeupBell
 from flightmode.decide.only_copy import judge_old_data
 from flightmode.errors import AgentError, FenceError, FlightmodeError
 from flightmode.fence.port import Fence, FenceStartRequest
-from flightmode.model import action as verbs
-from flightmode.model.action import Action
-from flightmode.model.cluster_state import CommitMode, RequestOutcome, StandbyCompletion
-from flightmode.model.decision import Decision
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.proxy_stop_confirmations import StopAnnouncement
-from flightmode.model.view import JobKind, LastRenewal
+from flightmode.model.cluster import action as verbs
+from flightmode.model.cluster.action import Action
+from flightmode.model.cluster.cluster_state import CommitMode, RequestOutcome, StandbyCompletion
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import JobKind, LastRenewal
+from flightmode.model.postgres.postgres_state import PostgresRole
+from flightmode.model.traffic.proxy_stop_confirmations import StopAnnouncement
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.postgres.port import LocalWal, Postgres
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Delete, Put

@@ -19,13 +19,13 @@ from flightmode.decide.plan_completion import (
 )
 from flightmode.errors import ArchiveError, NoRoomForCopy, StandbyIncomplete
 from flightmode.errors.base import ErrorCase, LossPreview
-from flightmode.model.action import CompleteStandby
-from flightmode.model.cluster_state import StandbyCompletion
-from flightmode.model.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
-from flightmode.model.longest_history import Base, LongestHistory, Piece
-from flightmode.model.lsn import Lsn
-from flightmode.model.old_sentences import WOULD_LOSE, describe_end
-from flightmode.model.witness_wal import StandbyWal
+from flightmode.model.backups.witness_wal import StandbyWal
+from flightmode.model.cluster.action import CompleteStandby
+from flightmode.model.cluster.cluster_state import StandbyCompletion
+from flightmode.model.cluster.old_sentences import WOULD_LOSE, describe_end
+from flightmode.model.wal.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
+from flightmode.model.wal.longest_history import Base, LongestHistory, Piece
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.port import OtherCopies
 
 _log = structlog.get_logger("agent.complete")

@@ -8,7 +8,7 @@ import structlog
 from flightmode.agent.clock import Clock
 from flightmode.decide.etcd_leader_placement import better_etcd_leader
 from flightmode.errors import StoreError
-from flightmode.model.view import View
+from flightmode.model.cluster.view import View
 from flightmode.store.port import StoreLeaderPlacement
 
 _log = structlog.get_logger("agent.placing")

@@ -7,8 +7,8 @@ import structlog
 
 from flightmode.decide.etcd_upkeep import EtcdChore, EtcdUpkeepTask, next_upkeep_task
 from flightmode.errors import StoreError
-from flightmode.model.etcd_space import NOT_MEASURED, EtcdSpace
-from flightmode.model.view import View
+from flightmode.model.cluster.etcd_space import NOT_MEASURED, EtcdSpace
+from flightmode.model.cluster.view import View
 from flightmode.store.port import StoreLeaderPlacement, StoreMaintenance
 
 _log = structlog.get_logger("agent.upkeep")

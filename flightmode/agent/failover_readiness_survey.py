@@ -13,16 +13,16 @@ from flightmode.agent.clock import Clock
 from flightmode.agent.witness_logs_ahead import WitnessTailReader
 from flightmode.errors import FlightmodeError
 from flightmode.machine.pressure import PressureMeter
-from flightmode.model.failover_readiness_results import (
+from flightmode.model.cluster.failover_readiness_results import (
     NOT_SURVEYED,
     EtcdMemberHealth,
     NodeReadiness,
     ReadinessSurvey,
     SecretsProgress,
 )
-from flightmode.model.member import NodeKind
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.postgres.port import SelfTest
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 from flightmode.store.port import VoterHealth

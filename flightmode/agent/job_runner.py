@@ -13,10 +13,10 @@ import structlog
 from flightmode.agent.clock import Clock
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.errors import AgentError, FlightmodeError
-from flightmode.model.cluster_state import StandbyCompletion
-from flightmode.model.copy_survey import CopySurvey
-from flightmode.model.view import JobResult, RunningAgentJob
-from flightmode.model.wal_samples import WalMatch
+from flightmode.model.cluster.cluster_state import StandbyCompletion
+from flightmode.model.cluster.view import JobResult, RunningAgentJob
+from flightmode.model.wal.copy_survey import CopySurvey
+from flightmode.model.wal.wal_samples import WalMatch
 
 _log = structlog.get_logger("agent.job")
 

@@ -18,8 +18,8 @@ from typing import Protocol
 from flightmode.agent.action_executor import ActionOutcome
 from flightmode.agent.journal_deduplication import HistoryDeduplicator
 from flightmode.decide.describe_actions import is_routine
-from flightmode.model.decision import Decision
-from flightmode.model.view import View
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import View
 
 _QUIET_S = 10.0
 _FILE_BYTES = 16 << 20

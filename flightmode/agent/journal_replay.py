@@ -9,9 +9,9 @@ from pathlib import Path
 from flightmode.agent.journal import JournalRecord
 from flightmode.agent.journal_deduplication import HistoryDeduplicator
 from flightmode.decide import decide
-from flightmode.model.action import Action, FencePostgres, FinishRequest, Publish, SwapState
-from flightmode.model.decision import Decision
-from flightmode.model.member import MemberRecord
+from flightmode.model.cluster.action import Action, FencePostgres, FinishRequest, Publish, SwapState
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import MemberRecord
 from flightmode.store import codec
 
 _CODE = re.compile(r"FM\d{3}")

@@ -5,11 +5,11 @@ from dataclasses import replace
 import structlog
 
 from flightmode.errors import FlightmodeError, PostgresError
-from flightmode.model.action import ListCopies
-from flightmode.model.copy_survey import WITNESS_COPY, CopySurvey
-from flightmode.model.longest_history import Copy, SilentCopy, build_node_copy
-from flightmode.model.lsn import NOWHERE, WAL_PAGE_BYTES, Lsn
-from flightmode.model.witness_wal import StandbyWal
+from flightmode.model.backups.witness_wal import StandbyWal
+from flightmode.model.cluster.action import ListCopies
+from flightmode.model.wal.copy_survey import WITNESS_COPY, CopySurvey
+from flightmode.model.wal.longest_history import Copy, SilentCopy, build_node_copy
+from flightmode.model.wal.lsn import NOWHERE, WAL_PAGE_BYTES, Lsn
 from flightmode.postgres.port import LocalWal, OtherCopies
 
 _log = structlog.get_logger("agent.copies")

@@ -13,9 +13,9 @@ import structlog
 from flightmode.agent.clock import Clock
 from flightmode.decide.refused_logins import list_logins_to_compare, may_be_own_fault
 from flightmode.errors import PostgresError, ServerRefusedConnection, ServerSilent
-from flightmode.model.login_refusal import ANY_DATABASE, NO_LOGINS, LoginChecks, LoginRefusal
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.login_refusal import ANY_DATABASE, NO_LOGINS, LoginChecks, LoginRefusal
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.postgres.port import LoginTester
 
 _log = structlog.get_logger("agent.probe")

@@ -26,12 +26,12 @@ from flightmode.decide.sync_set import needs_disk_probe
 from flightmode.decide.update_memory import refresh_memory
 from flightmode.errors import FenceError, StoreError
 from flightmode.fence.port import FenceEvent, PostmasterExited, ProcessTreeEmpty
-from flightmode.model.action import Promote, Publish
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.member import MemberRecord
-from flightmode.model.policy import Policy
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.action import Promote, Publish
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.view import JobKind, View
 from flightmode.process.background_tasks import restart_on_failure
 from flightmode.store import codec, keys
 from flightmode.store.port import StoreChange

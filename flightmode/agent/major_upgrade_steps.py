@@ -11,10 +11,10 @@ from flightmode.agent.clock import Clock
 from flightmode.agent.job_runner import JobRunner
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.errors import AgentError, FlightmodeError
-from flightmode.model.action import UpgradeStep
-from flightmode.model.major_upgrade import ENDED, MajorUpgradeRecord, UpgradeStepKind
-from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeStage
-from flightmode.model.view import NO_UPGRADE, MajorView
+from flightmode.model.cluster.action import UpgradeStep
+from flightmode.model.cluster.view import NO_UPGRADE, MajorView
+from flightmode.model.postgres.major_upgrade import ENDED, MajorUpgradeRecord, UpgradeStepKind
+from flightmode.model.postgres.upgrade_disk_state import UpgradeDiskState, UpgradeStage
 from flightmode.postgres.major_upgrade.port import MajorUpgrade
 
 

@@ -11,16 +11,16 @@ from flightmode.agent.major_upgrade_steps import MajorSteps
 from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.primary_probe import PrimaryProber
 from flightmode.errors import FenceError
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.etcd_space import NOT_MEASURED
-from flightmode.model.failover_readiness_results import NOT_SURVEYED
-from flightmode.model.heartbeat import ReceivedHeartbeats
-from flightmode.model.latency_timing_rules import NEAR_S, longest_round_trip_s
-from flightmode.model.login_refusal import NO_LOGINS
-from flightmode.model.member import ClusterNode
-from flightmode.model.policy import Policy
-from flightmode.model.postgres_state import FenceView, PostgresRunState, PostgresView
-from flightmode.model.view import StoreView, View
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.etcd_space import NOT_MEASURED
+from flightmode.model.cluster.failover_readiness_results import NOT_SURVEYED
+from flightmode.model.cluster.heartbeat import ReceivedHeartbeats
+from flightmode.model.cluster.latency_timing_rules import NEAR_S, longest_round_trip_s
+from flightmode.model.cluster.member import ClusterNode
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.view import StoreView, View
+from flightmode.model.postgres.login_refusal import NO_LOGINS
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRunState, PostgresView
 from flightmode.store.read_freshness_tracker import StoreViewTracker
 
 _log = structlog.get_logger("agent.observe")

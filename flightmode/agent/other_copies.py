@@ -21,12 +21,12 @@ from flightmode.errors import (
     StandbyIncomplete,
     WitnessWalUnavailable,
 )
-from flightmode.model.backup_archive import AT_ONCE, BackupCatalog, expected_segments, segment_in_history
-from flightmode.model.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
-from flightmode.model.longest_history import Copy, LongestHistory, Piece, SilentCopy, WalRange, find_shared_end
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import TimelineHistory, history_file_name, parse_history_file
-from flightmode.model.witness_wal import FetchedWal, ListedLog, StandbyWal
+from flightmode.model.backups.backup_archive import AT_ONCE, BackupCatalog, expected_segments, segment_in_history
+from flightmode.model.backups.witness_wal import FetchedWal, ListedLog, StandbyWal
+from flightmode.model.wal.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
+from flightmode.model.wal.longest_history import Copy, LongestHistory, Piece, SilentCopy, WalRange, find_shared_end
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory, history_file_name, parse_history_file
 from flightmode.postgres.datadir import rebuild_from_backup
 from flightmode.postgres.datadir.preserve_wal_across_rewind import remove_saved_segments, saved_wal_dir
 from flightmode.postgres.settings import PostgresConfig

@@ -16,9 +16,9 @@ from flightmode.agent.freeze_detector import FreezeDetector
 from flightmode.decide.lease import may_give_promise, nodes_to_ask_for_promise, promise_deadline_s, promise_duration_s
 from flightmode.errors import FenceError, FenceRefused
 from flightmode.fence.port import Fence
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.lease import PeerLease
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.lease import PeerLease
+from flightmode.model.cluster.policy import Policy
 from flightmode.store.read_freshness_tracker import StoreViewTracker
 
 _log = structlog.get_logger("agent.lease")

@@ -13,8 +13,8 @@ import structlog
 from flightmode.agent.clock import Clock
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.errors import FlightmodeError, ServerConnectTimeout, ServerSilent
-from flightmode.model.postgres_state import NOT_PROBED, PostgresRunState, PrimaryProbe
-from flightmode.model.view import View
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import NOT_PROBED, PostgresRunState, PrimaryProbe
 from flightmode.postgres.port import PROBE_S, Postgres
 
 _log = structlog.get_logger("agent.probe")

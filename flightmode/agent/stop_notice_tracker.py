@@ -6,7 +6,7 @@ from typing import Final
 
 import structlog
 
-from flightmode.model.proxy_stop_confirmations import ProxyRoster, StopAnnouncement
+from flightmode.model.traffic.proxy_stop_confirmations import ProxyRoster, StopAnnouncement
 from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("agent.stopping")

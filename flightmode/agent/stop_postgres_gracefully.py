@@ -20,8 +20,8 @@ from flightmode.agent.clock import Clock
 from flightmode.agent.stop_notice_tracker import StopNotice
 from flightmode.errors import AgentError, FenceUnreachable, PostgresError
 from flightmode.fence.port import Fence
-from flightmode.model.action import Sending, StopPostgres
-from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.cluster.action import Sending, StopPostgres
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.postgres.port import Postgres
 
 _log = structlog.get_logger("agent.stopping")

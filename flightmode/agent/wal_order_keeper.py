@@ -2,8 +2,8 @@
 
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.decide.wal_order import build_wal_order, is_wal_order_known
-from flightmode.model.view import JobKind, View
-from flightmode.model.witness_wal import WalSendOrder, WalSendReport
+from flightmode.model.backups.witness_wal import WalSendOrder, WalSendReport
+from flightmode.model.cluster.view import JobKind, View
 from flightmode.witness_wal.port import WalSender
 
 _SENDING_S = 1.0

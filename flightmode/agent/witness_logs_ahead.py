@@ -8,9 +8,9 @@ import structlog
 
 from flightmode.decide.older_witness_logs import list_log_tails
 from flightmode.errors import FlightmodeError
-from flightmode.model.lsn import Lsn
-from flightmode.model.view import View
-from flightmode.model.witness_wal import ListedLog, LogTail
+from flightmode.model.backups.witness_wal import ListedLog, LogTail
+from flightmode.model.cluster.view import View
+from flightmode.model.wal.lsn import Lsn
 from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("agent.surveying")

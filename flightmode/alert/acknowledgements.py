@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from flightmode.alert.alert_book import Alert, AlertBook
-from flightmode.model.audit_log import BY_TOKEN, AuditEntry
+from flightmode.model.cluster.audit_log import BY_TOKEN, AuditEntry
 
 Counts = Callable[[str, float], bool]
 """Whether an acknowledgement by this name at this time counts."""

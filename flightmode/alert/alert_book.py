@@ -21,7 +21,7 @@ from flightmode.alert.escalation import (
 from flightmode.alert.ntfy_message_budget import MessageUsage
 from flightmode.alert.signal import LOUDNESS, AlertLevel, AlertSignal
 from flightmode.alert.unreachable_people import DeliveryFailure
-from flightmode.model.old_sentences import parse_service_level
+from flightmode.model.cluster.old_sentences import parse_service_level
 
 CALM_S: Final = 60.0
 """How long a signal must stay away before its alert is cleared."""

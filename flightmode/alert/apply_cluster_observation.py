@@ -16,7 +16,7 @@ from flightmode.alert.status_signals import map_effects_to_leads, service_level_
 from flightmode.errors import ButtonBroken, FirstAidFailed, FirstAidGiven, PersonUnreached
 from flightmode.health.finding_codes import WritesFail
 from flightmode.health.resource_shortages import STOP_WRITES
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 
 _TOGETHER_S: Final = 300.0
 """A problem that began within this time of an outage counts as one of its causes."""

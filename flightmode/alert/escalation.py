@@ -9,7 +9,7 @@ from enum import StrEnum
 from typing import Final
 
 from flightmode.alert.signal import AlertSignal
-from flightmode.model.time_units import DAY_S, HOUR_S
+from flightmode.model.text.time_units import DAY_S, HOUR_S
 
 REMIND_EVERY_S: Final = 3 * DAY_S
 """How often a warning is sent."""

@@ -8,8 +8,8 @@ from flightmode.alert.alert_book import Alert
 from flightmode.alert.availability_periods import ServiceLevel
 from flightmode.alert.due_messages import AlertMessage, AlertMessageKind
 from flightmode.alert.signal import AlertLevel, AlertSignal
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.plural import format_count
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.plural import format_count
 
 _LONGEST_CAUSE: Final = 300
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
-from flightmode.model.time_units import DAY_S
+from flightmode.model.text.time_units import DAY_S
 
 _BURST: Final = 30
 """Half of the requests that ntfy takes at once.  The other half is for new alarms."""

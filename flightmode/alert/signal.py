@@ -7,7 +7,7 @@ from typing import Final
 from flightmode.alert.availability_periods import ServiceLevel
 from flightmode.errors import AgentsSilent
 from flightmode.health import finding_codes as lacks
-from flightmode.model.old_sentences import parse_service_level, says_customers_are_fine
+from flightmode.model.cluster.old_sentences import parse_service_level, says_customers_are_fine
 
 CUSTOMERS_UNAFFECTED: Final = "Your customers notice nothing."
 

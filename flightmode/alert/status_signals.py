@@ -18,10 +18,10 @@ from flightmode.health.external_service_checks import ServiceOutOfReach, Service
 from flightmode.health.finding import Finding, Level, warn
 from flightmode.health.silent_machines import add_effects, find_lead
 from flightmode.health.worker_finding_codes import WORK_STOPS, FilesOnOneMachine, WorkerNowhere
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.entry import PLANNED_S
-from flightmode.model.status import Status, StatusTerm
-from flightmode.model.worker_lease import TAKE_OVER_S
+from flightmode.model.app.worker_lease import TAKE_OVER_S
+from flightmode.model.monitoring.status import Status, StatusTerm
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
+from flightmode.model.web.entry import PLANNED_S
 
 BLIND: Final = AgentsSilent.code
 """The code of the signal that no node answers."""

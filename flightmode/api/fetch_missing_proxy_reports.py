@@ -14,7 +14,7 @@ from pydantic import BaseModel
 
 from flightmode.api.routes.traffic_reports import TrafficAnswer
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.model.proxy_traffic import EVERY_S, PATH
+from flightmode.model.traffic.proxy_traffic import EVERY_S, PATH
 from flightmode.node_client import NodeApiClient
 
 _log = structlog.get_logger("api.peers")

@@ -18,7 +18,7 @@ from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.health.finding import Finding
 from flightmode.health.reported_facts import BackupPace
-from flightmode.model.view import View
+from flightmode.model.cluster.view import View
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.store.stored_reports import ReportReader
 

@@ -10,10 +10,10 @@ from flightmode.backup.storage_copy import build_storage_copy
 from flightmode.backup.timeline_lineage import branch_at_time, keeps_commits, list_inherited_gaps, replace_live_branch
 from flightmode.errors import ArchiveError, MomentUnreachable
 from flightmode.errors.base import ErrorCase
-from flightmode.model.backup_archive import ArchiveGapCause, BackupCatalog, Lineage
-from flightmode.model.longest_history import Copy, find_longest_history, find_newest_history, list_dropped
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.stanza import StoredCluster
+from flightmode.model.backups.backup_archive import ArchiveGapCause, BackupCatalog, Lineage
+from flightmode.model.backups.stanza import StoredCluster
+from flightmode.model.wal.longest_history import Copy, find_longest_history, find_newest_history, list_dropped
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 
 
 class StorageRole(StrEnum):

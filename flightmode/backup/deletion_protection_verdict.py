@@ -6,14 +6,14 @@ The answer is only "no" if a trial has seen all that one of them needs.
 
 from typing import Final
 
-from flightmode.model.deletion_protection_report import (
+from flightmode.model.backups.deletion_protection_report import (
     NOTICE_DAYS,
     BackupsDestroyable,
     ProtectionReport,
     StorageProtection,
 )
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.plural import format_count
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.plural import format_count
 
 TRIAL_EVERY_S: Final = 86400.0
 _FRESH_S: Final = 2 * TRIAL_EVERY_S

@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from flightmode.model.backup_archive import BackupReport
-from flightmode.model.damaged_pages import PageReport
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.plural import join_first_names
+from flightmode.model.backups.backup_archive import BackupReport
+from flightmode.model.postgres.damaged_pages import PageReport
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.plural import join_first_names
 
 _STALE_S: Final = 3600.0
 """An older report is from a node that is gone.  It neither raises the alarm nor clears a copy."""

@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 from flightmode.backup.choose_storage import StorageLooks, StorageRole, keep_own_foreign_gaps
 from flightmode.backup.storage_copy import build_storage_copy
 from flightmode.backup.timeline_lineage import newest_lineage
-from flightmode.model.backup_archive import ArchiveGapCause, BackupCatalog, Lineage, StoredFile
-from flightmode.model.longest_history import find_longest_history
+from flightmode.model.backups.backup_archive import ArchiveGapCause, BackupCatalog, Lineage, StoredFile
+from flightmode.model.wal.longest_history import find_longest_history
 
 
 @dataclass(frozen=True, slots=True)

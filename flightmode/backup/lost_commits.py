@@ -5,11 +5,11 @@ from collections.abc import Iterable, Iterator
 from flightmode.backup.restore_plan import RestorePlan, is_after
 from flightmode.errors.base import read_code
 from flightmode.errors.node_reports import StandbyWasAhead
-from flightmode.model.backup_archive import LostCommits, RecoveryOutcome
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.member import MemberRecord
-from flightmode.model.old_data import parse_ahead_timeline
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.backup_archive import LostCommits, RecoveryOutcome
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.postgres.old_data import parse_ahead_timeline
+from flightmode.model.wal.timeline import TimelineHistory
 
 
 def list_losses(state: ClusterState, members: Iterable[MemberRecord], history: TimelineHistory) -> list[LostCommits]:

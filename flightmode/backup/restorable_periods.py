@@ -4,10 +4,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from flightmode.model.backup_archive import BackupReport, BaseBackup, LineageBranch, RehearsalReport, WalReport
-from flightmode.model.longest_history import Base, Copy, WalRange, find_shared_end
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import BackupReport, BaseBackup, LineageBranch, RehearsalReport, WalReport
+from flightmode.model.wal.longest_history import Base, Copy, WalRange, find_shared_end
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 
 _ROUNDED_S: Final = 1.0
 """pgBackRest rounds the time at which a backup ended down to a second."""

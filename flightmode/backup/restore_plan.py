@@ -13,7 +13,7 @@ from flightmode.backup.restorable_periods import backups_on_timeline, earliest_r
 from flightmode.backup.timeline_lineage import SKEW_S, branch_at_time
 from flightmode.backup.wal_gaps import gap_cause_by_segment
 from flightmode.errors import MomentUnreachable
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ArchiveGapCause,
     BackupCatalog,
     BaseBackup,
@@ -24,7 +24,7 @@ from flightmode.model.backup_archive import (
     WalSegment,
     segment_in_history,
 )
-from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 
 _SAME_S: Final = 5e-7
 """Commit times have microseconds, so two that are closer than this are the same."""

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from flightmode.backup.restorable_periods import usable_backups
 from flightmode.backup.schedule import BackupSchedule
-from flightmode.model.backup_archive import BackupKind, BaseBackup, LineageBranch
+from flightmode.model.backups.backup_archive import BackupKind, BaseBackup, LineageBranch
 
 
 def newest_label_if_damaged(backups: Sequence[BaseBackup]) -> str | None:

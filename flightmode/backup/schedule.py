@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, BackupKind, BaseBackup
+from flightmode.model.backups.backup_archive import ArchiveGap, ArchiveGapCause, BackupKind, BaseBackup
 
 _FUTILE: Final = 3
 """After this many full backups within `every_s`, damage in the storage causes no further one."""

@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.second_storage import SecondStorageReport
+from flightmode.model.backups.second_storage import SecondStorageReport
+from flightmode.model.text.format_duration import humanize_duration
 
 _LATE_S: Final = 900.0
 _COPY_S: Final = 86400.0

@@ -15,7 +15,7 @@ from flightmode.backup.schedule import BackupSchedule, due_backup_kind
 from flightmode.backup.stanza_naming import list_earlier_stanzas
 from flightmode.backup.timeline_lineage import newest_lineage, replace_live_branch
 from flightmode.backup.wal_gaps import find_missing_segments, gap_cause_by_segment
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ArchiveGap,
     ArchiveGapCause,
     BackupCatalog,
@@ -30,8 +30,8 @@ from flightmode.model.backup_archive import (
     expected_segments,
     segment_in_history,
 )
-from flightmode.model.lsn import NOWHERE
-from flightmode.model.stanza import Ancestry
+from flightmode.model.backups.stanza import Ancestry
+from flightmode.model.wal.lsn import NOWHERE
 
 _AFTER_BIRTH_S: Final = 86400.0
 """A restore needs a commit after its moment.  So a parent's files count for a while after it was copied."""

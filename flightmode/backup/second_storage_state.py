@@ -6,9 +6,9 @@ Its input is an answer of GET /backups.
 from typing import Final
 
 from flightmode.errors import RequestWrong
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.old_sentences import says_second_takes_wal
-from flightmode.model.second_storage import BackupsAnswer
+from flightmode.model.backups.second_storage import BackupsAnswer
+from flightmode.model.cluster.old_sentences import says_second_takes_wal
+from flightmode.model.text.format_duration import humanize_duration
 
 _LATE_S: Final = 600.0
 """Ten times the default interval at which changes are archived."""

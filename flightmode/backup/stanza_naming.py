@@ -14,8 +14,8 @@ from typing import Final
 from flightmode.backup.time_parsing import format_full_time
 from flightmode.backup.timeline_lineage import SKEW_S
 from flightmode.errors import ClusterUnclear, MomentUnreachable
-from flightmode.model.backup_archive import WalSegment
-from flightmode.model.stanza import Ancestry, ClusterOrigin, StanzaUpgrade, StoredCluster
+from flightmode.model.backups.backup_archive import WalSegment
+from flightmode.model.backups.stanza import Ancestry, ClusterOrigin, StanzaUpgrade, StoredCluster
 
 _STAMP: Final = "%Y%m%dT%H%M%SZ"
 """A cluster's name has no capital letters, so no name looks like another cluster's stanza."""

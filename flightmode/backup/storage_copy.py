@@ -4,9 +4,9 @@ from collections.abc import Iterable
 
 from flightmode.backup.restorable_periods import backups_on_timeline
 from flightmode.backup.restore_plan import list_stored_numbers
-from flightmode.model.backup_archive import BackupCatalog
-from flightmode.model.longest_history import Base, Copy, WalRange
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import BackupCatalog
+from flightmode.model.wal.longest_history import Base, Copy, WalRange
+from flightmode.model.wal.lsn import Lsn
 
 
 def build_storage_copy(name: str, catalog: BackupCatalog) -> Copy:

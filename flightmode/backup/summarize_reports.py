@@ -9,9 +9,9 @@ from flightmode.backup.restorable_periods import last_rehearsal, reported_branch
 from flightmode.backup.second_storage_lag import describe_second_storage_lag
 from flightmode.backup.verification_schedule import describe_unreadable
 from flightmode.backup.wal_gaps import describe_reported_damage
-from flightmode.model.backup_archive import BackupReport, RehearsalReport, WalReport
-from flightmode.model.damaged_pages import PageReport
-from flightmode.model.second_storage import SecondStorageReport
+from flightmode.model.backups.backup_archive import BackupReport, RehearsalReport, WalReport
+from flightmode.model.backups.second_storage import SecondStorageReport
+from flightmode.model.postgres.damaged_pages import PageReport
 
 _OF_A_BACKUP: Final = ("label", "kind", "began_wall_s", "ended_wall_s", "database_bytes", "stored_bytes")
 

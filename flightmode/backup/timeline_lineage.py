@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise, takewhile
 from typing import Final
 
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ArchiveGap,
     BaseBackup,
     Lineage,
@@ -21,8 +21,8 @@ from flightmode.model.backup_archive import (
     WalSegment,
     segment_in_history,
 )
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, history_file_name
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, history_file_name
 
 FIRST: Final = Lineage((LineageBranch(TimelineHistory(1)),))
 

@@ -10,7 +10,7 @@ from itertools import groupby
 from typing import Final
 
 from flightmode.backup.wal_gaps import ALARM_S
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     BackupReadBack,
     BaseBackup,
     RehearsalReport,

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Final, TypeVar
 
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ArchiveGap,
     ArchiveGapCause,
     Lineage,
@@ -16,8 +16,8 @@ from flightmode.model.backup_archive import (
     WalSegment,
     expected_segments,
 )
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, history_file_name
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, history_file_name
 
 T = TypeVar("T")
 

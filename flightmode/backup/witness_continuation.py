@@ -9,10 +9,10 @@ from flightmode.backup.restore_plan import RestorePlan, WitnessRange, plan_resto
 from flightmode.backup.storage_copy import join_segments
 from flightmode.backup.timeline_lineage import advance_lineage, keeps_commits, replace_live_branch
 from flightmode.errors import MomentUnreachable, WitnessWalUnavailable
-from flightmode.model.backup_archive import AT_ONCE, BackupCatalog, WalSegment
-from flightmode.model.longest_history import Copy, build_node_copy, find_unbroken_end, list_dropped
-from flightmode.model.lsn import Lsn
-from flightmode.model.witness_wal import ListedLog, WitnessLog
+from flightmode.model.backups.backup_archive import AT_ONCE, BackupCatalog, WalSegment
+from flightmode.model.backups.witness_wal import ListedLog, WitnessLog
+from flightmode.model.wal.longest_history import Copy, build_node_copy, find_unbroken_end, list_dropped
+from flightmode.model.wal.lsn import Lsn
 
 
 def can_witness_continue(recovery: RestorePlan) -> bool:

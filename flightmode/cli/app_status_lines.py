@@ -5,7 +5,7 @@ from typing import Final
 
 from rich.text import Text
 
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 
 _STYLES: Final = {"running": "green", "waiting": "dim", "crashing": "red", "stopped": "red"}
 

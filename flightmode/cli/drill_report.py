@@ -8,7 +8,7 @@ from rich.text import Text
 
 from flightmode.cli.output import format_time
 from flightmode.cli.terminal import HangingText
-from flightmode.model.drill import (
+from flightmode.model.drills.drill import (
     WITH_FAULT,
     DrillKind,
     DrillPhase,
@@ -20,7 +20,7 @@ from flightmode.model.drill import (
     DrillVerdict,
     RunningDrill,
 )
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
 
 _STYLES: Final = {DrillVerdict.PASSED: "green", DrillVerdict.FAILED: "bold red", DrillVerdict.NOT_APPLICABLE: ""}
 _STEPS: Final = {

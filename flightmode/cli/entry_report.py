@@ -8,9 +8,9 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from flightmode.model.entry_overview import EntryOverview
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.printable import escape_unprintable
+from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.operations.local.formatting import format_time
 from flightmode.parts.entry.rules.address_health import health_by_address
 from flightmode.parts.entry.rules.drain_progress import find_app_state, find_drain, list_readiness_waits

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from flightmode.cli.exit_status import DONE_IN_PART
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 from flightmode.operations.local.formatting import format_size, format_time
 
 

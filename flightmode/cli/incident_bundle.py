@@ -12,7 +12,7 @@ from flightmode.backup.time_parsing import format_full_time
 from flightmode.cli.incident_report import story_to_json
 from flightmode.cli.output import out, print_json
 from flightmode.errors import shell_quote
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.history.bundle.archive import create_bundle
 from flightmode.parts.history.rules.incident_summary import IncidentSummary

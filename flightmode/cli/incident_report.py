@@ -10,8 +10,8 @@ from rich.table import Table
 from rich.text import Text
 
 from flightmode.cli.terminal import HangingText
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.parts.history.rules.availability import Availability
 from flightmode.parts.history.rules.customer_impact import CustomerImpact
 from flightmode.parts.history.rules.durations import format_duration

@@ -12,9 +12,9 @@ from rich.text import Text
 from flightmode.backup.time_parsing import format_full_time
 from flightmode.cli.incident_report import format_title
 from flightmode.cli.terminal import HangingText
-from flightmode.model.history_record import HistoryEventKind
-from flightmode.model.plural import format_count
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.monitoring.history_record import HistoryEventKind
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.parts.history.rules.durations import format_duration
 from flightmode.parts.history.rules.event_descriptions import TimelineTone
 from flightmode.parts.history.rules.incident_summary import IncidentSummary, add_day_and_time

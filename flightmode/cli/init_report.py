@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from shlex import quote
 
 from flightmode.cli.output import out, print_json
-from flightmode.config.derive_entry_site import DNS_SECRET, site_of
-from flightmode.config.derived_values import login_of
+from flightmode.config.derived.derive_entry_site import DNS_SECRET, site_of
+from flightmode.config.derived.derived_values import login_of
 from flightmode.operations.init import NewClusterDir
 from flightmode.operations.local.config_file import list_nearby_configs
 from flightmode.parts.app.operations.init_options import SECRETS_FILE

@@ -18,13 +18,13 @@ from flightmode.health.finding import Finding
 from flightmode.health.old_data_advice import advise_on_old_data
 from flightmode.health.remedy_machine import find_remedy_machine, label_remedy
 from flightmode.health.silent_machines import fold_findings
-from flightmode.model.describe_pending_updates import REMEDY
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.latency_timing_rules import NEAR_S, describe_commit_latency
-from flightmode.model.old_sentences import list_failed_actions
-from flightmode.model.plural import format_count
-from flightmode.model.printable import escape_json_strings
-from flightmode.model.status import FullStatus, StatusEntryMachine, StatusNode, StatusWitnessWal
+from flightmode.model.cluster.latency_timing_rules import NEAR_S, describe_commit_latency
+from flightmode.model.cluster.old_sentences import list_failed_actions
+from flightmode.model.monitoring.status import FullStatus, StatusEntryMachine, StatusNode, StatusWitnessWal
+from flightmode.model.text.describe_pending_updates import REMEDY
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.printable import escape_json_strings
 from flightmode.operations.checks.not_green_reasons import (
     are_customers_affected,
     describe_unexplained_processes,

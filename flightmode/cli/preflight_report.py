@@ -11,8 +11,8 @@ from flightmode.backup.time_parsing import format_full_time
 from flightmode.cli.terminal import out
 from flightmode.health.preflight import FlightCheck, pending_until_wall_s
 from flightmode.health.remedy_machine import label_remedy
-from flightmode.model.plural import format_count
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.backups.parse_time import local_zone
 
 

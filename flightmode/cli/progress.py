@@ -5,8 +5,8 @@ from rich.text import Text
 
 from flightmode.cli.output import err, out, print_json, render_status
 from flightmode.cli.terminal import HangingText
-from flightmode.model.provision_progress import ProvisionProgress
-from flightmode.model.status import Status
+from flightmode.model.hosts.provision_progress import ProvisionProgress
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.checks.not_green_reasons import are_customers_affected
 from flightmode.operations.clients.api import decode_status
 from flightmode.operations.local.progress_events import Caution, DecisionMade, News, Provisioned, Report

@@ -8,8 +8,8 @@ from rich.console import Console, Group
 from rich.live import Live
 from rich.text import Text
 
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.hosts.provision_progress import ProvisionProgress
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.local.progress_events import News, Provisioned, Report
 
 _BAR_CELLS: Final = 16

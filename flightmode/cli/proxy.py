@@ -22,8 +22,8 @@ def main() -> None:
     try:
         with hide_rich_module(), hide_public_authorities():
             from flightmode import _native
-            from flightmode.daemon.json_logging import configure_json_logging
             from flightmode.daemon.proxy import run_proxy
+            from flightmode.daemon.startup.json_logging import configure_json_logging
 
         configure_json_logging(logging.DEBUG if launch.debug else logging.INFO)
         _native.log_to_stderr("debug" if launch.debug else "info")

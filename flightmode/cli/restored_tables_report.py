@@ -7,8 +7,8 @@ from rich.text import Text
 
 from flightmode.cli.line_wrap import wrap_line
 from flightmode.cli.terminal import is_wrapping_enabled, out
-from flightmode.model.plural import format_count
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
 
 

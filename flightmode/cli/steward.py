@@ -18,7 +18,7 @@ def main() -> None:
     try:
         config, node, *_ = load_passed_config(settings)
         with hide_rich_module():
-            from flightmode.daemon.json_logging import configure_json_logging
+            from flightmode.daemon.startup.json_logging import configure_json_logging
             from flightmode.daemon.steward import run_steward
 
         configure_json_logging()

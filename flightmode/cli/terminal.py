@@ -23,7 +23,7 @@ from rich.table import Table
 from rich.text import Text
 
 from flightmode.cli.line_wrap import wrap_line
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.printable import escape_unprintable
 
 PIPED_COLUMNS: Final = 80
 

@@ -10,9 +10,9 @@ from rich.text import Text
 from flightmode.backup.time_parsing import format_full_time
 from flightmode.cli.output import out
 from flightmode.cli.restored_tables_report import show_tables, tables_json
-from flightmode.model.plural import format_count
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.undo_row_states import TableRepair, UndoRowExample, Values, describe_undo_caveats
+from flightmode.model.backups.undo_row_states import TableRepair, UndoRowExample, Values, describe_undo_caveats
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.backups.parse_time import local_zone
 from flightmode.parts.undo.operations.undo import UndoResult
 

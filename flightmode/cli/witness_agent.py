@@ -24,7 +24,7 @@ def main() -> None:
         config, node, certificate, stands_in = load_passed_config(settings)
         with hide_rich_module(), hide_public_authorities():
             from flightmode.daemon.agent import AgentSetup, fork_api, run_agent
-            from flightmode.daemon.json_logging import configure_json_logging
+            from flightmode.daemon.startup.json_logging import configure_json_logging
 
         api = fork_api(config, node)
         configure_json_logging()

@@ -6,7 +6,7 @@ Pure: text goes in, and a frozen `Config` comes out, or a `ConfigInvalid` that l
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
-from flightmode.config.derived_values import NodePaths, etcd_endpoints, locations_of, nodes_of, policy_of
+from flightmode.config.derived.derived_values import NodePaths, etcd_endpoints, locations_of, nodes_of, policy_of
 
 if TYPE_CHECKING:
     from flightmode.config.parsing import parse_config

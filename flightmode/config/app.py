@@ -7,7 +7,7 @@ from pydantic import Field
 from flightmode.config.section import Location, Section, seconds_field
 from flightmode.config.staging_site import StagingTable
 from flightmode.config.string_patterns import LINE, URL, URL_PATH, Line
-from flightmode.model.app_paths import PRODUCTION, START_S, AppInstance
+from flightmode.model.app.app_paths import PRODUCTION, START_S, AppInstance
 
 
 class Frontend(Section):

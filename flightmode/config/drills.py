@@ -6,7 +6,7 @@ from pydantic import Field
 
 from flightmode.config.section import Section, seconds_field
 from flightmode.config.string_patterns import ZONE, Line
-from flightmode.model.drill import ALL, DrillKind
+from flightmode.model.drills.drill import ALL, DrillKind
 
 SCHEDULED_KINDS: Final = tuple(each.value for each in ALL if each is not DrillKind.ALERT)
 

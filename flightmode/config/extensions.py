@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from flightmode.config.problem import ConfigProblem
-from flightmode.model.extension_catalog import KNOWN, OWN_PACKAGE
+from flightmode.model.postgres.extension_catalog import KNOWN, OWN_PACKAGE
 
 if TYPE_CHECKING:
     from flightmode.config.schema import Config

@@ -12,22 +12,22 @@ from typing import Any, Final
 from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
-from flightmode.config.app_rules import app_problems
-from flightmode.config.describe_fields import (
+from flightmode.config.problem import ConfigProblem
+from flightmode.config.rules.app_rules import app_problems
+from flightmode.config.rules.entry_rules import entry_problems
+from flightmode.config.rules.validation_rules import find_config_problems
+from flightmode.config.schema import Config
+from flightmode.config.text.describe_fields import (
     describe_allowed_values,
     field_at_path,
     key_field_at_path,
     schema_keys_at_path,
 )
-from flightmode.config.entry_rules import entry_problems
-from flightmode.config.line_numbers import Path, find_setting_line, index_toml_lines
-from flightmode.config.pasted_values import clean_settings
-from flightmode.config.problem import ConfigProblem
-from flightmode.config.schema import Config
-from flightmode.config.validation_rules import find_config_problems
+from flightmode.config.text.line_numbers import Path, find_setting_line, index_toml_lines
+from flightmode.config.text.pasted_values import clean_settings
 from flightmode.errors import ConfigInvalid
-from flightmode.model.machine_login import split_logins_from_hosts
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.hosts.machine_login import split_logins_from_hosts
+from flightmode.model.text.printable import escape_unprintable
 
 _DEEPEST: Final = 16
 """Deeper than any setting, and far from the depth at which JSON's encoder and parser give up."""

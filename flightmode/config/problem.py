@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.printable import escape_unprintable
 
 
 @dataclass(frozen=True, slots=True)

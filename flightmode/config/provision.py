@@ -6,7 +6,7 @@ from pydantic import Field
 
 from flightmode.config.section import Location, Section, seconds_field
 from flightmode.config.string_patterns import HOST, LOGIN, SSH_ALIAS, Machine, Network
-from flightmode.model.api_and_ssh_address import SSH_PORT, SSH_USER
+from flightmode.model.hosts.api_and_ssh_address import SSH_PORT, SSH_USER
 
 OwnSshUser = Annotated[str | None, Field(pattern=LOGIN, description="Its SSH user. Default: `provision.ssh_user`.")]
 OwnSshPort = Annotated[int | None, Field(ge=1, le=65535, description="Its SSH port. Default: `provision.ssh_port`.")]

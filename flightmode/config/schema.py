@@ -23,12 +23,12 @@ from flightmode.config.section import Location, Section, seconds_field
 from flightmode.config.status_page import StatusPage
 from flightmode.config.string_patterns import ADDRESS, HBA_FROM, HBA_NAMES, LINE, NAME, SYSTEM_USER, Line
 from flightmode.config.uptime import Uptime
-from flightmode.model.api_and_ssh_address import API_PORT, TLS_DIRECTORY
-from flightmode.model.app_role import APP
-from flightmode.model.member import NodeKind
-from flightmode.model.policy import Policy
-from flightmode.model.staging_copy_record import STAGING_USER
-from flightmode.model.witness_wal import WAL_PORT
+from flightmode.model.app.app_role import APP
+from flightmode.model.backups.staging_copy_record import STAGING_USER
+from flightmode.model.backups.witness_wal import WAL_PORT
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.hosts.api_and_ssh_address import API_PORT, TLS_DIRECTORY
 
 _POLICY = Policy(nodes=(), bootstrap="", pg_major=15)
 """The source of the defaults of [timing] and [guards]."""

@@ -9,7 +9,7 @@ from typing import Annotated, Final
 
 from pydantic import Field
 
-from flightmode.model.machine_login import ALIAS, USER
+from flightmode.model.hosts.machine_login import ALIAS, USER
 
 _NO_CONTROLS: Final = r"[^\x00-\x1f\x7f-\x9f\u2028\u2029]"
 _HBA_WORD: Final = r'(?:[^\x00-\x20\x7f-\x9f\u2028\u2029,"#]|"[^\x00-\x1f\x7f-\x9f\u2028\u2029"]*")+'

@@ -28,23 +28,23 @@ from flightmode.agent.wal_order_keeper import WalOrderKeeper
 from flightmode.agent.witness_logs_ahead import WitnessTailReader
 from flightmode.api.server.socket import bind
 from flightmode.config import etcd_endpoints, locations_of, policy_of
-from flightmode.config.derived_values import NodePaths, nodes_of
-from flightmode.config.etcd_command import QUOTA_BYTES
-from flightmode.daemon.agent_lock import AgentLock
-from flightmode.daemon.api_supervisor import PROGRAM, ApiSetup, ApiSupervisor, ForwardingJournal
-from flightmode.daemon.certificate_ends import CertificateEnds
-from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
+from flightmode.config.derived.derived_values import NodePaths, nodes_of
+from flightmode.config.derived.etcd_command import QUOTA_BYTES
+from flightmode.daemon.agent_process.agent_lock import AgentLock
+from flightmode.daemon.agent_process.api_supervisor import PROGRAM, ApiSetup, ApiSupervisor, ForwardingJournal
+from flightmode.daemon.agent_process.certificate_ends import CertificateEnds
+from flightmode.daemon.agent_process.stand_in_handover import take_over_as_agent, take_over_as_stand_in
 from flightmode.daemon.factories import ConfigReloader, build_key_reader, open_store, postgres_bin_dir
 from flightmode.daemon.forked_module import ForkedModule, fork_module
-from flightmode.daemon.json_logging import log_uncaught_error
-from flightmode.daemon.stand_in_handover import take_over_as_agent, take_over_as_stand_in
-from flightmode.daemon.tls_buffers import shrink_tls_buffers
+from flightmode.daemon.startup.drop_libpq_variables import drop_libpq_variables
+from flightmode.daemon.startup.json_logging import log_uncaught_error
+from flightmode.daemon.startup.tls_buffers import shrink_tls_buffers
 from flightmode.errors import FileMissing
 from flightmode.fence.client import FenceClient
 from flightmode.heartbeat.network import NetworkHeartbeats
 from flightmode.machine.nat_listen_address import listen_address
-from flightmode.model.failover_readiness_results import SecretsProgress
-from flightmode.model.member import ClusterNode, NodeKind
+from flightmode.model.cluster.failover_readiness_results import SecretsProgress
+from flightmode.model.cluster.member import ClusterNode, NodeKind
 from flightmode.pki import read_secret
 from flightmode.pki.password_change_log import is_renewal_open
 from flightmode.pki.private_files import write_public
@@ -65,7 +65,7 @@ from flightmode.witness_wal.order_files import WalSenderFiles, WitnessAddress
 
 if TYPE_CHECKING:
     from flightmode.config import Config
-    from flightmode.daemon.adapters_by_major_version import CurrentMajor
+    from flightmode.daemon.agent_process.adapters_by_major_version import CurrentMajor
 
 _log = structlog.get_logger("daemon")
 T = TypeVar("T")
@@ -93,7 +93,7 @@ def fork_api(config: "Config", node: str) -> ForkedModule | None:
         return fork_module(PROGRAM)
     import_module("flightmode.pki.certificate_checks")
     api = fork_module(PROGRAM)
-    import_module("flightmode.daemon.adapters_by_major_version")
+    import_module("flightmode.daemon.agent_process.adapters_by_major_version")
     # Collections need not visit these modules either.
     gc.freeze()
     return api
@@ -231,7 +231,7 @@ async def _open_adapters(
     postgres = fence = major = wal_orders = logins = None
     if me.kind is NodeKind.DATABASE:
         # A witness has little memory, and does not need these modules.
-        from flightmode.daemon.adapters_by_major_version import CurrentDirectories, CurrentMajor
+        from flightmode.daemon.agent_process.adapters_by_major_version import CurrentDirectories, CurrentMajor
         from flightmode.postgres.health.login_probe import LocalLogins
 
         postgres = CurrentMajor(config, me.name, reread)

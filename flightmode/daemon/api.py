@@ -36,26 +36,26 @@ from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.api.state.service_proof_cache import poll_service_proofs
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import locations_of
-from flightmode.config.app_machine_selection import app_machines
-from flightmode.config.derive_entry_site import entry_machines, normalize_domain, site_of
-from flightmode.config.derived_values import api_url, contacts_of, list_database_nodes
-from flightmode.config.detect_shared_proxy_user import describe_shared_user
-from flightmode.config.needs_replication_origins import needs_replication_origins
-from flightmode.daemon.api_supervisor import ApiSetup
+from flightmode.config.derived.app_machine_selection import app_machines
+from flightmode.config.derived.derive_entry_site import entry_machines, normalize_domain, site_of
+from flightmode.config.derived.derived_values import api_url, contacts_of, list_database_nodes
+from flightmode.config.derived.detect_shared_proxy_user import describe_shared_user
+from flightmode.config.derived.needs_replication_origins import needs_replication_origins
+from flightmode.daemon.agent_process.api_supervisor import ApiSetup
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
-from flightmode.daemon.json_logging import configure_json_logging
 from flightmode.daemon.skip_uvicorn_command import hide_uvicorn_command
-from flightmode.daemon.tls_buffers import shrink_tls_buffers
+from flightmode.daemon.startup.json_logging import configure_json_logging
+from flightmode.daemon.startup.tls_buffers import shrink_tls_buffers
 from flightmode.errors import FileMissing, FileUnsafe
 from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.health.hooks import HealthHooks
 from flightmode.hooks import load_all_hooks, load_hooks
 from flightmode.machine.processes import provisioned_wall_s
-from flightmode.model.api_and_ssh_address import canonical_host
-from flightmode.model.deputy_certificate_names import deputy_common_name
-from flightmode.model.entry import entry_common_name, is_covered_by_certificate
-from flightmode.model.finding import Finding
-from flightmode.model.member import OPERATOR
+from flightmode.model.cluster.member import OPERATOR
+from flightmode.model.hosts.api_and_ssh_address import canonical_host
+from flightmode.model.hosts.deputy_certificate_names import deputy_common_name
+from flightmode.model.monitoring.finding import Finding
+from flightmode.model.web.entry import entry_common_name, is_covered_by_certificate
 from flightmode.pki import read_secret
 from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, read_admissions
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY

@@ -13,8 +13,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from flightmode.model import cache
-from flightmode.model.cache import NODE
+from flightmode.model.app import cache
+from flightmode.model.app.cache import NODE
 from flightmode.parts.cache.hand_over import fail_over_before_stop, hand_over_or_refuse
 from flightmode.parts.cache.local_node import NO_ANSWER, POLL_S, LocalCacheNode, wait_until_healthy
 from flightmode.parts.cache.reload_secrets import digest_fixed_settings, reload_secrets

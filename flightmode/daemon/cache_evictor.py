@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NoReturn
 
-from flightmode.model.cache import EVICTION, NODE, SETTINGS
+from flightmode.model.app.cache import EVICTION, NODE, SETTINGS
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection, connect_blocking
 from flightmode.parts.cache.eviction import keep_evicting
 from flightmode.parts.cache.flush_guard import guard_queues

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from flightmode.model import cache
+from flightmode.model.app import cache
 from flightmode.signals import reset_signals
 
 _UNIT: Final = Path("/etc/systemd/system", cache.PROXY)

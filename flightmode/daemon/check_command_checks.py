@@ -12,7 +12,7 @@ from typing import Final
 
 from flightmode.backup.deletion_protection_verdict import judge_protection
 from flightmode.config import Config
-from flightmode.config.parameter_units import unit_value_problem
+from flightmode.config.rules.parameter_units import unit_value_problem
 from flightmode.daemon.factories import archive_config, second_archive_config
 from flightmode.daemon.fence_launcher import find_fence_binary
 from flightmode.errors import ConfigInvalid, FlightmodeError, shell_quote
@@ -20,9 +20,9 @@ from flightmode.health.expiry_checks import judge_certificate
 from flightmode.health.finding import Finding, Level, advise, alarm, confirm
 from flightmode.health.flight_advice import judge_key_risk
 from flightmode.health.node_checks import judge_free_space
-from flightmode.model.backup_archive import StorageTrial
-from flightmode.model.member import NodeKind
-from flightmode.model.plural import format_count
+from flightmode.model.backups.backup_archive import StorageTrial
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.text.plural import format_count
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki import SECRETS, check_certificate, read_secret
 from flightmode.pki.passwords import API_TOKEN
@@ -34,8 +34,8 @@ from flightmode.process.drop_root_file_rights import limit_writes_to_user
 from flightmode.process.landlock import has_landlock
 from flightmode.process.secrets_unix_group import find_node_group
 from flightmode.process.symlink_safe_path import GuardedPath
-from flightmode.provision.distribute_node_secrets import list_withheld_secrets
-from flightmode.provision.postgres_settings_check import build_dry_run
+from flightmode.provision.checks.postgres_settings_check import build_dry_run
+from flightmode.provision.credentials.distribute_node_secrets import list_withheld_secrets
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import ArchiveConfig
 from flightmode.repository.pgbackrest_versions import check_version

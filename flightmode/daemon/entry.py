@@ -15,8 +15,8 @@ from typing import Final
 from flightmode.agent.clock import SystemClock
 from flightmode.daemon.skip_rich_import import hide_rich_module
 from flightmode.errors import EntryError, EntryFilesUnusable, HaproxyRefuses, HaproxySilent
-from flightmode.model.entry import EntrySite
-from flightmode.model.entry_controller_settings import DIRECTORY, EntrySettings
+from flightmode.model.web.entry import EntrySite
+from flightmode.model.web.entry_controller_settings import DIRECTORY, EntrySettings
 from flightmode.parts.drills.fault.runner_client import local_fault_client
 from flightmode.parts.entry.controller.haproxy_config_planner import SITE, HaproxyPlanner
 from flightmode.parts.entry.controller.last_accepted_config import EntryStateDir
@@ -32,7 +32,7 @@ from flightmode.parts.entry.rules.haproxy_config import plan_marker_backend
 from flightmode.signals import reset_signals
 
 with hide_rich_module():
-    from flightmode.daemon.json_logging import configure_json_logging, log_uncaught_error
+    from flightmode.daemon.startup.json_logging import configure_json_logging, log_uncaught_error
     from flightmode.parts.entry.controller.controller import EntryController
     from flightmode.parts.entry.controller.drill_fault_relay import DrillFaultRelay
     from flightmode.parts.entry.floating.anycast_announcer import AnycastAnnouncer, load_anycast_hook

@@ -1,6 +1,6 @@
 """`python -m flightmode.daemon.etcd_guard start DIRECTORY ETCD…`: checks the member's data, and becomes etcd.
 
-A member with whole data starts at once, and asks nobody.  `model/etcd_start.py` has the rule for all others.
+A member with whole data starts at once, and asks nobody.  `model/cluster/etcd_start.py` has the rule for all others.
 """
 
 import asyncio
@@ -11,7 +11,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from flightmode.model.etcd_start import EtcdData
+from flightmode.model.cluster.etcd_start import EtcdData
 from flightmode.process import durable_write
 from flightmode.signals import reset_signals
 from flightmode.store.etcd_local_member import LocalEtcdMember

@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Final
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import etcd_endpoints, locations_of
-from flightmode.config.backup_places import with_second_storage
-from flightmode.config.derived_values import client_hba_lines, postgres_parameters
+from flightmode.config.derived.backup_places import with_second_storage
+from flightmode.config.derived.derived_values import client_hba_lines, postgres_parameters
 from flightmode.errors import FlightmodeError, NoBackups
 from flightmode.machine.nat_listen_address import listen_address
 from flightmode.machine.total_memory import memory_mb, unshared_memory_mb
-from flightmode.model.api_and_ssh_address import bracket_ipv6
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.cluster.signing_keys import OrderKeys
+from flightmode.model.hosts.api_and_ssh_address import bracket_ipv6
 from flightmode.model.node_users import POSTGRES_TLS
-from flightmode.model.signing_keys import OrderKeys
 from flightmode.pki import client_context, read_secret
 from flightmode.pki.private_files import APPS_IN_ETCD, CLIENTS
 from flightmode.pki.signing_keys import read_order_keys

@@ -14,7 +14,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from flightmode.model.drill_fault import MOST_IN_A_DAY, DrillFaultKind
+from flightmode.model.drills.drill_fault import MOST_IN_A_DAY, DrillFaultKind
 from flightmode.parts.drills.fault.ledger import FaultLedger
 from flightmode.parts.drills.fault.runner import LONGEST_LINE, serve_request
 from flightmode.parts.drills.fault.systemd_target import FaultScope, SystemdTarget

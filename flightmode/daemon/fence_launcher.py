@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from flightmode.errors import ProgramMissing, RequestWrong
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki.private_files import make_private_directory
 from flightmode.postgres.system.os_user import look_up_system_user

@@ -14,8 +14,8 @@ import threading
 from contextlib import suppress
 from pathlib import Path
 
-from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import postgres_config
+from flightmode.daemon.startup.drop_libpq_variables import drop_libpq_variables
 from flightmode.errors import FlightmodeError, ImportFailed
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress_events import Caution, News

@@ -13,12 +13,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import postgres_config
-from flightmode.daemon.restore_factories import build_restore_into
+from flightmode.daemon.restores.restore_factories import build_restore_into
+from flightmode.daemon.startup.drop_libpq_variables import drop_libpq_variables
 from flightmode.errors import FlightmodeError, RequestOpen
-from flightmode.model.old_sentences import LEFT
-from flightmode.model.upgrade_disk_state import UpgradeObstacle, UpgradeWarning
+from flightmode.model.cluster.old_sentences import LEFT
+from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle, UpgradeWarning
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import News
 from flightmode.postgres.major_upgrade.rehearsal import upgrade_copy

@@ -10,8 +10,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.factories import archive_config, postgres_config
+from flightmode.daemon.startup.drop_libpq_variables import drop_libpq_variables
 from flightmode.errors import FlightmodeError
 from flightmode.operations.backups.new_passphrase import StanzaRekeying
 from flightmode.operations.local.cluster_dir import load_cluster_dir

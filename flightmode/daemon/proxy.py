@@ -15,24 +15,24 @@ import structlog
 
 from flightmode import __version__, _native
 from flightmode.config import policy_of
-from flightmode.config.database_owner_rules import app_login_roles, password_file_name
-from flightmode.config.derived_values import api_url
-from flightmode.config.proxy_socket import unix_socket_path
-from flightmode.daemon.app_worker_monitor import LocalWorkers
-from flightmode.daemon.drill_writer_factory import build_drill_writer
-from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
-from flightmode.daemon.json_logging import log_uncaught_error
-from flightmode.daemon.proxy_takeover import (
+from flightmode.config.derived.derived_values import api_url
+from flightmode.config.derived.proxy_socket import unix_socket_path
+from flightmode.config.rules.database_owner_rules import app_login_roles, password_file_name
+from flightmode.daemon.proxy_process.app_worker_monitor import LocalWorkers
+from flightmode.daemon.proxy_process.drill_writer_factory import build_drill_writer
+from flightmode.daemon.proxy_process.proxy_takeover import (
     TakeoverServer,
     build_store_factory,
     start_successor,
     take_over_clients,
     wait_for_topology,
 )
-from flightmode.daemon.tls_buffers import shrink_tls_buffers
+from flightmode.daemon.startup.drop_libpq_variables import drop_libpq_variables
+from flightmode.daemon.startup.json_logging import log_uncaught_error
+from flightmode.daemon.startup.tls_buffers import shrink_tls_buffers
 from flightmode.errors import FlightmodeError, PortTaken, ProxySettingsWrong
-from flightmode.model.proxy_stop_confirmations import StopConfirmation
-from flightmode.model.proxy_traffic import IdleProbeResult, ProxySample
+from flightmode.model.traffic.proxy_stop_confirmations import StopConfirmation
+from flightmode.model.traffic.proxy_traffic import IdleProbeResult, ProxySample
 from flightmode.parts.app.rules.hung_web_server import is_database_serving
 from flightmode.parts.app.workers.local_app_state import AppWatcher
 from flightmode.parts.app.workers.web_server_guard import WebServerGuard

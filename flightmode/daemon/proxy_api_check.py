@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derived_values import api_url
 from flightmode.errors import StoreUnknown
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import client_context

@@ -10,8 +10,8 @@ import time
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
-from flightmode.config.cron_schedule import next_due_time
-from flightmode.model.jobs import GRACE_S, ScheduledJob
+from flightmode.config.derived.cron_schedule import next_due_time
+from flightmode.model.app.jobs import GRACE_S, ScheduledJob
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode import _native
-from flightmode.model.staging_copy_record import EMPTY, RUN, SETTINGS
+from flightmode.model.backups.staging_copy_record import EMPTY, RUN, SETTINGS
 from flightmode.parts.staging.postgres import chown_and_empty_directory
 from flightmode.postgres.system.bin_dir import expected_bin_dir
 from flightmode.proxy.staging_main import log_refused_logins, start_staging_proxy

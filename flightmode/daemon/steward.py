@@ -13,16 +13,16 @@ import structlog
 from flightmode import __version__
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
-from flightmode.daemon.alert_duties import build_alert_duties
-from flightmode.daemon.drop_libpq_variables import drop_libpq_variables
+from flightmode.daemon.duties.alert_duties import build_alert_duties
+from flightmode.daemon.duties.service_proof_duty import build_proof_duty
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
-from flightmode.daemon.json_logging import log_uncaught_error
-from flightmode.daemon.service_proof_duty import build_proof_duty
-from flightmode.daemon.tls_buffers import shrink_tls_buffers
+from flightmode.daemon.startup.drop_libpq_variables import drop_libpq_variables
+from flightmode.daemon.startup.json_logging import log_uncaught_error
+from flightmode.daemon.startup.tls_buffers import shrink_tls_buffers
 from flightmode.errors import StoreError
 from flightmode.hooks import load_hooks
 from flightmode.machine.debian_load_and_updates import DebianMachine
-from flightmode.model.resource_limits import FILES_DUTY
+from flightmode.model.monitoring.resource_limits import FILES_DUTY
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.limits.inodes_and_temp_files import measure_file_limits
 from flightmode.process.background_tasks import start_lasting_task
@@ -118,7 +118,7 @@ def _build_database_duties(setup: StewardSetup) -> Iterable[Duty]:
     if not setup.has_database:
         return ()
     # A witness has little memory, and does not need these modules.
-    from flightmode.daemon.database_duties import build_database_duties
+    from flightmode.daemon.duties.database_duties import build_database_duties
 
     return build_database_duties(setup.config, setup.node, setup.store)
 

@@ -24,8 +24,8 @@ from flightmode.decide.situation import NodeSituation, classify_situation
 from flightmode.decide.update_memory import refresh_memory
 from flightmode.decide.witness import decide_as_witness
 from flightmode.decide.witness_wait import add_witness_step
-from flightmode.model.decision import Decision
-from flightmode.model.view import View
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import View
 
 
 def decide(view: View) -> Decision:

@@ -5,11 +5,11 @@ from dataclasses import replace
 
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.operator_requests import request_for_this_node
-from flightmode.model.action import FinishRequest
-from flightmode.model.cluster_state import ClusterRequest, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.longest_history import Copy
-from flightmode.model.view import View
+from flightmode.model.cluster.action import FinishRequest
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import View
+from flightmode.model.wal.longest_history import Copy
 
 
 def ask_about_storages(view: View, own: Copy, doubted: Sequence[Copy]) -> Decision | None:

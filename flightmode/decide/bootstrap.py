@@ -8,12 +8,12 @@ data (I2, I10).
 from flightmode.decide.builders import make_decision, recent_job_error
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.unusable_data import unusable_data_reason
-from flightmode.model.action import Initdb, SwapState
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.decision import Decision
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.term_cause import TermCause, TermKind
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.action import Initdb, SwapState
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.term_cause import TermCause, TermKind
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 
 def decide_bootstrap(view: View) -> Decision:

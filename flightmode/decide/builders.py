@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from flightmode.model.action import Action
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.action import Action
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.view import JobKind, View
 
 AT_ONCE_S = 0.001
 """The delay after a step of a failover that is usually complete once its action returns."""

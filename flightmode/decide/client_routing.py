@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from flightmode.decide.primary_permission import is_solo_confirmed, permission_deadline_s
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.member import NodeKind, ObservedMember
-from flightmode.model.policy import Policy
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import StoreView, View
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.member import NodeKind, ObservedMember
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.view import StoreView, View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 
 class RoutingView(Protocol):

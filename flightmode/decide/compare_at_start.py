@@ -21,10 +21,16 @@ from flightmode.decide.primary_permission import build_swap, cluster_state_of
 from flightmode.decide.strange_storages import list_strange_storages
 from flightmode.decide.successor import can_take_over
 from flightmode.errors.base import LossPreview
-from flightmode.model.action import CompleteStandby, Detach, FinishRequest, ListCopies, MatchWal, StartPostgres
-from flightmode.model.cluster_state import ClusterRequest, CommitMode, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.longest_history import (
+from flightmode.model.cluster.action import CompleteStandby, Detach, FinishRequest, ListCopies, MatchWal, StartPostgres
+from flightmode.model.cluster.cluster_state import ClusterRequest, CommitMode, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.old_sentences import LONGEST
+from flightmode.model.cluster.term_cause import TermCause, TermKind
+from flightmode.model.cluster.view import JobKind, JobResult, View
+from flightmode.model.postgres.major_upgrade import HOLDING
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.wal.longest_history import (
     Copy,
     Piece,
     SilentCopy,
@@ -34,14 +40,8 @@ from flightmode.model.longest_history import (
     find_shared_end,
     list_dropped,
 )
-from flightmode.model.major_upgrade import HOLDING
-from flightmode.model.member import MemberRecord
-from flightmode.model.old_sentences import LONGEST
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
-from flightmode.model.term_cause import TermCause, TermKind
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.view import JobKind, JobResult, View
-from flightmode.model.wal_samples import WalMatch
+from flightmode.model.wal.timeline import TimelineHistory
+from flightmode.model.wal.wal_samples import WalMatch
 
 _ASK_IN_SYNC_S: Final = 2.0
 """How long the witness and the storages may take, while a second disk has every commit."""

@@ -13,14 +13,14 @@ from flightmode.decide.only_copy import find_reason_not_to_promote
 from flightmode.decide.operator_requests import build_planned_stop
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.errors.base import ErrorCase
-from flightmode.model.action import CompleteStandby, ExtendRequest, FinishRequest
-from flightmode.model.cluster_state import ClusterRequest, CommitMode, StandbyCompletion
-from flightmode.model.copy_survey import WITNESS_COPY
-from flightmode.model.decision import Decision
-from flightmode.model.longest_history import Copy, SilentCopy, build_node_copy
-from flightmode.model.member import NodeKind
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, JobResult, View
+from flightmode.model.cluster.action import CompleteStandby, ExtendRequest, FinishRequest
+from flightmode.model.cluster.cluster_state import ClusterRequest, CommitMode, StandbyCompletion
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.cluster.view import JobKind, JobResult, View
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.copy_survey import WITNESS_COPY
+from flightmode.model.wal.longest_history import Copy, SilentCopy, build_node_copy
 
 _REQUEST_LASTS_S: Final = 120.0
 _EXTEND_EVERY_S: Final = 20.0

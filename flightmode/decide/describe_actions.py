@@ -2,8 +2,8 @@
 
 from typing import Final, assert_never
 
-from flightmode.model import action as verbs
-from flightmode.model.action import Action
+from flightmode.model.cluster import action as verbs
+from flightmode.model.cluster.action import Action
 
 PUBLISHED: Final = "write this node's state to etcd"
 

@@ -16,10 +16,10 @@ waits longer. A stall of any database node counts: they usually have one provide
 """
 
 from flightmode.decide.builders import IDLE_S, SOON_S
-from flightmode.model.heartbeat import HostStall
-from flightmode.model.member import MemberRecord, NodeKind
-from flightmode.model.policy import Policy
-from flightmode.model.view import View
+from flightmode.model.cluster.heartbeat import HostStall
+from flightmode.model.cluster.member import MemberRecord, NodeKind
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.view import View
 
 _UNHEARD_S = 10.0
 _STALL_COUNTS_FOR_S = 3600.0

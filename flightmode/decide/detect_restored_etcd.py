@@ -8,10 +8,10 @@ decide.
 
 from flightmode.decide.builders import make_decision
 from flightmode.decide.primary_permission import cluster_state_of
-from flightmode.model.decision import Decision
-from flightmode.model.member import ObservedMember
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import ObservedMember
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 
 def is_state_superseded(view: View) -> bool:

@@ -11,11 +11,11 @@ from dataclasses import replace
 
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.primary_permission import leader_ttl_s
-from flightmode.model.action import FencePostgres
-from flightmode.model.decision import Decision
-from flightmode.model.member import ObservedMember
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.action import FencePostgres
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import ObservedMember
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
 
 
 def find_duplicate_machine(view: View) -> str | None:

@@ -23,15 +23,15 @@ from flightmode.decide.only_copy import may_have_unmatched_wal
 from flightmode.decide.operator_requests import request_for_this_node
 from flightmode.decide.primary_permission import build_swap, cluster_state_of, leader_ttl_s, state_unchanged_s
 from flightmode.decide.unusable_data import unusable_data_reason
-from flightmode.model.action import Detach, FinishRequest, SwapState
-from flightmode.model.cluster_state import ClusterRequest, CommitMode, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.major_upgrade import UpgradePhase
-from flightmode.model.member import NodeKind
-from flightmode.model.old_sentences import FORCED, WAITED_LONGER
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.term_cause import TermCause, TermKind
-from flightmode.model.view import View
+from flightmode.model.cluster.action import Detach, FinishRequest, SwapState
+from flightmode.model.cluster.cluster_state import ClusterRequest, CommitMode, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.cluster.old_sentences import FORCED, WAITED_LONGER
+from flightmode.model.cluster.term_cause import TermCause, TermKind
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.major_upgrade import UpgradePhase
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 
 @dataclass(frozen=True, slots=True)

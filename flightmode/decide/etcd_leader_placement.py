@@ -7,10 +7,10 @@ Safety does not depend on this, so it is done only when there is nothing else to
 
 from math import inf
 
-from flightmode.model.etcd_leader_location import EtcdLeaderLocation
-from flightmode.model.member import NodeKind
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.etcd_leader_location import EtcdLeaderLocation
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 _FARTHER_MS = 50
 """A witness this much farther away than the standby adds about a second to a takeover's 25 round

@@ -8,11 +8,11 @@ kept the fence or PostgreSQL from learning of mode solo, they are told now.
 from flightmode.decide.builders import IDLE_S, make_decision
 from flightmode.decide.primary_permission import fence_actions, is_solo_confirmed
 from flightmode.decide.sync_set import clear_sync_standby_names
-from flightmode.model.action import Action
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.action import Action
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 _WAITING_S = 0.1
 # Poll quickly for this long after etcd begins to refuse writes. An etcd election takes a second or

@@ -1,6 +1,6 @@
 """Keeps etcd below its quota: above it etcd refuses writes, and no standby can take over.
 
-etcd compacts old revisions by itself (`config/etcd_command.py`), which leaves gaps in the members' files. A
+etcd compacts old revisions by itself (`config/derived/etcd_command.py`), which leaves gaps in the members' files. A
 member does not answer while it defragments. So members defragment one at a time, and only while all
 of them answer. etcd's leader never does: it hands its leadership to another member first. A full
 etcd can't wait for an absent member or for a primary.
@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from flightmode.decide.etcd_leader_placement import is_cluster_busy
-from flightmode.model.etcd_space import EtcdMemberSpace, EtcdSpace
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.etcd_space import EtcdMemberSpace, EtcdSpace
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 # A defragmentation pauses a member, so it must free more than this fraction of the quota.
 _GAPS = 1 / 8

@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from flightmode.model.cluster_state import LeaderStopReason
-from flightmode.model.view import View
+from flightmode.model.cluster.cluster_state import LeaderStopReason
+from flightmode.model.cluster.view import View
 
 _WHY: Final = {
     "deadline": "no renewal was confirmed in time",

@@ -20,7 +20,7 @@ from flightmode.decide.standby_wakeup import delay_until_claim_s
 from flightmode.decide.switchover import take_back_term
 from flightmode.decide.unusable_data import is_pre_upgrade_data, unusable_data_reason
 from flightmode.errors import SourceNotReady
-from flightmode.model.action import (
+from flightmode.model.cluster.action import (
     Clone,
     FencePostgres,
     FinishRequest,
@@ -31,12 +31,12 @@ from flightmode.model.action import (
     StartPostgres,
     StopPostgres,
 )
-from flightmode.model.cluster_state import ClusterRequest, CommitMode, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.member import MemberRecord
-from flightmode.model.postgres_state import DataDirectory, PostgresRole, PostgresRunState
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.cluster_state import ClusterRequest, CommitMode, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import DataDirectory, PostgresRole, PostgresRunState
+from flightmode.model.wal.timeline import TimelineHistory
 
 # A standby that should stream but has not for this long is reported as a problem.
 _ASTRAY_S = 30.0

@@ -11,12 +11,12 @@ from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.operator_requests import find_request
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.decide.successor import find_successor
-from flightmode.model.action import Ask
-from flightmode.model.cluster_state import FULL_DISK_ID, ClusterRequest, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.old_sentences import DISK_FULL
-from flightmode.model.term_cause import TermKind
-from flightmode.model.view import View
+from flightmode.model.cluster.action import Ask
+from flightmode.model.cluster.cluster_state import FULL_DISK_ID, ClusterRequest, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.old_sentences import DISK_FULL
+from flightmode.model.cluster.term_cause import TermKind
+from flightmode.model.cluster.view import View
 
 _ROOMY: Final = 5
 """The standby needs this multiple of `disk_floor` free, because its disk fills just as fast."""

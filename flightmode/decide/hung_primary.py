@@ -5,11 +5,11 @@ from dataclasses import replace
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.decide.successor import find_successor, is_crash_looping
-from flightmode.model.action import KillRemnants
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.action import KillRemnants
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 # A primary without a successor gets this multiple of `hang_after_s`, because it may still be
 # serving its open sessions.

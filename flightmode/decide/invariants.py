@@ -8,7 +8,7 @@ actions.
 from dataclasses import replace
 
 from flightmode.decide.duplicate_node_name import find_duplicate_machine, holds_term_here
-from flightmode.model.action import (
+from flightmode.model.cluster.action import (
     Admit,
     ExtendFence,
     LiftFence,
@@ -20,12 +20,12 @@ from flightmode.model.action import (
     UpgradeStep,
     WaitForWitness,
 )
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.decision import Decision
-from flightmode.model.major_upgrade import IN_BETWEEN, UpgradeStepKind
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
-from flightmode.model.upgrade_disk_state import UpgradeStage
-from flightmode.model.view import View
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.major_upgrade import IN_BETWEEN, UpgradeStepKind
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.postgres.upgrade_disk_state import UpgradeStage
 
 
 def check_invariants(view: View, decision: Decision) -> None:

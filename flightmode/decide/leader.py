@@ -49,7 +49,7 @@ from flightmode.decide.sync_set import catch_up_check_delay_s, loss_check_delay_
 from flightmode.decide.unusable_data import unusable_data_reason
 from flightmode.decide.wal_order import are_commits_on_witness
 from flightmode.decide.yield_to_forced_failover import yield_to_forced_failover
-from flightmode.model.action import (
+from flightmode.model.cluster.action import (
     Action,
     Admit,
     ExtendFence,
@@ -62,10 +62,10 @@ from flightmode.model.action import (
     StopPostgres,
     SwapState,
 )
-from flightmode.model.cluster_state import CommitMode, Handover, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.cluster_state import CommitMode, Handover, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
 
 _UP = (PostgresRunState.PRIMARY, PostgresRunState.STANDBY, PostgresRunState.STARTING)
 # How long a new primary serves returning clients before it creates roles and slots.

@@ -9,10 +9,10 @@ counts from when it asked, less the margin. An earlier claim can't be applied af
 because a node never promises while one of its own swaps may still arrive.
 """
 
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.lease import PeerLease
-from flightmode.model.policy import Policy
-from flightmode.model.view import StoreView
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.lease import PeerLease
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.view import StoreView
 
 
 def may_give_promise(store: StoreView, me: str, asker: str, term: int) -> bool:

@@ -1,6 +1,6 @@
 """Checks whether another node's member record is still current."""
 
-from flightmode.model.view import View
+from flightmode.model.cluster.view import View
 
 
 def is_member_fresh(view: View, name: str) -> bool:

@@ -14,15 +14,15 @@ from flightmode.decide.etcd_upkeep import etcd_quota_warnings
 from flightmode.decide.major_upgrade.shared_rules import local_upgrade_report
 from flightmode.decide.only_copy import may_have_unmatched_wal
 from flightmode.decide.witness_wal_record import add_witness_wal
-from flightmode.model.action import Detach, Publish, SwapState
-from flightmode.model.cluster_state import RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.latency_timing_rules import NEAR_S, longest_round_trip_s
-from flightmode.model.major_upgrade import UpgradePhase
-from flightmode.model.member import NO_FENCE, MemberRecord
-from flightmode.model.postgres_state import PhysicalSlot, PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.action import Detach, Publish, SwapState
+from flightmode.model.cluster.cluster_state import RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.latency_timing_rules import NEAR_S, longest_round_trip_s
+from flightmode.model.cluster.member import NO_FENCE, MemberRecord
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.major_upgrade import UpgradePhase
+from flightmode.model.postgres.postgres_state import PhysicalSlot, PostgresRunState
 
 _FEW = 5
 # In round trips: about two iterations of the loop.

@@ -4,8 +4,8 @@ from typing import Final
 
 from flightmode.decide.builders import early_exit_error
 from flightmode.decide.primary_permission import cluster_state_of
-from flightmode.model.member import MemberRecord
-from flightmode.model.view import JobKind, JobResult, View
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.view import JobKind, JobResult, View
 
 _AGAIN_S: Final = 3600.0
 """A node that lacks WAL again within this time after a refill is cloned instead."""

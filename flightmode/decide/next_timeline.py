@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from flightmode.decide.primary_permission import cluster_state_of
-from flightmode.model.cluster_state import TimelineSkip
-from flightmode.model.view import View
+from flightmode.model.cluster.cluster_state import TimelineSkip
+from flightmode.model.cluster.view import View
 
 _MOST_SKIPS: Final = 16
 

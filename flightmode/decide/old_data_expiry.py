@@ -7,11 +7,11 @@ dropped some of them since.  So the nodes must still have all that this leader h
 from collections.abc import Iterable
 from typing import Final
 
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.longest_history import find_shared_end
-from flightmode.model.member import MemberRecord
-from flightmode.model.old_data import CloneSource
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.postgres.old_data import CloneSource
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.longest_history import find_shared_end
 
 OLD_DATA_KEPT_S: Final = 7 * 86400.0
 _FRESH_S: Final = 300.0

@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.witness_wal import FetchedWal, ListedLog, LogTail
+from flightmode.model.backups.witness_wal import FetchedWal, ListedLog, LogTail
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 
 
 def may_lack_older_wal(newest: FetchedWal, history: TimelineHistory, since: Lsn) -> bool:

@@ -5,16 +5,16 @@ from typing import Final
 
 from flightmode.decide.builders import make_decision
 from flightmode.decide.unusable_data import unusable_data_reason
-from flightmode.model.action import Detach, MarkAhead, StartPostgres
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.decision import Decision
-from flightmode.model.longest_history import Copy, Piece, build_node_copy, find_only_on, find_shared_end
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import MemberRecord
-from flightmode.model.old_data import OldDataFate
-from flightmode.model.postgres_state import DataDirectory, PostgresRole, PostgresRunState
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.view import StoreView, View
+from flightmode.model.cluster.action import Detach, MarkAhead, StartPostgres
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.view import StoreView, View
+from flightmode.model.postgres.old_data import OldDataFate
+from flightmode.model.postgres.postgres_state import DataDirectory, PostgresRole, PostgresRunState
+from flightmode.model.wal.longest_history import Copy, Piece, build_node_copy, find_only_on, find_shared_end
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 
 _AHEAD: Final = "FM633"
 _ENDLESS: Final = Lsn(1 << 63)

@@ -12,12 +12,12 @@ from flightmode.decide.primary_permission import (
     permission_deadline_s,
 )
 from flightmode.decide.successor import find_successor
-from flightmode.model.action import ApplySettings, Checkpoint, FinishRequest, Sending, StopPostgres
-from flightmode.model.cluster_state import ClusterPause, ClusterRequest, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.latency_timing_rules import FARTHEST_S, NEAR_S, longest_round_trip_s, packet_loss_delay_s
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.action import ApplySettings, Checkpoint, FinishRequest, Sending, StopPostgres
+from flightmode.model.cluster.cluster_state import ClusterPause, ClusterRequest, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.latency_timing_rules import FARTHEST_S, NEAR_S, longest_round_trip_s, packet_loss_delay_s
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 # A pause ends only if the leader then has this much permission left. Otherwise it renews first.
 _LEFT_S = 1.0

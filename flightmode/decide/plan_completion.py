@@ -4,9 +4,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from flightmode.decide.strange_storages import list_strange_storages
-from flightmode.model.action import CompleteStandby
-from flightmode.model.copy_survey import THIS_NODE, CopySurvey
-from flightmode.model.longest_history import (
+from flightmode.model.backups.witness_wal import StandbyWal
+from flightmode.model.cluster.action import CompleteStandby
+from flightmode.model.cluster.old_sentences import describe_end, name_silent_copy
+from flightmode.model.wal.copy_survey import THIS_NODE, CopySurvey
+from flightmode.model.wal.longest_history import (
     Base,
     Copy,
     LongestHistory,
@@ -19,10 +21,8 @@ from flightmode.model.longest_history import (
     find_shared_end,
     list_dropped,
 )
-from flightmode.model.lsn import Lsn
-from flightmode.model.old_sentences import describe_end, name_silent_copy
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.witness_wal import StandbyWal
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 
 
 def plan_completion(

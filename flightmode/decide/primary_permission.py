@@ -8,10 +8,10 @@ from dataclasses import replace
 
 from flightmode.decide.lease import promise_deadline_s
 from flightmode.decide.standbys_ahead import list_standbys_ahead
-from flightmode.model.action import Action, ExtendFence, LiftFence, Purpose, SwapState
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.view import View
+from flightmode.model.cluster.action import Action, ExtendFence, LiftFence, Purpose, SwapState
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRole
 
 # The fence is not sent a new deadline that differs from its current one by less than this.
 _WORTH_A_DATAGRAM_S = 0.05

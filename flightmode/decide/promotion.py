@@ -22,15 +22,15 @@ from flightmode.decide.primary_permission import (
     is_solo_confirmed,
     is_state_confirmed,
 )
-from flightmode.model.action import Promote, SetSyncNames, StopPostgres, SwapState
-from flightmode.model.cluster_state import CommitMode, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.major_upgrade import UpgradePhase
-from flightmode.model.member import NO_FENCE
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.term_cause import TermCause, TermKind
-from flightmode.model.view import View
+from flightmode.model.cluster.action import Promote, SetSyncNames, StopPostgres, SwapState
+from flightmode.model.cluster.cluster_state import CommitMode, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.member import NO_FENCE
+from flightmode.model.cluster.term_cause import TermCause, TermKind
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.major_upgrade import UpgradePhase
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 # A promotion is stuck after this many times `promote_patience_s` without replay progress.
 _STANDS_STILL = 4

@@ -16,11 +16,11 @@ from flightmode.decide.only_copy import may_have_unmatched_wal
 from flightmode.decide.operator_requests import build_planned_stop
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.decide.successor import find_successor, is_crash_looping
-from flightmode.model.decision import Decision
-from flightmode.model.login_refusal import ANY_DATABASE, LoginRefusal
-from flightmode.model.member import MemberRecord
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.login_refusal import ANY_DATABASE, LoginRefusal
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 _BY_CLIENTS: Final = ("53", "54", "40", "55P03", "57014", "57P01")
 """Connections, memory or locks have run out, or somebody has ended the session."""

@@ -4,8 +4,8 @@ from enum import Enum, auto
 
 from flightmode.decide.detect_restored_etcd import is_state_superseded
 from flightmode.decide.duplicate_node_name import must_stay_idle
-from flightmode.model.member import NodeKind
-from flightmode.model.view import View
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.cluster.view import View
 
 
 class NodeSituation(Enum):

@@ -4,9 +4,9 @@ from flightmode.decide.builders import IDLE_S, SOON_S
 from flightmode.decide.detect_leader_host_loss import delay_until_suspicion_s
 from flightmode.decide.election import is_paused
 from flightmode.decide.primary_permission import cluster_state_of, leader_ttl_s, state_unchanged_s
-from flightmode.model.cluster_state import CommitMode, RequestKind
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.cluster_state import CommitMode, RequestKind
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 # Poll interval for the last WAL of a switchover: no client can write until this node sees it.
 _LAST_WAL_S = 0.005

@@ -8,12 +8,12 @@ A snapshot with the machine's memory leaves lasting evidence: etcd has renewals 
 from collections.abc import Iterator
 from dataclasses import replace
 
-from flightmode.model.cluster_state import ClusterState, StandbyAhead
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import MemberRecord, ObservedMember
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.cluster_state import ClusterState, StandbyAhead
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.member import MemberRecord, ObservedMember
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.lsn import Lsn
 
 
 def list_standbys_ahead(view: View, state: ClusterState) -> tuple[StandbyAhead, ...]:

@@ -2,8 +2,8 @@
 
 from collections.abc import Collection, Sequence
 
-from flightmode.model.copy_survey import WITNESS_COPY
-from flightmode.model.longest_history import Copy, find_newest_history
+from flightmode.model.wal.copy_survey import WITNESS_COPY
+from flightmode.model.wal.longest_history import Copy, find_newest_history
 
 
 def list_strange_storages(seen: Sequence[Copy], nodes: Sequence[Copy], expected: Collection[int]) -> list[Copy]:

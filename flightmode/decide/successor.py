@@ -2,9 +2,9 @@
 
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.primary_permission import cluster_state_of
-from flightmode.model.member import NO_FENCE
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.member import NO_FENCE
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 
 def find_successor(view: View) -> str | None:

@@ -24,13 +24,13 @@ from flightmode.decide.primary_permission import (
 )
 from flightmode.decide.switchover_lag import describe_target_lag, measure_target_speed
 from flightmode.decide.sync_set import is_standby_alive, next_sync_set_step
-from flightmode.model.action import Checkpoint, FinishRequest, Sending, StartPostgres
-from flightmode.model.cluster_state import FULL_DISK_ID, ClusterRequest, CommitMode, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.member import NO_FENCE
-from flightmode.model.postgres_state import DataDirectory, PostgresRole, PostgresRunState
-from flightmode.model.term_cause import TermCause, TermKind
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.action import Checkpoint, FinishRequest, Sending, StartPostgres
+from flightmode.model.cluster.cluster_state import FULL_DISK_ID, ClusterRequest, CommitMode, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import NO_FENCE
+from flightmode.model.cluster.term_cause import TermCause, TermKind
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import DataDirectory, PostgresRole, PostgresRunState
 
 # After this long, checkpoint again: the writes since the last checkpoint would slow down the stop.
 _STALE_S = 15.0

@@ -7,10 +7,10 @@ So both backlogs must be small first: nearly zero, or quick to clear at the meas
 from dataclasses import replace
 from typing import Final
 
-from flightmode.model.decision_memory import CatchUpSpeed
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import ReplicationRow
-from flightmode.model.view import View
+from flightmode.model.cluster.decision_memory import CatchUpSpeed
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import ReplicationRow
+from flightmode.model.wal.lsn import Lsn
 
 _LITTLE_TO_GET: Final = 1 << 20
 _LITTLE_TO_REPLAY: Final = 32 << 20

@@ -23,12 +23,12 @@ from flightmode.decide.primary_permission import (
 )
 from flightmode.decide.successor import find_successor
 from flightmode.decide.witness_wait import build_solo_names
-from flightmode.model.action import Action, LiftFence, SetSyncNames
-from flightmode.model.cluster_state import CommitMode
-from flightmode.model.decision_memory import DecisionMemory, WatchedStandby
-from flightmode.model.member import NO_FENCE
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.action import Action, LiftFence, SetSyncNames
+from flightmode.model.cluster.cluster_state import CommitMode
+from flightmode.model.cluster.decision_memory import DecisionMemory, WatchedStandby
+from flightmode.model.cluster.member import NO_FENCE
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 # A standby that lags by more than this is not made synchronous: commits would stall on it.
 _CAUGHT_UP_BYTES = 1 << 20

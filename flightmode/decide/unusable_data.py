@@ -1,8 +1,8 @@
 """Reasons why a node must not start PostgreSQL on its data directory."""
 
-from flightmode.model.major_upgrade import SWAPPED
-from flightmode.model.postgres_state import DataDirectory
-from flightmode.model.view import View
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.major_upgrade import SWAPPED
+from flightmode.model.postgres.postgres_state import DataDirectory
 
 
 def unusable_data_reason(view: View, data: DataDirectory | None) -> str | None:

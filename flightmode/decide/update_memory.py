@@ -13,11 +13,11 @@ from flightmode.decide.standbys_ahead import track_standbys_ahead
 from flightmode.decide.successor import find_successor
 from flightmode.decide.witness_wait import track_witness
 from flightmode.errors import SyncNamesUnproven
-from flightmode.model.cluster_state import CommitMode, RequestKind
-from flightmode.model.decision_memory import DecisionMemory, WatchedStandby
-from flightmode.model.postgres_state import PostgresRunState, ReplicationRow
-from flightmode.model.term_cause import TermKind
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.cluster_state import CommitMode, RequestKind
+from flightmode.model.cluster.decision_memory import DecisionMemory, WatchedStandby
+from flightmode.model.cluster.term_cause import TermKind
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import PostgresRunState, ReplicationRow
 
 # How long a standby that stopped streaming stays watched. A dying primary loses its walsenders
 # first, which looks the same for a moment.

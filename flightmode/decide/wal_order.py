@@ -2,11 +2,11 @@
 
 from flightmode.decide.duplicate_node_name import must_stay_idle
 from flightmode.decide.witness_pace import describe_slow_witness
-from flightmode.model.longest_history import find_longest_history
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.postgres_state import PostgresRunState, ReplicationRow
-from flightmode.model.view import JobKind, View
-from flightmode.model.witness_wal import WalSendOrder, WalSendReport, WitnessWalProgress
+from flightmode.model.backups.witness_wal import WalSendOrder, WalSendReport, WitnessWalProgress
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import PostgresRunState, ReplicationRow
+from flightmode.model.wal.longest_history import find_longest_history
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 
 # A standby that lacks more than this gets the older WAL from the backups.
 _BEFORE_ARCHIVED_BYTES = 1 << 30

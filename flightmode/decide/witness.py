@@ -2,8 +2,8 @@
 
 from flightmode.decide.builders import make_decision
 from flightmode.decide.detect_leader_host_loss import delay_until_suspicion_s, term_if_leader_lost
-from flightmode.model.decision import Decision
-from flightmode.model.view import View
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import View
 
 
 def decide_as_witness(view: View) -> Decision:

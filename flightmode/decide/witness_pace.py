@@ -6,10 +6,10 @@ A witness with a slow disk is neither silent nor far behind, and yet each commit
 from dataclasses import replace
 from typing import Final
 
-from flightmode.model.decision_memory import WatchedWitness, WitnessPace
-from flightmode.model.latency_timing_rules import FARTHEST_S
-from flightmode.model.lsn import Lsn
-from flightmode.model.view import View
+from flightmode.model.cluster.decision_memory import WatchedWitness, WitnessPace
+from flightmode.model.cluster.latency_timing_rules import FARTHEST_S
+from flightmode.model.cluster.view import View
+from flightmode.model.wal.lsn import Lsn
 
 WATCH_S: Final = 0.25
 """The delay between two looks at a witness whose flushes are timed."""

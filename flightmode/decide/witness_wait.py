@@ -13,7 +13,7 @@ from flightmode.decide.hung_primary import is_starting_or_stopping
 from flightmode.decide.primary_permission import is_solo_confirmed
 from flightmode.decide.wal_order import are_commits_on_witness, build_wal_order, find_witness_row
 from flightmode.decide.witness_pace import WATCH_S, distance_allowance_s, track_pace
-from flightmode.model.action import (
+from flightmode.model.cluster.action import (
     Action,
     Admit,
     FencePostgres,
@@ -25,11 +25,11 @@ from flightmode.model.action import (
     SwapState,
     WaitForWitness,
 )
-from flightmode.model.cluster_state import CommitMode
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory, WatchedWitness
-from flightmode.model.postgres_state import NOT_OURS, PostgresRole, PostgresRunState, ReplicationRow
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.cluster_state import CommitMode
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory, WatchedWitness
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import NOT_OURS, PostgresRole, PostgresRunState, ReplicationRow
 
 _CAUGHT_UP_BYTES = 1 << 20
 # The delay between two looks while commits are about to wait for the witness.

@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 from flightmode.decide.wal_order import summarize_witness_wal
-from flightmode.model.member import MemberRecord
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 
 def add_witness_wal(view: View, record: MemberRecord) -> MemberRecord:

@@ -9,11 +9,11 @@ from flightmode.decide.builders import make_decision
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.operator_requests import find_request
 from flightmode.decide.primary_permission import cluster_state_of
-from flightmode.model.action import KillRemnants
-from flightmode.model.cluster_state import ClusterRequest, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.action import KillRemnants
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 # A process that survives SIGKILL for this long is blocked on its disk.
 _DYING_S = 1.0

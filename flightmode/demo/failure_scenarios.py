@@ -15,7 +15,7 @@ from flightmode.demo.lab.kill_processes import is_alive
 from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, WriteGap, longest_write_gap
 from flightmode.demo.load.proxied_workload import ClientErrorSummary, ProxiedWorkload, summarize_errors
 from flightmode.errors import RehearsalFailed
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.polling import Poll
 
 _WRITES_AGAIN_S = 60.0

@@ -11,7 +11,7 @@ from flightmode.demo.load.lost_commit_check import LedgerRow, LedgerVerdict
 from flightmode.demo.load.proxied_workload import ClientErrorSummary, ObservedClientError, summarize_errors
 from flightmode.demo.restore_dropped_table import ROWS, TableRestoreResult
 from flightmode.demo.undo_wrong_update import UndoDemoResult
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 
 _SHOWN = 10
 

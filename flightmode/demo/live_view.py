@@ -13,8 +13,8 @@ from rich.text import Text
 from flightmode.agent.clock import Clock
 from flightmode.demo.cluster.cluster import DemoCluster, DemoClusterState
 from flightmode.demo.cluster.host_names import NODES
-from flightmode.model.member import MemberRecord
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 _EVERY_S = 0.25
 _LINES = 8

@@ -34,7 +34,7 @@ from flightmode.demo.load.proxied_workload import ProxiedWorkload, summarize_err
 from flightmode.demo.restore_dropped_table import drop_and_restore
 from flightmode.demo.undo_wrong_update import MISTAKE, update_and_undo
 from flightmode.errors import ProgramMissing, RehearsalFailed
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 from flightmode.timeouts import limit_time
 
 CLIENTS = 16

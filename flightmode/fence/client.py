@@ -22,7 +22,7 @@ from flightmode.fence.port import (
     PrimaryFenced,
     ProcessTreeEmpty,
 )
-from flightmode.model.postgres_state import FenceView, PostgresRole
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole
 from flightmode.timeouts import limit_time
 
 CALL_S: Final = 1.0

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from flightmode.model.postgres_state import FenceView, PostgresRole
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole
 
 
 class PostmasterCommand(Protocol):

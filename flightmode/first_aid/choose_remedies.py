@@ -5,12 +5,19 @@ from typing import Final
 
 from flightmode.first_aid.lock_queues import LockQueues
 from flightmode.first_aid.mask_sql import mask_sql_values
-from flightmode.model.first_aid import AUTOMATIC, WRAPAROUND_AGE, AppliedRemedy, Remedy, RemedyKind, RemedyOutcome
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.plural import format_count
-from flightmode.model.postgres_activity import CLIENT, PostgresActivity, PostgresSession, VacuumHorizon
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.time_units import HOUR_S
+from flightmode.model.monitoring.first_aid import (
+    AUTOMATIC,
+    WRAPAROUND_AGE,
+    AppliedRemedy,
+    Remedy,
+    RemedyKind,
+    RemedyOutcome,
+)
+from flightmode.model.postgres.postgres_activity import CLIENT, PostgresActivity, PostgresSession, VacuumHorizon
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.printable import escape_unprintable
+from flightmode.model.text.time_units import HOUR_S
 
 _MANY: Final = 3
 """A small site has no more workers than this."""

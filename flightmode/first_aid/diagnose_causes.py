@@ -11,13 +11,13 @@ from typing import Final
 from flightmode.first_aid.choose_remedies import choose_remedies, describe_session, describe_xid_usage
 from flightmode.first_aid.lock_queues import WAITED_S, LockQueues
 from flightmode.first_aid.mask_sql import mask_sql_values
-from flightmode.model.customer_verdict import HarmCause, HarmCauses
-from flightmode.model.first_aid import COMMAND, Remedy
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.plural import format_count
-from flightmode.model.postgres_activity import CLIENT, PREPARED, PostgresActivity, PostgresSession
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.proxy_traffic import NO_ROOM, WRAPAROUND
+from flightmode.model.monitoring.first_aid import COMMAND, Remedy
+from flightmode.model.postgres.postgres_activity import CLIENT, PREPARED, PostgresActivity, PostgresSession
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.printable import escape_unprintable
+from flightmode.model.traffic.customer_verdict import HarmCause, HarmCauses
+from flightmode.model.traffic.proxy_traffic import NO_ROOM, WRAPAROUND
 
 _REFUSES_AGE: Final = 2**31 - 4_000_000
 """PostgreSQL refuses new IDs when three million are left."""

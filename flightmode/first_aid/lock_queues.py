@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from flightmode.model.postgres_activity import CLIENT, LockWait, PostgresSession
+from flightmode.model.postgres.postgres_activity import CLIENT, LockWait, PostgresSession
 
 WAITED_S: Final = 5.0
 """A shorter wait for a lock is ordinary."""

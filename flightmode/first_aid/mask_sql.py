@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.printable import escape_unprintable
 
 _TOKEN: Final = re.compile(
     r"""

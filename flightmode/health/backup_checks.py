@@ -10,9 +10,9 @@ from typing import Final
 from flightmode.errors import BackupsDamaged, BackupsLate, BackupsUnsound, PagesDamaged, SecondStorageStale
 from flightmode.health.finding import Finding, Level, confirm, doubt, wait_for, warn
 from flightmode.health.reported_facts import BackupPace, ReportedFacts
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.second_storage import BackupsAnswer
-from flightmode.model.time_units import DAY_S, HOUR_S
+from flightmode.model.backups.second_storage import BackupsAnswer
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.time_units import DAY_S, HOUR_S
 
 _OVERDUE_S: Final = 2 * DAY_S
 """How long backups may fail, and how late a backup or a rehearsal may be."""

@@ -6,7 +6,7 @@ Most SQLSTATEs are not listed here.  They hurt by their share, so an unknown cau
 from itertools import zip_longest
 from typing import Final
 
-from flightmode.model.proxy_traffic import (
+from flightmode.model.traffic.proxy_traffic import (
     EVERY_S,
     NO_ROOM,
     WRAPAROUND,

@@ -8,11 +8,19 @@ from flightmode.health import classify_client_errors
 from flightmode.health import finding_codes as lacks
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.health.finding import Finding
-from flightmode.model.customer_verdict import HarmCause, HarmCauses
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.plural import format_count
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.proxy_traffic import GAVE_UP, NO_ROOM, SLOW_S, STALLED_S, PoolTraffic, ProxyTraffic, RecentErrors
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.printable import escape_unprintable
+from flightmode.model.traffic.customer_verdict import HarmCause, HarmCauses
+from flightmode.model.traffic.proxy_traffic import (
+    GAVE_UP,
+    NO_ROOM,
+    SLOW_S,
+    STALLED_S,
+    PoolTraffic,
+    ProxyTraffic,
+    RecentErrors,
+)
 
 FAILS_S: Final = 15.0
 """How long a probe must fail.  A failover or a restart of the application takes less."""

@@ -10,9 +10,9 @@ from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.health.major_upgrade_status import describe_upgrade_phase
 from flightmode.health.witness_wal_checks import describe_solo_commits, describe_witness_rescue
-from flightmode.model.cluster_state import CommitMode, LeaderStopReason
-from flightmode.model.major_upgrade import HOLDING
-from flightmode.model.plural import format_count
+from flightmode.model.cluster.cluster_state import CommitMode, LeaderStopReason
+from flightmode.model.postgres.major_upgrade import HOLDING
+from flightmode.model.text.plural import format_count
 
 _UNRECORDED = "for a cause that is only in the log of the node that was primary at the time"
 _FORCE = "flightmode failover --accept-data-loss"

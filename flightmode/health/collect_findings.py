@@ -28,7 +28,7 @@ from flightmode.health.hooks import CheckStage, HealthCheck, HealthHooks
 from flightmode.health.major_upgrade_status import describe_upgrade_phase, is_planned_wait
 from flightmode.health.silent_machines import mark_silent_machines
 from flightmode.health.worker_finding_codes import WORK_STOPS
-from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
 _CHECKS: Final[tuple[HealthCheck | CheckStage, ...]] = (
     cluster_checks.check_primary_serves,

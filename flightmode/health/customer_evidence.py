@@ -4,12 +4,12 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from flightmode.health.hooks import HealthHooks
-from flightmode.model.cache import CacheReport
-from flightmode.model.customer_verdict import HarmCauses, WebsiteChecks
-from flightmode.model.entry_overview import EntryOverview
-from flightmode.model.external_service_probes import NodeProofs
-from flightmode.model.proxy_traffic import ProxyTraffic
-from flightmode.model.replication_origins import OriginsReport
+from flightmode.model.app.cache import CacheReport
+from flightmode.model.monitoring.external_service_probes import NodeProofs
+from flightmode.model.postgres.replication_origins import OriginsReport
+from flightmode.model.traffic.customer_verdict import HarmCauses, WebsiteChecks
+from flightmode.model.traffic.proxy_traffic import ProxyTraffic
+from flightmode.model.web.entry_overview import EntryOverview
 
 SILENT_S: Final = 20.0
 """A proxy that has missed three reports is silent.  A restart takes less."""

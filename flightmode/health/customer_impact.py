@@ -9,9 +9,9 @@ from flightmode.health.client_findings import FAILS_S, add_cause_to_finding, che
 from flightmode.health.customer_evidence import SILENT_S, Heard
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.proxy_traffic import WRAPAROUND
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
+from flightmode.model.traffic.proxy_traffic import WRAPAROUND
 
 _UNSEEN_S: Final = 30.0
 """How long a node listens before it calls a proxy silent that it has never heard."""

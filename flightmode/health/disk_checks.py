@@ -10,10 +10,10 @@ from flightmode.errors.notify import RestoreRoomEnds
 from flightmode.health.finding import Finding, Level, confirm, wait_for, warn
 from flightmode.health.machine_load_history import TREND_HOURS, MachineReadings
 from flightmode.health.reported_facts import REPORTED_S, ReportedFacts
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.old_data import DISK_ALARM_FREE, REHEARSAL_LEAST_FREE, restore_room_bytes
-from flightmode.model.status import Status
-from flightmode.model.time_units import DAY_S, HOUR_S
+from flightmode.model.monitoring.status import Status
+from flightmode.model.postgres.old_data import DISK_ALARM_FREE, REHEARSAL_LEAST_FREE, restore_room_bytes
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.time_units import DAY_S, HOUR_S
 
 _FULL_NOTICE_S: Final = 7 * DAY_S
 _ROOM_NOTICE_S: Final = 30 * DAY_S

@@ -9,8 +9,8 @@ from flightmode.errors.notify import SiteExpires, TokenExpires
 from flightmode.health.finding import Finding, Level, confirm, doubt, wait_for, warn
 from flightmode.health.finding_codes import CertificateEnds
 from flightmode.health.reported_facts import DependencyState, ReportedFacts
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.time_units import DAY_S, HOUR_S
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.time_units import DAY_S, HOUR_S
 
 _NOTICE_S: Final = 30 * DAY_S
 _DOMAIN_NOTICE_S: Final = 45 * DAY_S

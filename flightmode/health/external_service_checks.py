@@ -6,8 +6,8 @@ from typing import Final
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.health.finding_codes import Shortfall
-from flightmode.model.external_service_probes import ServiceProof
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.monitoring.external_service_probes import ServiceProof
+from flightmode.model.text.format_duration import humanize_duration
 
 _FIRST_READ_S: Final = 10.0
 

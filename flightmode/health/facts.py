@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.failover_readiness_results import SEEN_FOR_S, EtcdMemberHealth
-from flightmode.model.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
-from flightmode.model.policy import Policy
-from flightmode.model.view import StoreView
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.failover_readiness_results import SEEN_FOR_S, EtcdMemberHealth
+from flightmode.model.cluster.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.view import StoreView
 
 
 @dataclass(frozen=True, slots=True)

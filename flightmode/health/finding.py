@@ -3,7 +3,7 @@
 from typing import Any
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.finding import Finding, Level
+from flightmode.model.monitoring.finding import Finding, Level
 
 __all__ = ["Finding", "Level", "advise", "alarm", "confirm", "doubt", "wait_for", "warn"]
 

@@ -5,7 +5,13 @@ from typing import Final
 
 from flightmode.errors import FirstAidFailed, FirstAidGiven
 from flightmode.health.finding import Finding, warn
-from flightmode.model.first_aid import NEWS_S, AppliedRemedy, RemedyKind, RemedyOutcome, describe_applied_remedy
+from flightmode.model.monitoring.first_aid import (
+    NEWS_S,
+    AppliedRemedy,
+    RemedyKind,
+    RemedyOutcome,
+    describe_applied_remedy,
+)
 
 _TITLES: Final = {
     RemedyKind.CANCEL: "First aid cancelled a statement that held your customers up.",

@@ -6,9 +6,9 @@ from typing import Any
 from flightmode.health.finding import Finding, advise, confirm
 from flightmode.health.finding_codes import WitnessLacksWal
 from flightmode.health.reported_facts import ReportedFacts
-from flightmode.model.deletion_protection_report import BackupsDestroyable, describe_verdict
-from flightmode.model.plural import format_count
-from flightmode.model.status import Status
+from flightmode.model.backups.deletion_protection_report import BackupsDestroyable, describe_verdict
+from flightmode.model.monitoring.status import Status
+from flightmode.model.text.plural import format_count
 
 
 def advise_on_witness_wal(status: Status) -> Iterator[Finding]:

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping
 from flightmode.health import finding_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.model.latency_timing_rules import FARTHEST_S, find_too_short_timings
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.latency_timing_rules import FARTHEST_S, find_too_short_timings
+from flightmode.model.cluster.policy import Policy
 
 
 def check_node_latency(facts: HealthFacts) -> Iterator[Finding]:

@@ -2,7 +2,7 @@
 
 from flightmode.errors.node_reports import SlotsLost
 from flightmode.health.finding import Finding, warn
-from flightmode.model.logical_slots import SlotsReport
+from flightmode.model.postgres.logical_slots import SlotsReport
 
 
 def check_logical_slots(report: SlotsReport | None) -> tuple[Finding, ...]:

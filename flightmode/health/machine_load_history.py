@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Final
 
-from flightmode.model.time_units import HOUR_S
+from flightmode.model.text.time_units import HOUR_S
 
 _DAY_HOURS: Final = 24
 HOURS: Final = 7 * _DAY_HOURS

@@ -9,9 +9,9 @@ from typing import Final, assert_never
 
 from flightmode.health import finding_codes as lacks
 from flightmode.health.write_pause_findings import OF_A_PAUSE, REPORTED_S
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.major_upgrade import HOLDING, STANDBY_STARTS_S, MajorUpgradeRecord, UpgradePhase
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
+from flightmode.model.postgres.major_upgrade import HOLDING, STANDBY_STARTS_S, MajorUpgradeRecord, UpgradePhase
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
 _EXPLAINED: Final = OF_A_PAUSE | {lacks.StandbyAstray.code, lacks.StandbyBusy.code}
 _FAILURE_IS_TOLD_S: Final = 900.0

@@ -12,10 +12,10 @@ from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level, confirm, warn
 from flightmode.health.secret_checks import is_renewing_secrets
 from flightmode.health.silent_machines import advise_on_silent_node
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.member import NO_FENCE, MemberRecord, NodeKind
-from flightmode.model.old_data import DISK_ALARM_FREE
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.cluster.member import NO_FENCE, MemberRecord, NodeKind
+from flightmode.model.postgres.old_data import DISK_ALARM_FREE
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.text.format_duration import humanize_duration
 
 _SCARCE = 0.2
 _CLOCK_S = 5.0

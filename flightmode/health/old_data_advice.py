@@ -3,9 +3,9 @@
 import shlex
 from collections.abc import Iterator
 
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.old_data import AHEAD_SUFFIX
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
+from flightmode.model.postgres.old_data import AHEAD_SUFFIX
+from flightmode.model.text.format_duration import humanize_duration
 
 
 def advise_on_old_data(status: Status) -> Iterator[str]:

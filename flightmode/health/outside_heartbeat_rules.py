@@ -6,10 +6,10 @@ from typing import Final
 
 from flightmode.errors import HeartbeatLost
 from flightmode.health.finding import Finding, confirm, doubt, warn
-from flightmode.model.api_and_ssh_address import STALE_S
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.status import Status
+from flightmode.model.hosts.api_and_ssh_address import STALE_S
+from flightmode.model.monitoring.status import Status
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
 HEARTBEAT_DUTY: Final = "heartbeat"
 HURT: Final = "your customers are hurt"

@@ -19,12 +19,12 @@ from flightmode.health.machine_load_history import MachineReadings
 from flightmode.health.remedy_machine import find_remedy_machine
 from flightmode.health.reported_facts import REPORTED_S, ReportedFacts
 from flightmode.health.silent_machines import add_effects, find_lead, list_down_machines
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.describe_pending_updates import REMEDY, describe_pending_update
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.plural import format_count
-from flightmode.model.status import Status
-from flightmode.model.time_units import DAY_S
+from flightmode.model.monitoring.status import Status
+from flightmode.model.text.describe_pending_updates import REMEDY, describe_pending_update
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.time_units import DAY_S
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
 CALM_S: Final = DAY_S
 ANSWERED_S: Final = 30 * DAY_S

@@ -18,9 +18,9 @@ from flightmode.health.reported_facts import (
     ExpiringToken,
     ReportedReadings,
 )
-from flightmode.model.cluster_state import read_term_cause
-from flightmode.model.resource_limits import LimitsReport
-from flightmode.model.status import Status
+from flightmode.model.cluster.cluster_state import read_term_cause
+from flightmode.model.monitoring.resource_limits import LimitsReport
+from flightmode.model.monitoring.status import Status
 
 _ADVICE: Final = (lacks.IndexesOutdated.code, lacks.WitnessLacksWal.code)
 

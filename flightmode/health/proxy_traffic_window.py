@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from flightmode.model.proxy_traffic import (
+from flightmode.model.traffic.proxy_traffic import (
     ErrorCount,
     PoolCounts,
     PoolTraffic,

@@ -8,9 +8,9 @@ from flightmode.health.finding import Finding, doubt, wait_for
 from flightmode.health.machine_load_history import MachineReadings
 from flightmode.health.outside_heartbeat_rules import HeartbeatPing
 from flightmode.health.resource_shortages import SPARE_S
-from flightmode.model.resource_limits import LimitsReport
-from flightmode.model.second_storage import BackupsAnswer
-from flightmode.model.time_units import DAY_S
+from flightmode.model.backups.second_storage import BackupsAnswer
+from flightmode.model.monitoring.resource_limits import LimitsReport
+from flightmode.model.text.time_units import DAY_S
 
 DATES_DUTY: Final = "dates"
 REPORTED_S: Final = 600.0

@@ -20,8 +20,8 @@ from flightmode.health.resource_trends import (
     recent_rate,
     seconds_until_exhausted,
 )
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.resource_limits import LimitDeadline, LimitGauge, LimitKind, LimitsReport
+from flightmode.model.monitoring.resource_limits import LimitDeadline, LimitGauge, LimitKind, LimitsReport
+from flightmode.model.text.format_duration import humanize_duration
 
 NOTICE_S: Final = 14 * DAY_S
 """People are warned this long before something runs out."""

@@ -6,7 +6,7 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
-from flightmode.model.resource_limits import LimitGauge, LimitHazard, LimitKind, LimitMeasurements, Marks
+from flightmode.model.monitoring.resource_limits import LimitGauge, LimitHazard, LimitKind, LimitMeasurements, Marks
 
 HOUR_S: Final = 3600
 DAY_S: Final = 24 * HOUR_S

@@ -11,7 +11,7 @@ from flightmode.health.client_findings import sanitize_remote_text
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.health.finding_codes import ServerLibraryMissing
-from flightmode.model.proxy_traffic import ServerLibraryUse
+from flightmode.model.traffic.proxy_traffic import ServerLibraryUse
 
 _COST: Final = "so a failover can leave commits in doubt"
 _REPAIR: Final = "flightmode provision"

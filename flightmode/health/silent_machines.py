@@ -16,8 +16,8 @@ from flightmode.health.entry_finding_codes import DeadAddress, EntriesUnseen, En
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
 from flightmode.health.worker_finding_codes import WorkersUnseen
-from flightmode.model.member import NodeKind
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 _START_IT: Final = "Start it in your provider's console: it rejoins by itself"
 _LEADS: Final = tuple(x.code for x in (lacks.PrimaryLost, lacks.MachineDown, DeadAddress, EntryDown, lacks.ProxySilent))

@@ -6,10 +6,10 @@ from typing import Final
 from flightmode.health import finding_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.model.failover_readiness_results import CHOSEN_PER_MACHINE
-from flightmode.model.plural import format_count, join_first_names
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind
+from flightmode.model.cluster.failover_readiness_results import CHOSEN_PER_MACHINE
+from flightmode.model.cluster.view import JobKind
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.text.plural import format_count, join_first_names
 
 _REPLAY_BYTES = 128 << 20
 """About a second's work."""

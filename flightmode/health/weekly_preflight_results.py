@@ -6,7 +6,7 @@ from datetime import date
 from typing import Final
 
 from flightmode.health.preflight import FlightCheck
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 
 DAYS: Final = 7
 _KEPT: Final = DAYS + 1

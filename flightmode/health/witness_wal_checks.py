@@ -6,9 +6,9 @@ from typing import Final
 from flightmode.health import finding_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.model.member import MemberRecord
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.witness_wal import WitnessWalProgress
+from flightmode.model.backups.witness_wal import WitnessWalProgress
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 GRACE_S: Final = 30.0
 """After a failover or a restart, the sender has connected and caught up by then."""

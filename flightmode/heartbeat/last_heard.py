@@ -5,7 +5,7 @@ from enum import Enum
 from math import ceil
 from typing import Final
 
-from flightmode.model.heartbeat import HeartbeatTimes, HostStall, ReceivedHeartbeats
+from flightmode.model.cluster.heartbeat import HeartbeatTimes, HostStall, ReceivedHeartbeats
 
 GAP_S: Final = 0.5
 """If the loop stalls for longer than this, the node counts as not having listened meanwhile."""

@@ -20,8 +20,8 @@ from flightmode.heartbeat.polling_receiver import HeartbeatSockets
 from flightmode.heartbeat.port import PeerLeases
 from flightmode.heartbeat.promise_exchange import PromiseExchange
 from flightmode.heartbeat.tcp_connection import STUCK_S, HeartbeatConnection
-from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
-from flightmode.model.member import ClusterNode, NodeKind
+from flightmode.model.cluster.heartbeat import ReceivedHeartbeats, RoundTrip
+from flightmode.model.cluster.member import ClusterNode, NodeKind
 from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("pulse")

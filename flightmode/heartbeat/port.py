@@ -12,8 +12,8 @@ random nonce of a question from this process, and it counts from when that quest
 
 from typing import Protocol
 
-from flightmode.model.heartbeat import ReceivedHeartbeats
-from flightmode.model.lease import PeerLease
+from flightmode.model.cluster.heartbeat import ReceivedHeartbeats
+from flightmode.model.cluster.lease import PeerLease
 
 
 class PeerLeases(Protocol):

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from flightmode.heartbeat.datagram import ReplayGuard, sign_message, verify_message
 from flightmode.heartbeat.port import PeerLeases
-from flightmode.model.lease import PeerLease
+from flightmode.model.cluster.lease import PeerLease
 
 _QUESTIONS: Final = 64
 _ASK: Final = "lease question"

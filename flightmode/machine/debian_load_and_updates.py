@@ -15,7 +15,7 @@ import psutil
 from flightmode.machine.pending_update_queries import NEWER_KERNEL, REFRESHING, STALE, UPGRADE, count_security_updates
 from flightmode.machine.port import MachineLoad, PendingUpdates
 from flightmode.machine.update_turn import IS_AUTOMATIC, count_waiting_updates
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.process.landlock import has_landlock
 from flightmode.timeouts import limit_time
 

@@ -1,6 +1,6 @@
 """Follows the few settings of [app] that services take from this machine's flightmode.toml while they run.
 
-`provision` restarts no agent for them (`provision/edits_without_restart.py`).  It tells an older release by the
+`provision` restarts no agent for them (`provision/checks/edits_without_restart.py`).  It tells an older release by the
 fields in this file (`parts/app/provision/facts.py`).
 """
 
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import structlog
 
 from flightmode.machine.processes import TOML
-from flightmode.model.app_paths import START_S
+from flightmode.model.app.app_paths import START_S
 
 if TYPE_CHECKING:
     from flightmode.config import Config

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from flightmode.model.host_process_releases import CURRENT, UNIT, HostProcess, identify_process, release_from_path
+from flightmode.model.hosts.host_process_releases import CURRENT, UNIT, HostProcess, identify_process, release_from_path
 
 TOML = Path("/etc/flightmode/flightmode.toml")
 

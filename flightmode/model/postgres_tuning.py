@@ -6,7 +6,7 @@
 from collections.abc import Mapping
 from typing import Final
 
-from flightmode.model.extension_catalog import add_preload_libraries
+from flightmode.model.postgres.extension_catalog import add_preload_libraries
 
 BUFFERS: Final = "shared_buffers"
 FITTED: Final = "fitted to the memory"

@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from flightmode.config import parse_config
-from flightmode.config.cli_options import section_from_cli_options
-from flightmode.config.derived_values import api_url
-from flightmode.config.edit import remove_person_table, set_alert_time_zone, set_person_table
-from flightmode.config.job_and_drill_rules import list_time_zones
+from flightmode.config.derived.derived_values import api_url
 from flightmode.config.people import Person
+from flightmode.config.rules.job_and_drill_rules import list_time_zones
 from flightmode.config.string_patterns import NAME
+from flightmode.config.text.cli_options import section_from_cli_options
+from flightmode.config.text.edit import remove_person_table, set_alert_time_zone, set_person_table
 from flightmode.errors import AddressWrong, ButtonBroken, FlightmodeError, NodeUnreachable, NotDelivered, RequestWrong
 from flightmode.notify.build_channels import build_channel, build_target_channels
 from flightmode.notify.port import Notification

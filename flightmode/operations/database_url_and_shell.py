@@ -4,14 +4,14 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
 from flightmode.config import Config
-from flightmode.config.app_machine_selection import app_machines
-from flightmode.config.derive_entry_site import entry_machines
+from flightmode.config.derived.app_machine_selection import app_machines
+from flightmode.config.derived.derive_entry_site import entry_machines
 from flightmode.errors import NodeUnreachable, RequestWrong, shell_quote
 from flightmode.operations.checks.cluster_health import fetch_status
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.clients.psql import open_psql_shell
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.provision.app_login_passwords import build_database_url
+from flightmode.provision.credentials.app_login_passwords import build_database_url
 from flightmode.remote.ssh import SshHost
 
 

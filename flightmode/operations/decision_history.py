@@ -13,7 +13,7 @@ from flightmode.api.state.agent_state_interface import DecisionSummary, summariz
 from flightmode.decide.describe_actions import PUBLISHED, describe_action
 from flightmode.errors import FileMissing, FlightmodeError
 from flightmode.hooks import load_hooks
-from flightmode.model.entry_overview import AddressChange
+from flightmode.model.web.entry_overview import AddressChange
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.hooks import ReportHooks
 from flightmode.operations.local.cluster_dir import ClusterDir

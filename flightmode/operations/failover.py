@@ -3,10 +3,10 @@
 from flightmode.decide.complete_standby import describe_unproven_copy, describe_unproven_death
 from flightmode.errors import NotNeeded, RequestWrong
 from flightmode.errors.node_reports import LeaderLacksWal
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.lsn import Lsn
-from flightmode.model.policy import Policy
-from flightmode.model.status import Status, StatusNode, StatusTerm
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.monitoring.status import Status, StatusNode, StatusTerm
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.wal.lsn import Lsn
 from flightmode.operations.checks.not_green_reasons import find_silent_leader
 
 

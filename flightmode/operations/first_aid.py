@@ -7,7 +7,14 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.errors import FirstAidUnknown, FlightmodeError, RequestUnknown
-from flightmode.model.first_aid import PATH, AppliedRemedy, FirstAidState, Remedy, RemedyOutcome, merge_applied_remedies
+from flightmode.model.monitoring.first_aid import (
+    PATH,
+    AppliedRemedy,
+    FirstAidState,
+    Remedy,
+    RemedyOutcome,
+    merge_applied_remedies,
+)
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.store import codec
 

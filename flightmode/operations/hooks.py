@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from flightmode.config import Config
 from flightmode.health.hooks import PartReadiness
-from flightmode.model.entry_overview import AddressChange
+from flightmode.model.web.entry_overview import AddressChange
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.local.progress_events import Report
 

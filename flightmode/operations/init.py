@@ -11,14 +11,14 @@ from typing import Any, Final
 
 from flightmode.config import Config, parse_config
 from flightmode.config.api import OF_NEW_CLUSTERS
-from flightmode.config.reference_docs import render_sample_config
 from flightmode.config.schema import NodeSettings
+from flightmode.config.text.reference_docs import render_sample_config
 from flightmode.errors import ConfigInvalid, DirectoryUnwritable, FilesAlreadyExist, shell_quote
 from flightmode.hooks import load_hooks
-from flightmode.model.api_and_ssh_address import SSH_PORT, SSH_USER, canonical_host
-from flightmode.model.extension_catalog import installed_extensions
-from flightmode.model.member import OPERATOR, NodeKind
-from flightmode.model.signing_keys import ORDER_KEY
+from flightmode.model.cluster.member import OPERATOR, NodeKind
+from flightmode.model.cluster.signing_keys import ORDER_KEY
+from flightmode.model.hosts.api_and_ssh_address import SSH_PORT, SSH_USER, canonical_host
+from flightmode.model.postgres.extension_catalog import installed_extensions
 from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.gitignore import ignore_secrets
@@ -31,12 +31,12 @@ from flightmode.pki.revocation import issue_node_certificate
 from flightmode.postgres.adopt.obstacles import AdoptableServer, inspect_for_adoption
 from flightmode.postgres.system.environment import ENVIRONMENT, render_environment_file
 from flightmode.provision.adopt_inspect import inspect_remote_postgres
-from flightmode.provision.distribute_node_secrets import (
+from flightmode.provision.credentials.distribute_node_secrets import (
     copy_secrets_to_node_dir,
     list_named_secrets,
     refuse_copy_conflicts,
 )
-from flightmode.provision.read_config_referenced_files import read_named_files
+from flightmode.provision.credentials.read_config_referenced_files import read_named_files
 from flightmode.remote.ssh import SshLogin
 
 _TOML: Final = "flightmode.toml"

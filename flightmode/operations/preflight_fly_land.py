@@ -22,12 +22,12 @@ from flightmode.health.flight_advice import advise_on_api_exposure, advise_on_se
 from flightmode.health.preflight import FlightCheck, run_flight_checks, show_findings
 from flightmode.health.preflight_facts import ASKED, FlightApiAnswers, build_flight_facts
 from flightmode.hooks import load_hooks
-from flightmode.model.cluster_state import read_term_cause
-from flightmode.model.entry_overview import AddressChange
-from flightmode.model.first_aid import AppliedRemedy
-from flightmode.model.old_sentences import parse_service_level
-from flightmode.model.status import FullStatus
-from flightmode.model.term_cause import TermCause
+from flightmode.model.cluster.cluster_state import read_term_cause
+from flightmode.model.cluster.old_sentences import parse_service_level
+from flightmode.model.cluster.term_cause import TermCause
+from flightmode.model.monitoring.first_aid import AppliedRemedy
+from flightmode.model.monitoring.status import FullStatus
+from flightmode.model.web.entry_overview import AddressChange
 from flightmode.notify.secret_names import HEARTBEAT_SECRET
 from flightmode.notify.token_expiry import list_expiring_tokens
 from flightmode.operations.alert_recipients import addresses_of, find_broken_bot_buttons

@@ -13,8 +13,8 @@ from flightmode.health.preflight import check_updates
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
 from flightmode.health.reported_facts import BackupPace, ReportedReadings
 from flightmode.hooks import load_table_hooks
-from flightmode.model.finding import PUBLIC_KEYS
-from flightmode.model.status import FullStatus, Status
+from flightmode.model.monitoring.finding import PUBLIC_KEYS
+from flightmode.model.monitoring.status import FullStatus, Status
 from flightmode.operations.backups.list_and_request import fetch_backups
 from flightmode.operations.checks.not_green_reasons import are_customers_affected, list_concerns, list_process_findings
 from flightmode.operations.checks.outdated_processes import fetch_process_releases

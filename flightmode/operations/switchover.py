@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from flightmode.errors import InterfaceError, RequestRefused
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import ClusterClient, NodeResponse, fetch_freshest_status
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 

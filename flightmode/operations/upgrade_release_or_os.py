@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from flightmode.errors import shell_quote
-from flightmode.model.host_process_releases import AGENT, PROXY
+from flightmode.model.hosts.host_process_releases import AGENT, PROXY
 from flightmode.operations.checks.node_identity import check_no_node_moved
 from flightmode.operations.checks.verify_running_releases import read_running_releases, verify_release
 from flightmode.operations.checks.wait_for_proxy_reports import wait_for_proxies
@@ -22,9 +22,9 @@ from flightmode.operations.rollout.rolling_update import RollingUpdate, find_pri
 from flightmode.operations.rollout.signing_key_rotation import require_signed_orders
 from flightmode.provision import apt_upgrade
 from flightmode.provision.apply import plan_all_hosts, run_plans
-from flightmode.provision.desired_state import WAL_SENDER, DesiredHost
+from flightmode.provision.desired.desired_state import WAL_SENDER, DesiredHost
+from flightmode.provision.facts.probe_process_releases import HostProcesses
 from flightmode.provision.plan import HostPlan, proxy_takeover_step
-from flightmode.provision.probe_process_releases import HostProcesses
 from flightmode.provision.release.wheels import NOTHING_NEW, build_release
 from flightmode.provision.step import AppWork
 from flightmode.remote.port import RemoteHost

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import pkcs12
 
 from flightmode.errors import CertificateInvalid
-from flightmode.model.deputy_certificate_names import deputy_common_name, fingerprint_of
+from flightmode.model.hosts.deputy_certificate_names import deputy_common_name, fingerprint_of
 from flightmode.pki.app_certificates import load_or_create_apps_ca
 from flightmode.pki.authority import CertificateAuthority
 

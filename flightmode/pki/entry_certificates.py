@@ -6,8 +6,8 @@ The applications' CA signs it, so that it gives no access to etcd.
 from dataclasses import replace
 from pathlib import Path
 
-from flightmode.model.entry import entry_common_name
-from flightmode.model.entry_controller_settings import PEER_NAME
+from flightmode.model.web.entry import entry_common_name
+from flightmode.model.web.entry_controller_settings import PEER_NAME
 from flightmode.pki.authority import CertificateAuthority
 
 

@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.signing_keys import ORDER_KEY
+from flightmode.model.cluster.signing_keys import ORDER_KEY
 from flightmode.pki.private_files import read_private_text, write_private
 
 CHANGES: Final = "password-changes"

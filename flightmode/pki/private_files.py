@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FileMissing, FileUnsafe, shell_quote
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.text.text_file import decode_text_file
 from flightmode.process import durable_write
 
 APPS: Final = "apps.crt"

@@ -4,7 +4,7 @@ import hmac
 from pathlib import Path
 
 from flightmode.errors import FileMissing
-from flightmode.model.signing_keys import ORDER_KEY, OrderKeys, parse_order_keys
+from flightmode.model.cluster.signing_keys import ORDER_KEY, OrderKeys, parse_order_keys
 from flightmode.pki.passwords import generate_secret
 from flightmode.pki.private_files import read_private_text, write_private
 

@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from flightmode.errors import SiteCertificateInvalid
-from flightmode.model.entry import is_covered_by_certificate
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.text.text_file import decode_text_file
+from flightmode.model.web.entry import is_covered_by_certificate
 
 _Key = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
 

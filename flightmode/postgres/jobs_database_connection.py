@@ -7,7 +7,7 @@ import psycopg
 from psycopg import sql
 
 from flightmode.errors import ServerRefusedConnection, ServerSilent
-from flightmode.model.jobs import DATABASE
+from flightmode.model.app.jobs import DATABASE
 from flightmode.postgres.sql.connection import Connection, fetch_rows
 from flightmode.postgres.sql.login import connect
 from flightmode.timeouts import limit_time

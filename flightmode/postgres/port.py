@@ -10,14 +10,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
-from flightmode.model.copy_survey import CopySurvey
-from flightmode.model.failover_readiness_results import NodeReadiness
-from flightmode.model.longest_history import Copy, LongestHistory, Piece
-from flightmode.model.lsn import Lsn
-from flightmode.model.old_data import OldDataJudge
-from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresView
-from flightmode.model.wal_samples import WalMatch
-from flightmode.model.witness_wal import StandbyWal
+from flightmode.model.backups.witness_wal import StandbyWal
+from flightmode.model.cluster.failover_readiness_results import NodeReadiness
+from flightmode.model.postgres.old_data import OldDataJudge
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole, PostgresView
+from flightmode.model.wal.copy_survey import CopySurvey
+from flightmode.model.wal.longest_history import Copy, LongestHistory, Piece
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.wal_samples import WalMatch
 
 PROBE_S: Final = 1.5
 """How long a probe may take."""

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from flightmode.model.replication_origins import ORIGINS, origin_limit_setting
+from flightmode.model.postgres.replication_origins import ORIGINS, origin_limit_setting
 
 _DEFAULT: Final = 10
 """PostgreSQL's default for both settings."""

@@ -4,7 +4,7 @@ import os
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.replication_origins import (
+from flightmode.model.postgres.replication_origins import (
     NAMES,
     OLD_NAMES,
     PREFIX,

@@ -15,9 +15,9 @@ from flightmode.errors import (
     ServerRefusedConnection,
     ServerSilent,
 )
-from flightmode.model.lsn import Lsn
-from flightmode.model.old_data import OldDataJudge
-from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView, SyncProof
+from flightmode.model.postgres.old_data import OldDataJudge
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView, SyncProof
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres import post_promotion_steps, roles, settings
 from flightmode.postgres.conf import standby_minimums
 from flightmode.postgres.conf.hba import HbaFile

@@ -1,6 +1,6 @@
 """Writes files so that a power cut leaves the old content or the new one, and the new one once the call has returned.
 
-Every function raises OSError.  `model/durable_shell.py` does the same for shell commands.
+Every function raises OSError.  `model/hosts/durable_shell.py` does the same for shell commands.
 """
 
 import errno

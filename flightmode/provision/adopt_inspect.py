@@ -8,11 +8,11 @@ from typing import Any
 from flightmode.errors import DataUnreadable, NotAdoptable, StepFailed
 from flightmode.postgres.system.environment import parse_environment_file
 from flightmode.provision.apply import Say, run_plans
-from flightmode.provision.apt_install import install_command
-from flightmode.provision.desired_state import TOML, HostRole
+from flightmode.provision.commands.apt_install import install_command
+from flightmode.provision.desired.desired_state import TOML, HostRole
+from flightmode.provision.desired.systemd_units import PROGRAM
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.wheels import build_release
-from flightmode.provision.systemd_units import PROGRAM
 from flightmode.remote.port import RemoteHost
 from flightmode.remote.ssh import SshHost, SshLogin
 

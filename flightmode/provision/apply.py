@@ -11,40 +11,40 @@ from typing import TypeVar
 
 from flightmode.config import Config
 from flightmode.errors import FlightmodeError, HostRefused, HostUnfit, StepFailed
-from flightmode.model.durable_shell import render_durable_move, render_flushed
-from flightmode.model.provision_progress import ProvisionProgress
-from flightmode.provision.adopt_obstacles import list_adoption_obstacles
-from flightmode.provision.clock_check import (
+from flightmode.model.hosts.durable_shell import render_durable_move, render_flushed
+from flightmode.model.hosts.provision_progress import ProvisionProgress
+from flightmode.provision.adopt.adopt_obstacles import list_adoption_obstacles
+from flightmode.provision.checks.clock_check import (
     SYNCHRONISED,
     ClockOffset,
     HostClock,
     clocks_disproving_ours,
     describe_wrong_local_clock,
 )
-from flightmode.provision.desired_state import DesiredFile, DesiredHost
-from flightmode.provision.detect_missed_revocation import (
-    refuse_etcd_without_list,
-    refuse_missed_renewal,
-    refuse_missed_revocation,
-)
-from flightmode.provision.detect_stale_local_passwords import refuse_outdated_files
-from flightmode.provision.forbidden_config_edits import ANOTHER_S, WHOSE, trusts_only_foreign_cas
-from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
-from flightmode.provision.host_prerequisite_checks import refuse_shared_proxy
-from flightmode.provision.plan import HostPlan, ProvisionStep, plan_host_steps
-from flightmode.provision.postgres_package_check import (
+from flightmode.provision.checks.forbidden_config_edits import ANOTHER_S, WHOSE, trusts_only_foreign_cas
+from flightmode.provision.checks.host_prerequisite_checks import refuse_shared_proxy
+from flightmode.provision.checks.postgres_package_check import (
     add_apt_simulation,
     find_dropped_but_used,
     find_overridden_preloads,
 )
-from flightmode.provision.postgres_settings_check import find_rejected_settings
-from flightmode.provision.proxy_library_steps import plan_library
+from flightmode.provision.checks.postgres_settings_check import find_rejected_settings
+from flightmode.provision.commands.rename_together import FINISH_RENAMES, locate_draft, render_renames
+from flightmode.provision.commands.restart_commands import NOT_YET
+from flightmode.provision.desired.desired_state import DesiredFile, DesiredHost
+from flightmode.provision.facts.detect_missed_revocation import (
+    refuse_etcd_without_list,
+    refuse_missed_renewal,
+    refuse_missed_revocation,
+)
+from flightmode.provision.facts.detect_stale_local_passwords import refuse_outdated_files
+from flightmode.provision.facts.host_facts import HostFacts, parse_facts, render_facts_script
+from flightmode.provision.packages.proxy_library_steps import plan_library
+from flightmode.provision.plan import HostPlan, ProvisionStep, plan_host_steps
 from flightmode.provision.release.compile_on_host import inspect_build_host
 from flightmode.provision.release.install import COMES_WITHIN_S, unpack_command
 from flightmode.provision.release.prepare import prepare_release_wheels
 from flightmode.provision.release.wheels import FlightmodeRelease
-from flightmode.provision.rename_together import FINISH_RENAMES, locate_draft, render_renames
-from flightmode.provision.restart_commands import NOT_YET
 from flightmode.provision.step import RUN_AGAIN
 from flightmode.remote.port import RemoteHost
 

@@ -13,9 +13,11 @@ from dataclasses import dataclass
 from flightmode.config import Config
 from flightmode.errors import StepFailed
 from flightmode.machine.pending_update_queries import NEWER_KERNEL, REPLACED_FILE, UPGRADE, count_security_updates
-from flightmode.provision.apt_install import UPDATE, locked_apt_command
-from flightmode.provision.desired_state import AGENT, FENCE, PROXY, DesiredHost, HostRole
+from flightmode.provision.commands.apt_install import UPDATE, locked_apt_command
+from flightmode.provision.desired.desired_state import AGENT, FENCE, PROXY, DesiredHost, HostRole
+from flightmode.provision.facts.probe_process_releases import PIDS_OF
 from flightmode.provision.hooks import load_host_hooks
+from flightmode.provision.packages.proxy_library_steps import rebuild_step, render_with_builder
 from flightmode.provision.plan import (
     HostPlan,
     ProvisionStep,
@@ -23,8 +25,6 @@ from flightmode.provision.plan import (
     fence_restart_step,
     proxy_takeover_step,
 )
-from flightmode.provision.probe_process_releases import PIDS_OF
-from flightmode.provision.proxy_library_steps import rebuild_step, render_with_builder
 from flightmode.remote.port import RemoteHost
 
 LOOK_WITHIN_S = 600.0

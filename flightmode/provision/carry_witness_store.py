@@ -13,7 +13,7 @@ from typing import Final
 
 from flightmode.errors import WitnessWalUnavailable
 from flightmode.errors.base import ErrorCase
-from flightmode.model.durable_shell import render_durable_move
+from flightmode.model.hosts.durable_shell import render_durable_move
 from flightmode.remote.ssh import SshHost
 from flightmode.timeouts import limit_time
 

@@ -4,16 +4,16 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model.extension_catalog import extension_packages
-from flightmode.provision.block_automatic_restarts import add_auto_update_guards
-from flightmode.provision.desired_state import DesiredHost, HostBundle, HostRole, build_base_host
+from flightmode.model.postgres.extension_catalog import extension_packages
+from flightmode.provision.desired.desired_state import DesiredHost, HostBundle, HostRole, build_base_host
+from flightmode.provision.desired.proxy_files_units import add_proxy_file_units
+from flightmode.provision.desired.referenced_files_plan import with_named_files
 from flightmode.provision.hooks import AddToState, StateStage, load_host_hooks
-from flightmode.provision.proxy_files_units import add_proxy_file_units
-from flightmode.provision.proxy_library_steps import add_library
-from flightmode.provision.proxy_socket_dir import add_socket_dir
-from flightmode.provision.referenced_files_plan import with_named_files
-from flightmode.provision.user_separation import separate_users
-from flightmode.provision.witness_wal_units import add_wal_units
+from flightmode.provision.packages.block_automatic_restarts import add_auto_update_guards
+from flightmode.provision.packages.proxy_library_steps import add_library
+from flightmode.provision.steps.proxy_socket_dir import add_socket_dir
+from flightmode.provision.steps.user_separation import separate_users
+from flightmode.provision.steps.witness_wal_units import add_wal_units
 
 
 def add_extension_packages(config: Config, host: DesiredHost, _bundle: HostBundle) -> DesiredHost:

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, ClassVar
 
 from flightmode.config import Config
 from flightmode.hooks import load_all_hooks, load_hooks
-from flightmode.provision.desired_state import DesiredHost, HostBundle
+from flightmode.provision.desired.desired_state import DesiredHost, HostBundle
 from flightmode.provision.step import HostPlan, ProvisionStep
 
 if TYPE_CHECKING:
-    from flightmode.provision.host_facts import HostFacts
+    from flightmode.provision.facts.host_facts import HostFacts
 
 AddToState = Callable[[Config, DesiredHost, HostBundle], DesiredHost]
 """Adds packages, files and units.  It returns a host that needs none of them unchanged."""

@@ -6,14 +6,14 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.derive_entry_site import CERTIFICATE_SECRET
-from flightmode.config.machine_logins import render_config_files
+from flightmode.config.derived.derive_entry_site import CERTIFICATE_SECRET
+from flightmode.config.text.machine_logins import render_config_files
 from flightmode.errors import BundleMissing, CertificateInvalid, shell_quote
-from flightmode.model import status_page_push_report
-from flightmode.model.member import NodeKind
-from flightmode.model.plural import format_count
-from flightmode.model.signing_keys import ORDER_KEY
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.cluster.signing_keys import ORDER_KEY
+from flightmode.model.monitoring import status_page_push_report
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.text_file import decode_text_file
 from flightmode.notify.secret_names import HEARTBEAT_SECRET, addresses_secret_name
 from flightmode.pki import (
     SECRETS,
@@ -32,10 +32,8 @@ from flightmode.pki.revocation import read_issued_certificates, update_revocatio
 from flightmode.pki.revoked_serials import REVOKED, read_serials, render_serials
 from flightmode.pki.signing_keys import read_or_create_order_keys
 from flightmode.postgres.system.environment import ENVIRONMENT
-from flightmode.provision.app_login_passwords import login_password_files
-from flightmode.provision.client_authorities import list_client_ca_problems, read_client_cas
-from flightmode.provision.desired_state import HostBundle
-from flightmode.provision.distribute_node_secrets import (
+from flightmode.provision.credentials.app_login_passwords import login_password_files
+from flightmode.provision.credentials.distribute_node_secrets import (
     OF_THE_ENTRY,
     is_blank,
     list_copy_conflicts,
@@ -43,8 +41,10 @@ from flightmode.provision.distribute_node_secrets import (
     list_private_secrets,
     remove_private_copies,
 )
+from flightmode.provision.credentials.read_config_referenced_files import read_named_files
+from flightmode.provision.desired.client_authorities import list_client_ca_problems, read_client_cas
+from flightmode.provision.desired.desired_state import HostBundle
 from flightmode.provision.hooks import load_host_hooks
-from flightmode.provision.read_config_referenced_files import read_named_files
 from flightmode.repository.pgbackrest_settings import PASSPHRASE, RENEWALS, all_secret_names, second_secret_names
 from flightmode.repository.status_page_bucket import read_access_key
 

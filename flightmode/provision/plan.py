@@ -6,21 +6,44 @@ from dataclasses import replace
 from shlex import join, quote
 
 from flightmode.config import Config
-from flightmode.config.derived_values import postgres_parameters
-from flightmode.model import cache
-from flightmode.model.app_paths import STAGING
-from flightmode.model.app_paths import USER as APP_USER
-from flightmode.model.entry_controller_settings import CONTROLLER
-from flightmode.model.entry_controller_settings import USER as ENTRY_USER
-from flightmode.model.etcd_start import GUARD_DIR
-from flightmode.model.host_process_releases import CURRENT
+from flightmode.config.derived.derived_values import postgres_parameters
+from flightmode.model.app import cache
+from flightmode.model.app.app_paths import STAGING
+from flightmode.model.app.app_paths import USER as APP_USER
+from flightmode.model.cluster.etcd_start import GUARD_DIR
+from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.model.node_users import PROXY_USER
+from flightmode.model.web.entry_controller_settings import CONTROLLER
+from flightmode.model.web.entry_controller_settings import USER as ENTRY_USER
 from flightmode.pki.passwords import HEARTBEAT_KEY
-from flightmode.provision import memory_requirements, nat, symlink_safe_commands, ufw_and_firewalld, user_separation
-from flightmode.provision.adopt_cutover_script import cutover_steps, start_guard_step
-from flightmode.provision.adopt_obstacles import find_cluster_to_adopt
-from flightmode.provision.apt_install import install_command
-from flightmode.provision.desired_state import (
+from flightmode.provision.adopt.adopt_cutover_script import cutover_steps, start_guard_step
+from flightmode.provision.adopt.adopt_obstacles import find_cluster_to_adopt
+from flightmode.provision.checks.edits_without_restart import spare_services
+from flightmode.provision.checks.host_prerequisite_checks import (
+    POSTGRESQL,
+    has_custom_data_dir,
+    list_host_problems,
+    list_units_to_mask,
+)
+from flightmode.provision.checks.postgres_package_check import find_uncertain_packages
+from flightmode.provision.checks.postgres_settings_check import (
+    dry_run_command,
+    encode_dry_run_input,
+    is_db_config_changing,
+)
+from flightmode.provision.checks.prevent_unsigned_order_downgrade import keep_refusing_unsigned
+from flightmode.provision.checks.secret_cautions import list_secret_cautions
+from flightmode.provision.commands import symlink_safe_commands
+from flightmode.provision.commands.apt_install import install_command
+from flightmode.provision.commands.locale_generation import USUAL_LOCALE
+from flightmode.provision.commands.restart_commands import (
+    proxy_takeover_command,
+    render_postgres_reload,
+    restart_agent_command,
+    takeover_or_restart_command,
+)
+from flightmode.provision.desired import memory_requirements
+from flightmode.provision.desired.desired_state import (
     AGENT,
     APP_EDITED,
     ETC,
@@ -40,35 +63,19 @@ from flightmode.provision.desired_state import (
     HostRole,
     Ownership,
 )
-from flightmode.provision.edits_without_restart import spare_services
+from flightmode.provision.desired.referenced_files_plan import Present, add_file_copies, list_missing_files
+from flightmode.provision.facts.host_facts import CLOCKS, HostFacts, ParentDirState
 from flightmode.provision.hooks import load_host_hooks
-from flightmode.provision.host_facts import CLOCKS, HostFacts, ParentDirState
-from flightmode.provision.host_prerequisite_checks import (
-    POSTGRESQL,
-    has_custom_data_dir,
-    list_host_problems,
-    list_units_to_mask,
-)
-from flightmode.provision.install_postgres_packages import NO_DEFAULT_CLUSTER, install_step
-from flightmode.provision.locale_generation import USUAL_LOCALE
-from flightmode.provision.plan_file_removals import list_removed_files, list_units_using_removed
-from flightmode.provision.plan_memory_protection import plan_memory_protection
-from flightmode.provision.postgres_package_check import find_uncertain_packages
-from flightmode.provision.postgres_settings_check import dry_run_command, encode_dry_run_input, is_db_config_changing
+from flightmode.provision.network import nat, ufw_and_firewalld
+from flightmode.provision.packages.install_postgres_packages import NO_DEFAULT_CLUSTER, install_step
 from flightmode.provision.postpone_user_separation import postpone_separation
-from flightmode.provision.prevent_unsigned_order_downgrade import keep_refusing_unsigned
-from flightmode.provision.referenced_files_plan import Present, add_file_copies, list_missing_files
-from flightmode.provision.restart_commands import (
-    proxy_takeover_command,
-    render_postgres_reload,
-    restart_agent_command,
-    takeover_or_restart_command,
-)
-from flightmode.provision.secret_cautions import list_secret_cautions
 from flightmode.provision.settings_old_release_refuses import list_unknown_settings
 from flightmode.provision.step import HostPlan as HostPlan
 from flightmode.provision.step import ProvisionStep as ProvisionStep
-from flightmode.provision.witness_wal_units import adapt_wal_units, list_wal_cautions, plan_wal_cleanup
+from flightmode.provision.steps import user_separation
+from flightmode.provision.steps.plan_file_removals import list_removed_files, list_units_using_removed
+from flightmode.provision.steps.plan_memory_protection import plan_memory_protection
+from flightmode.provision.steps.witness_wal_units import adapt_wal_units, list_wal_cautions, plan_wal_cleanup
 from flightmode.repository.pgbackrest_settings import PROGRAM
 
 TAKEOVER = f"{PROXY}: hand the clients over to a new process"

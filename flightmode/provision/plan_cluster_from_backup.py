@@ -6,14 +6,14 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from flightmode.config import Config, locations_of
-from flightmode.config.derive_entry_site import site_of
-from flightmode.config.derived_values import bootstrap_node_name
+from flightmode.config.derived.derive_entry_site import site_of
+from flightmode.config.derived.derived_values import bootstrap_node_name
 from flightmode.errors import RequestWrong
-from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.hosts.provision_progress import ProvisionProgress
 from flightmode.postgres.settings import STARTED
-from flightmode.provision.desired_state import FENCE
+from flightmode.provision.desired.desired_state import FENCE
+from flightmode.provision.desired.systemd_units import PROGRAM
 from flightmode.provision.plan import HostPlan, ProvisionStep
-from flightmode.provision.systemd_units import PROGRAM
 from flightmode.repository import stanza_ancestry_file
 
 _TITLE: Final = "restore the database from the backup"

@@ -6,13 +6,14 @@
 from dataclasses import replace
 from typing import Final
 
-from flightmode.model import app_report
+from flightmode.model.app import app_report
 from flightmode.model.node_users import CLOSED
-from flightmode.provision import proxy_files_units, proxy_socket_dir
-from flightmode.provision.desired_state import PROXY, UNITS, DesiredHost, HostRole
-from flightmode.provision.host_facts import HostFacts
-from flightmode.provision.systemd_units import PROXY_HOME
-from flightmode.provision.user_separation import OF_POSTGRES
+from flightmode.provision.desired import proxy_files_units
+from flightmode.provision.desired.desired_state import PROXY, UNITS, DesiredHost, HostRole
+from flightmode.provision.desired.systemd_units import PROXY_HOME
+from flightmode.provision.facts.host_facts import HostFacts
+from flightmode.provision.steps import proxy_socket_dir
+from flightmode.provision.steps.user_separation import OF_POSTGRES
 
 _ADDED: Final = (PROXY_HOME, OF_POSTGRES, *proxy_files_units.PATHS)
 _OF_THE_PROXY: Final = frozenset(

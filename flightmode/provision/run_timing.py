@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from flightmode.model.provision_progress import ProvisionProgress, ProvisionTiming
+from flightmode.model.hosts.provision_progress import ProvisionProgress, ProvisionTiming
 
 
 def split_time_by_phase(

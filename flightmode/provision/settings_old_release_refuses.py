@@ -1,9 +1,9 @@
 """Finds the settings of flightmode.toml that a host's older release refuses.  Pure."""
 
 from flightmode.config import Config
-from flightmode.config.derived_values import list_access_settings
-from flightmode.model.entry import is_wildcard
-from flightmode.provision.host_facts import HostFacts
+from flightmode.config.derived.derived_values import list_access_settings
+from flightmode.model.web.entry import is_wildcard
+from flightmode.provision.facts.host_facts import HostFacts
 
 _OLDER_KEYS = {"command", "health_path", "workers", "packages", "secrets_file", "database"}
 _OLDER_KEYS |= {"build", "migrate", "lock_timeout_s", "start_s", "stop_s"}

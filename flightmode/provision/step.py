@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from flightmode.provision.desired_state import DesiredFile, HostRole
+from flightmode.provision.desired.desired_state import DesiredFile, HostRole
 
 RUN_AGAIN = "; run the command again to continue"
 """Ends the message of a failed step.  A drill omits it, because it starts from the beginning."""

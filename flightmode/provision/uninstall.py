@@ -10,16 +10,16 @@ from shlex import quote
 
 from flightmode.machine.pending_update_queries import STALE
 from flightmode.machine.update_turn import LEFT_BEHIND
-from flightmode.model import app_paths, cache
-from flightmode.model.drill_fault import ENTRY_RUNNER, NODE_RUNNER
-from flightmode.model.durable_shell import render_durable_move
-from flightmode.model.etcd_start import GUARD_DIR
-from flightmode.model.host_process_releases import RELEASES
+from flightmode.model.app import app_paths, cache
+from flightmode.model.cluster.etcd_start import GUARD_DIR
+from flightmode.model.drills.drill_fault import ENTRY_RUNNER, NODE_RUNNER
+from flightmode.model.hosts.durable_shell import render_durable_move
+from flightmode.model.hosts.host_process_releases import RELEASES
 from flightmode.model.node_users import PROXY_USER
-from flightmode.provision import nat, ufw_and_firewalld
-from flightmode.provision.adopt_cutover_script import OF_OLD
-from flightmode.provision.block_automatic_restarts import APT, NEEDRESTART
-from flightmode.provision.desired_state import (
+from flightmode.provision.adopt.adopt_cutover_script import OF_OLD
+from flightmode.provision.commands.rename_together import RENAMES_FILES
+from flightmode.provision.commands.symlink_safe_commands import render_in_data_parent, render_probe_functions
+from flightmode.provision.desired.desired_state import (
     AGENT,
     AGENT_S,
     ETC,
@@ -36,15 +36,15 @@ from flightmode.provision.desired_state import (
     DesiredHost,
     HostRole,
 )
+from flightmode.provision.desired.proxy_files_units import FILES_SERVICE
+from flightmode.provision.desired.systemd_units import FIREWALL_OFF, PROXY_RUN_DIR
+from flightmode.provision.desired.update_days import UPDATE_CONDITION, UPDATE_TIMER
 from flightmode.provision.hooks import UninstallStage, load_host_hooks
+from flightmode.provision.network import nat, ufw_and_firewalld
+from flightmode.provision.packages.block_automatic_restarts import APT, NEEDRESTART
+from flightmode.provision.packages.proxy_library_steps import render_library_removal
 from flightmode.provision.plan import HostPlan, ProvisionStep
-from flightmode.provision.proxy_files_units import FILES_SERVICE
-from flightmode.provision.proxy_library_steps import render_library_removal
-from flightmode.provision.proxy_socket_dir import AT_BOOT
-from flightmode.provision.rename_together import RENAMES_FILES
-from flightmode.provision.symlink_safe_commands import render_in_data_parent, render_probe_functions
-from flightmode.provision.systemd_units import FIREWALL_OFF, PROXY_RUN_DIR
-from flightmode.provision.update_days import UPDATE_CONDITION, UPDATE_TIMER
+from flightmode.provision.steps.proxy_socket_dir import AT_BOOT
 
 DELETION = "remove Flightmode's programs and settings"
 KEPT = "what is kept"

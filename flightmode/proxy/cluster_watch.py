@@ -12,9 +12,9 @@ from dataclasses import dataclass, field, replace
 import structlog
 
 from flightmode.errors import StoreError
-from flightmode.model.member import MemberRecord
-from flightmode.model.policy import Policy
-from flightmode.model.view import StoreView
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.view import StoreView
 from flightmode.proxy.detect_new_cluster import AFTER_S, NewClusterProbe
 from flightmode.proxy.topology import (
     ProxyOutlook,

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import structlog
 
-from flightmode.model.proxy_stop_confirmations import StopConfirmation
+from flightmode.model.traffic.proxy_stop_confirmations import StopConfirmation
 from flightmode.proxy.topology import TopologyUpdate
 
 _log = structlog.get_logger("proxy.stopping")

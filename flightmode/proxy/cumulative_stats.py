@@ -4,8 +4,9 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from flightmode.model import drill_database_name, jobs
-from flightmode.model.traffic_totals import ProxyPause, TrafficTotals
+from flightmode.model.app import jobs
+from flightmode.model.drills import drill_database_name
+from flightmode.model.traffic.traffic_totals import ProxyPause, TrafficTotals
 
 _MOST_ERRORS: Final = 40
 _MOST_PAUSES: Final = 16

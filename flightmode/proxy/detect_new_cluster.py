@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.decide.client_routing import obstacle_to_writes
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.policy import Policy
 from flightmode.proxy.topology import ProxyOutlook
 from flightmode.store.port import Store
 from flightmode.store.read_freshness_tracker import StoreViewTracker

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.printable import escape_unprintable
 
 PER_MINUTE: Final = 10
 """The limit for lines of one kind.  The rest are counted, and the count is logged once a minute."""

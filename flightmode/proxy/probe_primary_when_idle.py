@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import structlog
 
-from flightmode.model.api_and_ssh_address import LOOPBACK_BY_WILDCARD
-from flightmode.model.proxy_traffic import EVERY_S, NO_ROOM, IdleProbeResult, ProxySample
+from flightmode.model.hosts.api_and_ssh_address import LOOPBACK_BY_WILDCARD
+from flightmode.model.traffic.proxy_traffic import EVERY_S, NO_ROOM, IdleProbeResult, ProxySample
 from flightmode.timeouts import limit_time
 
 if TYPE_CHECKING:

@@ -4,8 +4,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from flightmode.config.proxy_socket import unix_socket_path
-from flightmode.model.member import NodeKind
+from flightmode.config.derived.proxy_socket import unix_socket_path
+from flightmode.model.cluster.member import NodeKind
 
 if TYPE_CHECKING:
     from flightmode.config import Config

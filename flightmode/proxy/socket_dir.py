@@ -9,7 +9,7 @@ import socket
 from collections.abc import Iterable
 from pathlib import Path
 
-from flightmode.config.proxy_socket import SOCKET_DIR, SOCKET_PATH_BYTES, unix_socket_path
+from flightmode.config.derived.proxy_socket import SOCKET_DIR, SOCKET_PATH_BYTES, unix_socket_path
 from flightmode.errors import SocketDirUnusable, shell_quote
 
 

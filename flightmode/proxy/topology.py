@@ -5,11 +5,11 @@ from dataclasses import asdict, dataclass, field
 
 from flightmode.decide.client_routing import obstacle_to_writes
 from flightmode.decide.member_record import differs_materially
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.member import MemberRecord
-from flightmode.model.policy import Policy
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import StoreView
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.view import StoreView
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,8 +7,9 @@ from dataclasses import asdict, replace
 from typing import Any, Final
 
 from flightmode.health.classify_client_errors import is_app_locked_out, is_hurting_clients, is_server_fault
-from flightmode.model import drill_database_name, jobs
-from flightmode.model.proxy_traffic import (
+from flightmode.model.app import jobs
+from flightmode.model.drills import drill_database_name
+from flightmode.model.traffic.proxy_traffic import (
     SLOW_S,
     SLOW_WAIT_S,
     ErrorCount,

@@ -15,10 +15,10 @@ from typing import Final
 import structlog
 
 from flightmode.health.proxy_traffic_window import TrafficWindow, add_sample, build_traffic_report
-from flightmode.model import proxy_stop_confirmations
-from flightmode.model.app_report import AppReport
-from flightmode.model.proxy_traffic import EVERY_S, PATH, IdleProbeResult, PoolQueue, ProxySample, ProxyTraffic
-from flightmode.model.traffic_totals import TrafficTotals
+from flightmode.model.app.app_report import AppReport
+from flightmode.model.traffic import proxy_stop_confirmations
+from flightmode.model.traffic.proxy_traffic import EVERY_S, PATH, IdleProbeResult, PoolQueue, ProxySample, ProxyTraffic
+from flightmode.model.traffic.traffic_totals import TrafficTotals
 from flightmode.node_client import NodeApiClient
 from flightmode.pki.tls_contexts import ReloadingClientTls
 from flightmode.proxy.cumulative_stats import TotalsAccumulator

@@ -5,7 +5,7 @@ A key is pinned by the address and port of flightmode.toml, whatever ~/.ssh/conf
 
 from pathlib import Path
 
-from flightmode.model.api_and_ssh_address import SSH_PORT
+from flightmode.model.hosts.api_and_ssh_address import SSH_PORT
 from flightmode.process import durable_write
 
 

@@ -16,7 +16,7 @@ from contextlib import asynccontextmanager, closing, suppress
 from typing import Self
 
 from flightmode.errors import HostRefused, HostUnreachable, SudoRefused
-from flightmode.model.durable_shell import render_durable_move
+from flightmode.model.hosts.durable_shell import render_durable_move
 from flightmode.remote import ssh_control
 from flightmode.remote.port import CHECKED_INPUT_BYTES, RemoteCommandResult
 from flightmode.remote.ssh_failures import summarize_errors

@@ -13,7 +13,7 @@ from functools import cache
 from pathlib import Path
 
 from flightmode.errors import KeyUnusable
-from flightmode.model.api_and_ssh_address import canonical_host
+from flightmode.model.hosts.api_and_ssh_address import canonical_host
 
 _WITHIN_S = 30.0
 """`Match exec` runs the user's programs, and `CanonicalizeHostname` asks the DNS."""

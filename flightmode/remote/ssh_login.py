@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from flightmode.model.api_and_ssh_address import ssh_login_arguments
+from flightmode.model.hosts.api_and_ssh_address import ssh_login_arguments
 
 
 @dataclass(frozen=True, slots=True)

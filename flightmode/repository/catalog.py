@@ -11,8 +11,8 @@ from flightmode.backup.timeline_lineage import (
     find_forced_timelines,
     newest_lineage,
 )
-from flightmode.model.backup_archive import BackupCatalog, Lineage
-from flightmode.model.timeline import TimelineHistory, parse_history_file
+from flightmode.model.backups.backup_archive import BackupCatalog, Lineage
+from flightmode.model.wal.timeline import TimelineHistory, parse_history_file
 from flightmode.repository.port import BackupArchive
 
 

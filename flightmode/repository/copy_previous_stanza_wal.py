@@ -12,7 +12,7 @@ from pathlib import Path
 import structlog
 
 from flightmode.errors import ArchiveError, ArchiveUnreachable
-from flightmode.model.backup_archive import StoredFile
+from flightmode.model.backups.backup_archive import StoredFile
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import ArchiveConfig

@@ -13,7 +13,7 @@ from collections.abc import Collection, Sequence
 from typing import IO, Final
 
 from flightmode.errors import ArchiveError, ArchiveUnreachable, StoredFileDamaged
-from flightmode.model.backup_archive import BackupCatalog, Lineage, StoredFile
+from flightmode.model.backups.backup_archive import BackupCatalog, Lineage, StoredFile
 from flightmode.repository import pgbackrest_commands, pgbackrest_formats, stanza_ancestry_file
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.pgbackrest import PgBackRest

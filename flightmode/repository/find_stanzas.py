@@ -5,7 +5,7 @@ from pathlib import Path
 from flightmode.backup.choose_storage import StorageRole
 from flightmode.backup.stanza_naming import parse_stanza_name
 from flightmode.errors import ArchiveError
-from flightmode.model.stanza import Ancestry, ClusterOrigin, StoredCluster
+from flightmode.model.backups.stanza import Ancestry, ClusterOrigin, StoredCluster
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import ArchiveConfig

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any
 
 from flightmode.backup.join_storages import StorageJoin
-from flightmode.model.backup_archive import Lineage, StoredFile
-from flightmode.model.stored_files import ExtendedFiles
+from flightmode.model.backups.backup_archive import Lineage, StoredFile
+from flightmode.model.backups.stored_files import ExtendedFiles
 from flightmode.repository.port import BackupArchive
 
 

@@ -9,7 +9,7 @@ import hashlib
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from flightmode.model.stanza import Ancestry, ClusterOrigin
+from flightmode.model.backups.stanza import Ancestry, ClusterOrigin
 
 if TYPE_CHECKING:
     from cryptography.fernet import Fernet

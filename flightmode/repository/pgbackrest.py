@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     BackupKind,
     BaseBackup,
     Lineage,
@@ -22,11 +22,11 @@ from flightmode.model.backup_archive import (
     StoredFile,
     WalSegment,
 )
-from flightmode.model.deletion_protection_report import StorageProtection
-from flightmode.model.lsn import Lsn
-from flightmode.model.stanza import Ancestry
-from flightmode.model.stored_files import PackedFiles
-from flightmode.model.timeline import history_file_name
+from flightmode.model.backups.deletion_protection_report import StorageProtection
+from flightmode.model.backups.stanza import Ancestry
+from flightmode.model.backups.stored_files import PackedFiles
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import history_file_name
 from flightmode.process.progress import STALL_S
 from flightmode.repository import pgbackrest_commands, stanza_ancestry_file, timeline_lineage_file
 from flightmode.repository.old_passphrase_chain import find_older_passphrases

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from flightmode.model.backup_archive import BackupKind
+from flightmode.model.backups.backup_archive import BackupKind
 from flightmode.repository.pgbackrest_settings import PROGRAM, ArchiveConfig
 
 _LOWEST = ("nice", "-n", "19", "ionice", "-c", "3")

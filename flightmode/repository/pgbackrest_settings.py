@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from flightmode.config.backup_storage_kinds import BackupStorageKind
-from flightmode.model.stanza import Ancestry
+from flightmode.model.backups.stanza import Ancestry
 
 if TYPE_CHECKING:
     from flightmode.config.backup import Backup

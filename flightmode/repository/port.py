@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Protocol
 
-from flightmode.model.backup_archive import BackupKind, Lineage, RepositoryContents, StorageTrial, StoredFile
+from flightmode.model.backups.backup_archive import BackupKind, Lineage, RepositoryContents, StorageTrial, StoredFile
 
 
 class BackupArchive(Protocol):

@@ -13,7 +13,7 @@ from datetime import datetime
 from typing import Final
 from urllib.parse import quote
 
-from flightmode.model.deletion_protection_report import NOTICE_DAYS, ObjectLock, StorageProtection
+from flightmode.model.backups.deletion_protection_report import NOTICE_DAYS, ObjectLock, StorageProtection
 from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest_settings import ArchiveConfig
 from flightmode.repository.s3_client import S3Response

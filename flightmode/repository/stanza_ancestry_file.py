@@ -13,7 +13,7 @@ from cattrs import BaseValidationError, Converter
 
 from flightmode.backup.stanza_naming import add_upgrades_to_ancestry
 from flightmode.errors import ArchiveError, shell_quote
-from flightmode.model.stanza import UPGRADES, Ancestry, ClusterOrigin, StanzaUpgrade
+from flightmode.model.backups.stanza import UPGRADES, Ancestry, ClusterOrigin, StanzaUpgrade
 from flightmode.repository.old_passphrase_chain import ancestry_up_to_passphrase
 from flightmode.repository.pgbackrest_settings import RENEWALS, ArchiveConfig
 

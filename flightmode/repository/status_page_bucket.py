@@ -13,8 +13,8 @@ from urllib.parse import quote
 import structlog
 
 from flightmode.errors import FileMissing, StatusPageNotPushed, shell_quote
-from flightmode.model.external_service_probes import InconclusiveProof
-from flightmode.model.status_page_push_report import KEY, KEY_ID
+from flightmode.model.monitoring.external_service_probes import InconclusiveProof
+from flightmode.model.monitoring.status_page_push_report import KEY, KEY_ID
 from flightmode.repository import pgbackrest_settings
 from flightmode.repository.s3_client import S3Bucket, S3Response, send_request
 

@@ -9,8 +9,8 @@ from typing import TypeVar
 from flightmode.backup.choose_storage import StorageRole, merge_stored_clusters
 from flightmode.backup.wal_gaps import gap_cause_by_segment
 from flightmode.errors import ArchiveError
-from flightmode.model.backup_archive import ArchiveGapCause, StoredFile, WalSegment
-from flightmode.model.stanza import Ancestry, ClusterOrigin, StoredCluster
+from flightmode.model.backups.backup_archive import ArchiveGapCause, StoredFile, WalSegment
+from flightmode.model.backups.stanza import Ancestry, ClusterOrigin, StoredCluster
 from flightmode.repository.find_stanzas import StanzaFinder
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import ArchiveConfig

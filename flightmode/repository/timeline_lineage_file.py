@@ -12,7 +12,7 @@ from typing import Final
 
 from cattrs import Converter
 
-from flightmode.model.backup_archive import Lineage
+from flightmode.model.backups.backup_archive import Lineage
 
 _NAME: Final = re.compile(r"[0-9A-F]{8}\.json")
 _CONVERTER: Final = Converter()

@@ -15,7 +15,7 @@ from typing import IO, Final
 from flightmode import process
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveUnreachable
-from flightmode.model.durable_shell import render_durable_write
+from flightmode.model.hosts.durable_shell import render_durable_write
 from flightmode.process.progress import require_progress
 from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest_settings import ArchiveConfig

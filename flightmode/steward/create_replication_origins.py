@@ -8,8 +8,8 @@ import structlog
 from structlog.typing import FilteringBoundLogger
 
 from flightmode.errors import PostgresError
-from flightmode.model.member import NodeKind
-from flightmode.model.replication_origins import (
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.postgres.replication_origins import (
     ORIGINS,
     ORIGINS_DUTY,
     OriginCapacity,

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Protocol, TypeVar
 
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.member import MemberRecord
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.cluster.member import MemberRecord
 from flightmode.store.stored_reports import ReportReader
 
 T = TypeVar("T")

@@ -18,8 +18,7 @@ from flightmode.errors import PostgresError, RecordUnreadable, StoreError
 from flightmode.first_aid import choose_remedies
 from flightmode.first_aid.diagnose_causes import diagnose_causes
 from flightmode.first_aid.lock_queues import LockQueues
-from flightmode.model.customer_verdict import CAUSES_PATH, HarmCauses
-from flightmode.model.first_aid import (
+from flightmode.model.monitoring.first_aid import (
     AUTOMATIC,
     NEWS_S,
     PATH,
@@ -34,9 +33,10 @@ from flightmode.model.first_aid import (
     RemedyRequest,
     merge_applied_remedies,
 )
-from flightmode.model.plural import format_count
-from flightmode.model.postgres_activity import PostgresActivity, PostgresSession
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.postgres.postgres_activity import PostgresActivity, PostgresSession
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.printable import escape_unprintable
+from flightmode.model.traffic.customer_verdict import CAUSES_PATH, HarmCauses
 from flightmode.pki.private_files import make_private_directory
 from flightmode.steward.duty import DutyContext
 from flightmode.steward.offline_state_file import LocalStateFile

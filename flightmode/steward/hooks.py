@@ -9,8 +9,8 @@ from flightmode.health.finding import Finding
 from flightmode.health.hooks import PartReadiness
 from flightmode.health.major_upgrade_status import hide_upgrade_findings
 from flightmode.health.preflight_facts import FlightExpectations
-from flightmode.model.member import NodeKind
-from flightmode.model.status import Status
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.monitoring.status import Status
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.steward.duty import Duty, DutyReports
 from flightmode.steward.loop import StewardClocks

@@ -9,8 +9,8 @@ from typing import Final
 import structlog
 
 from flightmode.errors import DutyLost, FlightmodeError, StoreError
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.member import MemberRecord
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.cluster.member import MemberRecord
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.duty_claims import DutyClaim, DutyClaims
 from flightmode.store import codec, keys

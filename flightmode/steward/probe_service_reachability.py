@@ -8,8 +8,8 @@ from typing import Final
 import structlog
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.external_service_probes import InconclusiveProof, NodeProofs, ServiceProof
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.monitoring.external_service_probes import InconclusiveProof, NodeProofs, ServiceProof
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import TICK_S, StewardClocks
 from flightmode.store import codec, keys

@@ -9,7 +9,7 @@ from typing import Final
 
 import structlog
 
-from flightmode.model.major_upgrade import ENDED
+from flightmode.model.postgres.major_upgrade import ENDED
 from flightmode.steward.duty import DutyContext
 
 _log = structlog.get_logger("steward.reindex")

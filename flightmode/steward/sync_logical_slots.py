@@ -2,9 +2,9 @@
 
 from typing import Final, Protocol
 
-from flightmode.model.logical_slot_copy_rules import next_slots_report
-from flightmode.model.logical_slots import SLOTS_DUTY, ConsumersReport, LogicalSlot, SlotsReport
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.postgres.logical_slot_copy_rules import next_slots_report
+from flightmode.model.postgres.logical_slots import SLOTS_DUTY, ConsumersReport, LogicalSlot, SlotsReport
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store

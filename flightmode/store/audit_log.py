@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.errors import StoreUnknown
-from flightmode.model.audit_log import AuditEntry, AuditLogRecord
+from flightmode.model.cluster.audit_log import AuditEntry, AuditLogRecord
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store
 

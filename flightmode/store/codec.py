@@ -17,9 +17,9 @@ from cattrs import BaseConverter, Converter
 from cattrs.strategies import configure_tagged_union
 
 from flightmode.errors import PostgresError, RecordUnreadable
-from flightmode.model.action import Action
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.cluster.action import Action
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 
 if TYPE_CHECKING:
     from flightmode.store.port import StoreSnapshot

@@ -5,7 +5,7 @@ from typing import Any
 
 from flightmode.errors import RecordUnreadable
 from flightmode.health.reported_facts import ReportedReadings
-from flightmode.model.resource_limits import LimitsReport
+from flightmode.model.monitoring.resource_limits import LimitsReport
 from flightmode.store import codec
 
 

@@ -13,7 +13,7 @@ from array import array
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.etcd_start import EtcdData
+from flightmode.model.cluster.etcd_start import EtcdData
 
 _META: Final = struct.Struct("<16xI4xI4xQ24xQ")
 """The magic number, the page size, the root page and the transaction."""

@@ -20,7 +20,7 @@ from typing import Any
 
 import aiohttp
 
-from flightmode.model.host_process_releases import USER_AGENT, release_from_path
+from flightmode.model.hosts.host_process_releases import USER_AGENT, release_from_path
 from flightmode.store.etcd_messages import Json, MalformedEtcdAnswer, extract_error_text
 from flightmode.timeouts import limit_time_until
 

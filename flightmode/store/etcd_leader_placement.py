@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from flightmode.errors import StoreUnknown
-from flightmode.model.etcd_leader_location import EtcdLeaderLocation
+from flightmode.model.cluster.etcd_leader_location import EtcdLeaderLocation
 from flightmode.store.etcd_members import EtcdHealth, EtcdMembers
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from flightmode.model.etcd_start import ENDPOINTS_VARIABLE, MEMBER_VARIABLE, STARTS, EtcdData
+from flightmode.model.cluster.etcd_start import ENDPOINTS_VARIABLE, MEMBER_VARIABLE, STARTS, EtcdData
 from flightmode.process import durable_write
 from flightmode.store.etcd_data_files import inspect_member_dir
 

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Final
 
-from flightmode.model.etcd_space import EtcdMemberSpace, EtcdSpace
+from flightmode.model.cluster.etcd_space import EtcdMemberSpace, EtcdSpace
 from flightmode.store.etcd_members import EtcdHealth, EtcdMembers
 
 DEFRAGMENT_WITHIN_S: Final = 120.0

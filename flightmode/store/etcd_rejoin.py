@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Final
 
 from flightmode.errors import StoreError
-from flightmode.model.etcd_start import EtcdSeat, EtcdStartStep, choose_start_step
+from flightmode.model.cluster.etcd_start import EtcdSeat, EtcdStartStep, choose_start_step
 from flightmode.polling import Poll
 from flightmode.process import durable_write
 from flightmode.store import keys

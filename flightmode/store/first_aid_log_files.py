@@ -6,7 +6,7 @@ Each file has one writer: the steward writes what it did, and the API what it wa
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.first_aid import AppliedRemedy, FirstAidReport, merge_applied_remedies
+from flightmode.model.monitoring.first_aid import AppliedRemedy, FirstAidReport, merge_applied_remedies
 from flightmode.store import codec
 
 DONE: Final = "first-aid-done.json"

@@ -1,6 +1,6 @@
 """Reads the changes of leader from etcd."""
 
-from flightmode.model.cluster_state import LeaderChange
+from flightmode.model.cluster.cluster_state import LeaderChange
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 

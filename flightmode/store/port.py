@@ -15,8 +15,8 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
-from flightmode.model.etcd_leader_location import EtcdLeaderLocation
-from flightmode.model.etcd_space import EtcdSpace
+from flightmode.model.cluster.etcd_leader_location import EtcdLeaderLocation
+from flightmode.model.cluster.etcd_space import EtcdSpace
 
 T = TypeVar("T")
 

@@ -13,11 +13,11 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from flightmode.errors import StoreError
-from flightmode.model.cluster_state import ClusterRequest, ClusterState, CommitMode
-from flightmode.model.member import MemberRecord, ObservedMember
-from flightmode.model.restorable_wal import RestorableWal
-from flightmode.model.timeline import StoredTimeline
-from flightmode.model.view import LastRenewal, StoreView
+from flightmode.model.cluster.cluster_state import ClusterRequest, ClusterState, CommitMode
+from flightmode.model.cluster.member import MemberRecord, ObservedMember
+from flightmode.model.cluster.view import LastRenewal, StoreView
+from flightmode.model.wal.restorable_wal import RestorableWal
+from flightmode.model.wal.timeline import StoredTimeline
 from flightmode.store import codec, keys
 from flightmode.store.port import Store, StoreEntry, StoreSnapshot
 

@@ -6,10 +6,10 @@ from flightmode.alert.ack_and_flight_records import SERVICES
 from flightmode.backup.summarize_reports import summarize_backups
 from flightmode.health.outside_heartbeat_rules import HEARTBEAT_DUTY, HeartbeatPing
 from flightmode.health.reported_facts import DATES_DUTY, BackupPace, DatesReport, DependenciesReport, ReportedFacts
-from flightmode.model import backup_archive as archive
-from flightmode.model.damaged_pages import PageReport, page_report_name
-from flightmode.model.resource_limits import LIMITS_DUTY, LimitsReport, files_report_name
-from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
+from flightmode.model.backups import backup_archive as archive
+from flightmode.model.backups.second_storage import SECOND_DUTY, SecondStorageReport
+from flightmode.model.monitoring.resource_limits import LIMITS_DUTY, LimitsReport, files_report_name
+from flightmode.model.postgres.damaged_pages import PageReport, page_report_name
 from flightmode.store.stored_reports import ReportReader
 
 

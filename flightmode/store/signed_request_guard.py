@@ -14,8 +14,8 @@ import structlog
 
 from flightmode.errors import StoreError
 from flightmode.errors.store import OrderUnsigned
-from flightmode.model.cluster_state import ClusterRequest, ClusterState, RequestKind, RequestOutcome
-from flightmode.model.signing_keys import ORDER_KEY, OrderKeys
+from flightmode.model.cluster.cluster_state import ClusterRequest, ClusterState, RequestKind, RequestOutcome
+from flightmode.model.cluster.signing_keys import ORDER_KEY, OrderKeys
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Delete, Op, Put, Store, StoreEntry, StoreSnapshot, Txn
 from flightmode.store.signed_store import VOID, SignedStore

@@ -11,7 +11,7 @@ from typing import Final
 import structlog
 
 from flightmode.errors import AgentUnavailable, FileMissing, FileUnsafe, StoreUnknown
-from flightmode.model.signing_keys import OrderKeys
+from flightmode.model.cluster.signing_keys import OrderKeys
 from flightmode.store import keys, signatures
 from flightmode.store.port import Compare, Op, Put, Store, StoreChange, StoreEntry, StoreSnapshot, Txn
 

@@ -4,8 +4,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from flightmode.config import locations_of
-from flightmode.config.derived_values import find_wal_witness, list_database_nodes
-from flightmode.model.signing_keys import ORDER_KEY
+from flightmode.config.derived.derived_values import find_wal_witness, list_database_nodes
+from flightmode.model.cluster.signing_keys import ORDER_KEY
 
 if TYPE_CHECKING:
     from flightmode.config import Config

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from flightmode.errors import ProgramMissing, WitnessWalUnavailable
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.witness_wal import PROGRAM, FetchedWal, ListedLog
+from flightmode.model.backups.witness_wal import PROGRAM, FetchedWal, ListedLog
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.process import run_program
 
 

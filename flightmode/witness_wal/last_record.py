@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import WitnessWalUnavailable
-from flightmode.model.backup_archive import WalCommit
-from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn, find_record_end
-from flightmode.model.witness_wal import FetchedWal, FetchedWalEnd
+from flightmode.model.backups.backup_archive import WalCommit
+from flightmode.model.backups.witness_wal import FetchedWal, FetchedWalEnd
+from flightmode.model.wal.lsn import WAL_PAGE_BYTES, Lsn, find_record_end
 from flightmode.process import ProgramUser, run_program
 
 _ENVIRONMENT: Final = {"LC_ALL": "C", "TZ": "UTC"}

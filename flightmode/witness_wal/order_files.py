@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.lsn import Lsn
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.witness_wal import WalSendOrder, WalSendReport
+from flightmode.model.backups.witness_wal import WalSendOrder, WalSendReport
+from flightmode.model.text.printable import escape_unprintable
+from flightmode.model.wal.lsn import Lsn
 
 _MOST_BYTES: Final = 16 << 10
 _PROBLEM_CHARACTERS: Final = 300

@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from flightmode.model.witness_wal import WalSendOrder, WalSendReport
+from flightmode.model.backups.witness_wal import WalSendOrder, WalSendReport
 
 
 class WalSender(Protocol):

@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 from flightmode.api.routes.backups import Backups, build_backups_answer
 from flightmode.backup import schedule as due
 from flightmode.decide.next_timeline import next_timeline
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
@@ -21,8 +21,8 @@ from flightmode.model.backup_archive import (
     WalReport,
     WalSegment,
 )
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.stanza import Ancestry
+from flightmode.model.backups.stanza import Ancestry
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
 from flightmode.steward.backups import archive_from_standby, base_backup, retain_wal
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
@@ -215,7 +215,7 @@ class Cluster:
         process.die = die
 
     def _duties(self, process: Process, node: Node) -> tuple[Duty, ...]:
-        """Build the duties as `daemon/backup_duties.py` does."""
+        """Build the duties as `daemon/duties/backup_duties.py` does."""
         plan, server, archive = self.world.plan, Server(process, node), Storage(process, self, node)
         keep = WalArchiveDuty(server, archive, Copy(), self.world.wall_s, _ARCHIVE_EVERY_S)
         schedule = due.BackupSchedule(plan.full_every_s, plan.every_s, plan.keep_full)

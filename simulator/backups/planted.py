@@ -107,7 +107,7 @@ MUTANTS: Final = (
     ),
     _bug(
         "B7: a restore uses a backup with damaged pages",
-        "model/backup_archive.py",
+        "model/backups/backup_archive.py",
         "if not (each.damaged or each.unreadable))",
         "if not each.unreadable)",
     ),

@@ -13,7 +13,7 @@ from flightmode.errors import (
     StoreReadOnly,
     StoreUnknown,
 )
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     BackupKind,
     BaseBackup,
     Lineage,
@@ -21,7 +21,7 @@ from flightmode.model.backup_archive import (
     StorageTrial,
     StoredFile,
 )
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.position_and_retention_slot import WalReplayPosition, WalWritePosition
 from flightmode.store.port import Compare, Op, StoreSnapshot, Txn
 from simulator.backups import wal

@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from flightmode.errors import MomentUnreachable, PostgresCommandFailed, PostgresError
-from flightmode.model.backup_archive import RecoveryOutcome, RecoveryTarget, WalCommit, WalSegment
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, history_file_name, parse_history_file
+from flightmode.model.backups.backup_archive import RecoveryOutcome, RecoveryTarget, WalCommit, WalSegment
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, history_file_name, parse_history_file
 from simulator.backups import wal
 from simulator.backups.files import directory
 from simulator.backups.wal import SIZE, STEP, Data

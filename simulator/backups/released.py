@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from flightmode.backup.restore_plan import plan_restore
 from flightmode.errors import ArchiveError
-from flightmode.model.backup_archive import BackupKind
+from flightmode.model.backups.backup_archive import BackupKind
 from flightmode.repository.catalog import read_catalog
 from flightmode.steward.backups.restore_and_replay import Recoverer
 from simulator.backups.cluster import Cluster

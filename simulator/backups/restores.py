@@ -7,8 +7,8 @@ from typing import Any, Final, cast
 
 from flightmode.api.routes.backups import Backups
 from flightmode.errors import FlightmodeError
-from flightmode.model.backup_archive import WalSegment, segment_in_history
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import WalSegment, segment_in_history
+from flightmode.model.wal.lsn import Lsn
 from flightmode.operations.backups.commit_after_restore_target import read_reported_lineage, request_marker_commit
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from simulator.backups import wal

@@ -4,7 +4,7 @@ from random import Random
 from typing import Final
 
 from flightmode.backup.stanza_naming import new_cluster_ancestry
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
@@ -13,8 +13,8 @@ from flightmode.model.backup_archive import (
     RehearsalRequest,
     WalReport,
 )
-from flightmode.model.stanza import ClusterOrigin
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.stanza import ClusterOrigin
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.backups import released, restores, wal

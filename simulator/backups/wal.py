@@ -9,9 +9,9 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Final
 
-from flightmode.model.backup_archive import WalCommit, WalSegment, segment_in_history
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name, render_history_file
+from flightmode.model.backups.backup_archive import WalCommit, WalSegment, segment_in_history
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch, history_file_name, render_history_file
 
 SIZE: Final = 1 << 20
 STEP: Final = SIZE // 8

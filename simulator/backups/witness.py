@@ -6,10 +6,10 @@ from pathlib import Path
 from random import Random
 
 from flightmode.errors import WitnessWalUnavailable
-from flightmode.model.backup_archive import WalSegment, segment_in_history
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.witness_wal import ListedLog, WitnessLog
+from flightmode.model.backups.backup_archive import WalSegment, segment_in_history
+from flightmode.model.backups.witness_wal import ListedLog, WitnessLog
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from simulator.backups import wal
 from simulator.backups.wal import SIZE, STEP, Data
 

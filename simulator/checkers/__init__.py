@@ -4,7 +4,7 @@ They know nothing of the simulator and trust no node's claims.  They use only wh
 what PostgreSQL had on disk, and what clients were told.
 """
 
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.policy import Policy
 from simulator.checkers.checker import Checker, Violation
 from simulator.checkers.guards import crashes_do_not_go_round, no_primary_is_killed_in_vain
 from simulator.checkers.no_exceptions import nothing_of_ours_breaks

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.major_upgrade import IN_BETWEEN, SWAPPED
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.postgres.major_upgrade import IN_BETWEEN, SWAPPED
 from simulator.history import History, StateChanged
 
 FORCED = "accepted a loss of data"

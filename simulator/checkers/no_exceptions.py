@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.policy import Policy
 from simulator.checkers.checker import Violation
 from simulator.history import Broke, History
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.policy import Policy
 from simulator.checkers.checker import FORCED, Violation, changes_of_leader
 from simulator.history import History, StateChanged
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.cluster.policy import Policy
 from simulator.checkers.checker import FORCED, Violation
 from simulator.checkers.forced_failover import Overruled
 from simulator.history import Acknowledged, BecamePrimary, Forgot, History, Restored, Seen, Standing, StateChanged

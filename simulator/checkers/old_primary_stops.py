@@ -3,7 +3,7 @@ by its deadline or as soon as it can learn of the new leader."""
 
 from collections.abc import Iterator
 
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.policy import Policy
 from simulator.checkers.checker import Violation
 from simulator.history import History, RanBeside
 

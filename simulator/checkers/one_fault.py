@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from itertools import pairwise
 
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.policy import Policy
 from simulator.checkers.checker import Violation
 from simulator.history import Acknowledged, History, Struck
 

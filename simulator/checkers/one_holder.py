@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.policy import Policy
 from simulator.checkers.checker import Violation, changes_of_leader, is_upgrade
 from simulator.checkers.forced_failover import Overruled
 from simulator.history import BecamePrimary, History

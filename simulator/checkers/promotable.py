@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.old_sentences import LONGEST
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.cluster.old_sentences import LONGEST
+from flightmode.model.cluster.policy import Policy
 from simulator.checkers.checker import FORCED, Violation
 from simulator.history import BecamePrimary, CopyBegan, History, StateChanged
 

@@ -4,7 +4,7 @@ import math
 from collections.abc import Callable, Iterator
 from itertools import zip_longest
 
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.policy import Policy
 from simulator.checkers.checker import Violation
 from simulator.history import UNTOLD, Healed, History, Looked
 

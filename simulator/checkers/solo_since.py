@@ -1,6 +1,6 @@
 """Tracks since when a leader knows that it is in mode solo.  Two checkers use this."""
 
-from flightmode.model.cluster_state import CommitMode
+from flightmode.model.cluster.cluster_state import CommitMode
 from simulator.history import Began, Fact, StateKnown
 
 

@@ -5,8 +5,8 @@ Writes stop only for a target that has nearly caught up, and it is sent the last
 
 from collections.abc import Iterator
 
-from flightmode.model.cluster_state import RequestKind
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.cluster_state import RequestKind
+from flightmode.model.cluster.policy import Policy
 from simulator.checkers.checker import Violation, changes_of_leader
 from simulator.history import Answered, Asked, BecamePrimary, History, Parted, SentNoMore, Unanswered
 

@@ -4,7 +4,7 @@ import random
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from flightmode.model.drill import DrillVerdict
+from flightmode.model.drills.drill import DrillVerdict
 from flightmode.parts.drills.rules.state_machine import ON_A_NODE
 from simulator.drills.world import NAMES, World
 

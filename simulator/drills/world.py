@@ -7,8 +7,10 @@ from typing import Any, Final, TypeVar
 
 from flightmode.errors import FaultRefused, FaultUnknown, StoreError, StoreUnknown
 from flightmode.health.finding_codes import Warned
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.drill import (
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.member import ClusterNode, NodeKind
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.drills.drill import (
     NEW_LEADER,
     DrillHoldRequest,
     DrillKind,
@@ -18,9 +20,7 @@ from flightmode.model.drill import (
     DrillsRecord,
     WriterReport,
 )
-from flightmode.model.drill_fault import FaultOrder, Obstacles
-from flightmode.model.member import ClusterNode, NodeKind
-from flightmode.model.policy import Policy
+from flightmode.model.drills.drill_fault import FaultOrder, Obstacles
 from flightmode.parts.drills.operations.drill_client import is_fault_on_or_pending
 from flightmode.parts.drills.rules.alert_suppression import is_drilled_failover
 from flightmode.parts.drills.rules.cluster_snapshot import BackupSnapshot, DrillSnapshot, NodeSnapshot

@@ -3,8 +3,8 @@
 import asyncio
 from typing import Final
 
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.entry import DnsProviderTrial, EntryRequests, MachineDrain
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.web.entry import DnsProviderTrial, EntryRequests, MachineDrain
 from flightmode.parts.entry.steward.dns_duty import DnsWriter
 from flightmode.parts.entry.steward.floating_duty import FloatingAddressDuty
 from flightmode.parts.entry.steward.probe_duty import EntryProbeDuty

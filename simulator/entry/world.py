@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from flightmode.errors import DnsChanged, DnsError, HookFailed, StoreUnknown
-from flightmode.model.entry import DnsDutyState, DnsRecordSet, EntryMachine, EntrySite
-from flightmode.model.floating_address import FloatingRecord, FloatingSettings
+from flightmode.model.web.entry import DnsDutyState, DnsRecordSet, EntryMachine, EntrySite
+from flightmode.model.web.floating_address import FloatingRecord, FloatingSettings
 from flightmode.parts.entry.dns.port import DEADLINE_S
 from flightmode.parts.entry.rules.probe_streaks import EVERY_S, ProbeResult
 from flightmode.store import codec, keys

@@ -11,7 +11,7 @@ from random import Random
 from typing import TypeVar
 
 from flightmode.errors import ServerRefusedConnection
-from flightmode.model.jobs import (
+from flightmode.model.app.jobs import (
     KEPT_RUNS,
     DueJobRun,
     JobHistory,

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from flightmode.model.jobs import SILENT_S, JobRunState, ScheduledJob
+from flightmode.model.app.jobs import SILENT_S, JobRunState, ScheduledJob
 from simulator.jobs.world import DUE_S, World, run
 
 HOURLY = ScheduledJob("invoices", "0 * * * *", "send")

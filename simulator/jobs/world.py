@@ -10,7 +10,7 @@ from random import Random
 from typing import Final
 
 from flightmode.errors import PostgresError
-from flightmode.model.jobs import DueJobRun, JobRun, JobRunnerSettings, ScheduledJob
+from flightmode.model.app.jobs import DueJobRun, JobRun, JobRunnerSettings, ScheduledJob
 from flightmode.parts.jobs.runner.runner import ScheduledJobRunner
 from flightmode.parts.jobs.runner.single_run_supervisor import JobSupervisor
 from flightmode.parts.jobs.steward.job_upkeep_duty import update_jobs_database

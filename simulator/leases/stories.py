@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from itertools import combinations
 from typing import Final
 
-from flightmode.model.worker_lease import TAKE_OVER_S
+from flightmode.model.app.worker_lease import TAKE_OVER_S
 from simulator.leases.world import LeaseWorld
 from simulator.loop import VirtualLoop
 

@@ -9,7 +9,7 @@ from random import Random
 from typing import TypeVar
 
 from flightmode.errors import PostgresError, ServerRefusedConnection
-from flightmode.model.worker_lease import GONE_S, ROUND_S, LeaseMemory, LeaseRow
+from flightmode.model.app.worker_lease import GONE_S, ROUND_S, LeaseMemory, LeaseRow
 from flightmode.parts.app.workers.lease_keeper import LeaseKeeper
 
 T = TypeVar("T")

@@ -18,7 +18,7 @@ from flightmode.fence.port import (
     PrimaryFenced,
     ProcessTreeEmpty,
 )
-from flightmode.model.postgres_state import FenceView, PostgresRole
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole
 from simulator.memory.fence_deadline import Grant, Permission
 
 QUIT_PATIENCE_S: Final = 2.0

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import ArchiveError, ArchiveTaken, ArchiveUnreachable, BackupCutShort, StoredFileDiffers
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     BackupKind,
     BaseBackup,
     Lineage,
@@ -21,8 +21,8 @@ from flightmode.model.backup_archive import (
     StoredFile,
     WalSegment,
 )
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import history_file_name
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import history_file_name
 
 HISTORY: Final = ".history"
 _STORED: Final = re.compile(r"[0-9A-F]{24}|[0-9A-F]{8}\.history")

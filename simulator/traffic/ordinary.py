@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import Final
 
-from flightmode.model.proxy_traffic import EVERY_S, GAVE_UP, STALLED_S
+from flightmode.model.traffic.proxy_traffic import EVERY_S, GAVE_UP, STALLED_S
 from simulator.traffic.proxy import Period
 
 DAY_S: Final = 86400.0

@@ -61,7 +61,9 @@ MUTANTS: Final = (
         "disk_checks.check_restore_room",
         "lambda _: ()",
     ),
-    _bug("tight-rehearsal: its copy fills the disk", "Y4", "model/old_data.py", "DISK_ALARM_FREE + 0.02", "0.03"),
+    _bug(
+        "tight-rehearsal: its copy fills the disk", "Y4", "model/postgres/old_data.py", "DISK_ALARM_FREE + 0.02", "0.03"
+    ),
     _bug("password: its last day is urgent", "Y4", _ESCALATION, "0.0 if has_rung else _WEEK_S", "_WEEK_S"),
     _bug("growing-files: only the backups show growth", "Y1", _DISKS, "_median_growth(lows)", "0.0"),
     _bug(

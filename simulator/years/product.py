@@ -27,18 +27,18 @@ from flightmode.health.machine_load_history import HOURS, HourlyPeak, MachineRea
 from flightmode.health.preflight import run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
 from flightmode.health.reported_facts import BackupPace, DependencyState, ExpiringToken, ReportedFacts
-from flightmode.model import backup_archive as archive
-from flightmode.model import entry
-from flightmode.model import resource_limits as limits
-from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
-from flightmode.model.old_data import REHEARSAL_LEAST_FREE, has_room_for_copy, restore_room_bytes
-from flightmode.model.policy import Policy
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.status import Status, StatusNode
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.view import StoreView
+from flightmode.model.backups import backup_archive as archive
+from flightmode.model.cluster.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.view import StoreView
+from flightmode.model.monitoring import resource_limits as limits
+from flightmode.model.monitoring.status import Status, StatusNode
+from flightmode.model.postgres.old_data import REHEARSAL_LEAST_FREE, has_room_for_copy, restore_room_bytes
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory
+from flightmode.model.web import entry
+from flightmode.model.web.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.parts.entry.rules import certificate_renewal as renewal
 from flightmode.parts.entry.rules.certificate_findings import check_site_certificate
 from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, run_entry_checks

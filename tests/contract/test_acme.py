@@ -24,16 +24,23 @@ from bench.ports import free_port
 from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
 from flightmode.config import parse_config
-from flightmode.config.derive_entry_site import site_of
+from flightmode.config.derived.derive_entry_site import site_of
 from flightmode.errors import AcmeError, OrderFailed
-from flightmode.model.entry import CertificateSubject, DnsDutyState, DnsRecordSet, EntryMachine, EntrySite, OpenOrder
+from flightmode.model.web.entry import (
+    CertificateSubject,
+    DnsDutyState,
+    DnsRecordSet,
+    EntryMachine,
+    EntrySite,
+    OpenOrder,
+)
 from flightmode.parts.entry.acme.client import handle_call
 from flightmode.parts.entry.acme.subprocess_client import ChildAuthority
 from flightmode.parts.entry.hooks.steward import build_entry_duties
 from flightmode.parts.entry.steward.http_challenge_precheck import HttpChallengeCheck
 from flightmode.steward.duty import DutyPlacement
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.config.test_entry_rules import with_entry
+from tests.unit.config.rules.test_entry_rules import with_entry
 from tests.wait import NEVER_S, WAIT_S
 
 SHOP, WWW, LOST = "shop.example.test", "www.example.test", "lost.example.test"

@@ -1,7 +1,7 @@
 """Alerts that come from the backups' report, and from a node of an older version."""
 
 from flightmode.health.reported_facts import BackupPace
-from flightmode.model.backup_archive import BackupReport
+from flightmode.model.backups.backup_archive import BackupReport
 from tests.contract.test_alerting import OUTAGE, Bed, bed, no_waiting
 
 __all__ = ["bed", "no_waiting"]

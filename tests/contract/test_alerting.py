@@ -16,17 +16,17 @@ from flightmode.alert.due_messages import EscalationPlan
 from flightmode.alert.merge_offline_alerts import OfflineBook
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.api.state.offline_alert_files import StewardFiles
-from flightmode.daemon.alert_duties import _LASTS_S
+from flightmode.daemon.duties.alert_duties import _LASTS_S
 from flightmode.errors import ReachTested
 from flightmode.health.finding_codes import NobodyServes
 from flightmode.health.machine_load_history import MachineReadings
 from flightmode.health.preflight import FlightCheck
 from flightmode.health.reported_facts import BackupPace
 from flightmode.health.weekly_preflight_results import WeekReadiness, add_check_results
-from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport
-from flightmode.model.status import Status
+from flightmode.model.backups.backup_archive import BACKUP_DUTY, BackupReport
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.monitoring.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport
+from flightmode.model.monitoring.status import Status
 from flightmode.notify.ntfy import Ntfy
 from flightmode.steward.alerts.deliver import AlertDelivery
 from flightmode.steward.alerts.evaluate_and_send import AlertsDuty

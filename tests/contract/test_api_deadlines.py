@@ -17,7 +17,7 @@ from flightmode.api.server import connection_admission
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
-from flightmode.model.deputy_certificate_names import fingerprint_of
+from flightmode.model.hosts.deputy_certificate_names import fingerprint_of
 from flightmode.pki import CertificateAuthority, client_context, server_context
 from flightmode.store import keys
 from flightmode.store.etcd_messages import build_range_request, build_watch_request

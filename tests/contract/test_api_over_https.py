@@ -19,7 +19,7 @@ from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
 from flightmode.errors import PortTaken
-from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
+from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from flightmode.pki import CertificateAuthority, client_context, server_context
 from flightmode.proxy.traffic_report_encoding import encode_report
 from flightmode.proxy.traffic_reporter import NodeReportClient

@@ -20,11 +20,11 @@ from ports import free_port
 from flightmode.agent.journal import FileJournal
 from flightmode.api.server.socket import bind
 from flightmode.config import parse_config
-from flightmode.config.reference_docs import render_sample_config
-from flightmode.daemon.api_supervisor import ApiSetup, ApiSupervisor, ForwardingJournal
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.view import View
+from flightmode.config.text.reference_docs import render_sample_config
+from flightmode.daemon.agent_process.api_supervisor import ApiSetup, ApiSupervisor, ForwardingJournal
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.view import View
 from flightmode.pki import CertificateAuthority, client_context
 from tests.unit.views import view
 from tests.wait import WAIT_S, until

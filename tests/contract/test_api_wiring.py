@@ -19,18 +19,18 @@ from flightmode.api.state.agent_snapshot import AgentSnapshot, AgentStateMirror,
 from flightmode.api.state.agent_state_interface import DecisionSummary
 from flightmode.config import Config, locations_of, parse_config
 from flightmode.config.cache import CacheTable
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derived_values import api_url
 from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon import api
-from flightmode.daemon.api_supervisor import ApiSetup
+from flightmode.daemon.agent_process.api_supervisor import ApiSetup
 from flightmode.errors import NodeUnreachable
-from flightmode.model.cache import DUTY, CacheReport
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.entry import REPORT_PATH, EntryOrders, EntryReport, EntryRequests, MachineDrain
-from flightmode.model.history_feed_messages import NEWS_PATH, RecordNews
-from flightmode.model.history_record import FILE, HistoryEvent, HistoryEventKind, HistoryPage
-from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
+from flightmode.model.app.cache import DUTY, CacheReport
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.monitoring.history_feed_messages import NEWS_PATH, RecordNews
+from flightmode.model.monitoring.history_record import FILE, HistoryEvent, HistoryEventKind, HistoryPage
+from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
+from flightmode.model.web.entry import REPORT_PATH, EntryOrders, EntryReport, EntryRequests, MachineDrain
 from flightmode.parts.dashboard.api.node_sources import NodeSources
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter

@@ -23,9 +23,9 @@ from flightmode.api.server.socket import bind
 from flightmode.api.state.agent_state_interface import DecisionSummary, summarize_decision
 from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.config import parse_config
-from flightmode.config.reference_docs import render_sample_config
+from flightmode.config.text.reference_docs import render_sample_config
 from flightmode.errors.base import LossPreview
-from flightmode.model.cluster_state import (
+from flightmode.model.cluster.cluster_state import (
     ClusterPause,
     ClusterRequest,
     ClusterState,
@@ -33,12 +33,12 @@ from flightmode.model.cluster_state import (
     RequestKind,
     RequestOutcome,
 )
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.failover_readiness_results import EtcdMemberHealth, ReadinessSurvey
-from flightmode.model.logical_slots import ConsumersReport, LogicalSlot
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.failover_readiness_results import EtcdMemberHealth, ReadinessSurvey
+from flightmode.model.postgres.logical_slots import ConsumersReport, LogicalSlot
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.lsn import Lsn
 from flightmode.pki import CertificateAuthority, server_context
 from flightmode.store import codec, keys
 from flightmode.store.port import Delete, Put

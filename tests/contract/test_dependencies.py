@@ -25,7 +25,7 @@ from flightmode.health.reported_facts import (
     ExpiringToken,
     ReportedFacts,
 )
-from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
 from flightmode.steward.duty import DutyContext
 from flightmode.steward.monitors.domain_expiry import DomainExpiry, DomainExpiryCache, host_with_domain
 from flightmode.steward.monitors.expiry_dates import build_dates_duty

@@ -21,10 +21,10 @@ from flightmode.api.server.socket import bind
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.first_aid.choose_remedies import choose_remedies
 from flightmode.health.customer_evidence import Heard
-from flightmode.model import first_aid
-from flightmode.model.cluster_state import ClusterRequest, RequestKind, RequestOutcome
-from flightmode.model.deputy_certificate_names import deputy_common_name
-from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind, RequestOutcome
+from flightmode.model.hosts.deputy_certificate_names import deputy_common_name
+from flightmode.model.monitoring import first_aid
+from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from flightmode.pki import CertificateAuthority, server_context
 from flightmode.pki.deputy_certificates import DeputyCertificate, issue_deputy_certificate
 from flightmode.pki.private_files import APPS

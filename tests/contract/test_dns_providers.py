@@ -14,7 +14,7 @@ import pytest
 from chaos.knot import ZONE
 from flightmode.config.entry import Dns
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
-from flightmode.model.entry import DnsRecordSet
+from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.build_provider import ReloadingDnsProvider
 from flightmode.parts.entry.dns.credentials import TESTED, parse_options
 from flightmode.parts.entry.dns.lexicon_apis import LexiconApi

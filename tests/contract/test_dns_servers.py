@@ -18,7 +18,7 @@ from chaos.knot import ZONE, Knot, real_knot
 from flightmode.config import parse_config
 from flightmode.config.plain_objects import to_plain_config
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
-from flightmode.model.entry import DnsRecordSet
+from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.authoritative_servers import AuthoritativeServers
 from flightmode.parts.entry.dns.build_provider import probe_dns_provider
 from flightmode.parts.entry.dns.credentials import TsigKey, parse_tsig_key

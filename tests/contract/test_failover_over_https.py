@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from flightmode.errors.base import LossPreview
-from flightmode.model.cluster_state import RequestKind
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.cluster.cluster_state import RequestKind
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.operations.failover import choose_best_candidate
 from tests.contract.test_cli_over_https import ALONE, Nodes, Shell, nodes, shell
 from tests.unit.statuses import status_of

@@ -21,7 +21,7 @@ from flightmode.fence.port import (
     PrimaryFenced,
     ProcessTreeEmpty,
 )
-from flightmode.model.postgres_state import FenceView, PostgresRole
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole
 from simulator.memory.fence import MemoryFence
 from tests.integration.fence_process import FenceProcess, Program, boottime_s, proc
 from tests.wait import NEVER_S, WAIT_S, until

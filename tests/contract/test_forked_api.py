@@ -10,7 +10,7 @@ import psutil
 import pytest
 from ports import free_port
 
-from flightmode.config.reference_docs import render_sample_config
+from flightmode.config.text.reference_docs import render_sample_config
 from flightmode.pki import CertificateAuthority, client_context
 from tests.contract.test_api_over_https import ask
 from tests.wait import until

@@ -19,7 +19,7 @@ from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.daemon.api import ask_nodes
 from flightmode.errors import PasswordChangeOpen
 from flightmode.machine.processes import Installation
-from flightmode.model.host_process_releases import HostProcess, node_process_names
+from flightmode.model.hosts.host_process_releases import HostProcess, node_process_names
 from flightmode.pki import CertificateAuthority, client_context, server_context
 from flightmode.pki.passwords import BOTH
 from flightmode.pki.private_files import write_private

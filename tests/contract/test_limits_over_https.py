@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport
+from flightmode.model.monitoring.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from tests.contract.test_cli_over_https import Nodes

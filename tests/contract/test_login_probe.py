@@ -14,8 +14,8 @@ from ports import free_port
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
-from flightmode.config.derived_values import nodes_of
-from flightmode.model import cache
+from flightmode.config.derived.derived_values import nodes_of
+from flightmode.model.app import cache
 from flightmode.operations.credentials.new_authority import create_authorities
 from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.credentials.renewal_record import begin_record, write_secret
@@ -24,7 +24,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.pki import BEFORE, read_secret, server_context
 from flightmode.pki.passwords import generate_secret
-from flightmode.provision.service_login_probe import PROGRAM, LoginProbe, PortProtocol, encode_probes
+from flightmode.provision.service_probes.service_login_probe import PROGRAM, LoginProbe, PortProtocol, encode_probes
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.contract.test_node_heartbeats import running
 from tests.unit.api.apps import make_app

@@ -17,9 +17,9 @@ from flightmode.heartbeat.datagram import HeartbeatMessage, encode_heartbeat
 from flightmode.heartbeat.last_heard import HeartbeatChannel
 from flightmode.heartbeat.network import NetworkHeartbeats
 from flightmode.heartbeat.tcp_connection import HANDSHAKES, HeartbeatConnection
-from flightmode.model.heartbeat import HeartbeatTimes, RoundTrip
-from flightmode.model.lease import PeerLease
-from flightmode.model.member import ClusterNode, NodeKind
+from flightmode.model.cluster.heartbeat import HeartbeatTimes, RoundTrip
+from flightmode.model.cluster.lease import PeerLease
+from flightmode.model.cluster.member import ClusterNode, NodeKind
 from tests.integration.fence_process import FenceProcess
 from tests.wait import WAIT_S, until
 

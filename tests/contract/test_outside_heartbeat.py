@@ -12,8 +12,8 @@ from flightmode.health.finding import Finding
 from flightmode.health.outside_heartbeat_rules import HeartbeatPing, check_heartbeat
 from flightmode.health.preflight import run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.status import Status
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.monitoring.status import Status
 from flightmode.steward.alerts.outside_heartbeat import OutsideHeartbeat, build_heartbeat_duty
 from flightmode.steward.duty import Duty
 from flightmode.steward.loop import Steward, StewardClocks

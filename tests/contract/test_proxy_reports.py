@@ -14,7 +14,7 @@ from ports import free_port
 
 from flightmode.config import parse_config
 from flightmode.daemon.proxy import ProxyProcess
-from flightmode.model.proxy_traffic import IdleProbeResult
+from flightmode.model.traffic.proxy_traffic import IdleProbeResult
 from flightmode.pki import client_context
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.proxy.traffic_reporter import NodeReportClient, TrafficReporter

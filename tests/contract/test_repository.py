@@ -17,13 +17,20 @@ import pytest
 
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
-from flightmode.daemon.service_proof_duty import StorageProof
+from flightmode.daemon.duties.service_proof_duty import StorageProof
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveTaken, ArchiveUnreachable, StoredFileDiffers
-from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, BackupKind, Lineage, LineageBranch, WalSegment
-from flightmode.model.deletion_protection_report import StorageProtection
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name
+from flightmode.model.backups.backup_archive import (
+    ArchiveGap,
+    ArchiveGapCause,
+    BackupKind,
+    Lineage,
+    LineageBranch,
+    WalSegment,
+)
+from flightmode.model.backups.deletion_protection_report import StorageProtection
+from flightmode.model.postgres.postgres_state import PostgresRole
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch, history_file_name
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository import timeline_lineage_file
 from flightmode.repository.pgbackrest import PgBackRest

@@ -12,7 +12,7 @@ from aiohttp.test_utils import TestServer
 from flightmode.alert.alert_book import AlertBook
 from flightmode.alert.merge_offline_alerts import OfflineBook
 from flightmode.alert.status_signals import signals_from_status
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.store import codec
 

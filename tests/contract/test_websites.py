@@ -16,7 +16,7 @@ from flightmode.api.routes.traffic_reports import SitesBody
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
-from flightmode.model.customer_verdict import SITES_PATH
+from flightmode.model.traffic.customer_verdict import SITES_PATH
 from flightmode.steward.duty import DutyPlacement
 from flightmode.steward.monitors.websites import WebsiteMonitor
 from flightmode.steward.website_probe import MonitoredPage, is_same_site, probe_page

@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from flightmode.model import cache
+from flightmode.model.app import cache
 from flightmode.parts.cache.provision.credentials import account_password
 from tests.hosts.machines import Founder
 

@@ -4,11 +4,11 @@ import asyncio
 import time
 from collections.abc import Collection
 
-from flightmode.model.app_paths import WEB_UNIT
-from flightmode.model.entry_controller_settings import CONTROLLER
+from flightmode.model.app.app_paths import WEB_UNIT
+from flightmode.model.web.entry_controller_settings import CONTROLLER
 from flightmode.pki.passwords import HEARTBEAT_KEY
-from flightmode.provision.desired_state import WAL_SENDER, WAL_STORE
-from flightmode.provision.restart_commands import proxy_takeover_command
+from flightmode.provision.commands.restart_commands import proxy_takeover_command
+from flightmode.provision.desired.desired_state import WAL_SENDER, WAL_STORE
 from hosts.lab import Hosts
 from tests.contract.notify_servers import NtfyServer
 from tests.hosts.machines import NODES

@@ -5,8 +5,8 @@ import shlex
 import psycopg
 import pytest
 
-from flightmode.model.app_paths import PRODUCTION
-from flightmode.provision.desired_state import KERNEL
+from flightmode.model.app.app_paths import PRODUCTION
+from flightmode.provision.desired.desired_state import KERNEL
 from hosts.lab import Hosts
 from tests.hosts.machines import Founder
 

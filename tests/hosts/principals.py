@@ -11,10 +11,10 @@ import psycopg
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import pkcs12
 
-from flightmode.model import app_paths, cache
+from flightmode.model.app import app_paths, cache
 from flightmode.model.node_users import PROXY_USER
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.provision.user_separation import render_as_agent
+from flightmode.provision.steps.user_separation import render_as_agent
 from hosts.installation import CHECKOUT
 from tests.hosts import principal_probe
 from tests.hosts.machines import APP, Founder

@@ -2,11 +2,11 @@
 
 import shlex
 
-from flightmode.config.derived_values import list_database_nodes
+from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.model.node_users import PROXY_USER
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.provision.desired_state import PROXY
-from flightmode.provision.service_health_scripts import PYTHON
+from flightmode.provision.desired.desired_state import PROXY
+from flightmode.provision.service_probes.service_health_scripts import PYTHON
 from tests.hosts.machines import Founder
 from tests.wait import until_blocking
 

@@ -18,21 +18,21 @@ from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
 import pytest
 
-from flightmode.config.database_owner_rules import app_login_roles, database_owner, password_file_name
-from flightmode.config.derive_entry_site import entry_machines, normalize_domain, site_of
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derive_entry_site import entry_machines, normalize_domain, site_of
+from flightmode.config.derived.derived_values import api_url
+from flightmode.config.rules.database_owner_rules import app_login_roles, database_owner, password_file_name
 from flightmode.errors import FlightmodeError
 from flightmode.heartbeat.datagram import HeartbeatMessage, encode_heartbeat
 from flightmode.heartbeat.last_heard import HeartbeatChannel
-from flightmode.model import cache
-from flightmode.model.staging_site import authorization_header
+from flightmode.model.app import cache
+from flightmode.model.web.staging_site import authorization_header
 from flightmode.operations.clients.ssh import tunnel_to_etcd
 from flightmode.operations.database_url_and_shell import default_database
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.cache.provision.credentials import derive_password
 from flightmode.postgres.system.password_files import OWN
-from flightmode.provision.secret_catalog import RENEWAL_RECORD
-from flightmode.provision.service_health_scripts import PYTHON
+from flightmode.provision.credentials.secret_catalog import RENEWAL_RECORD
+from flightmode.provision.service_probes.service_health_scripts import PYTHON
 from tests.hosts.machines import Founder
 from tests.wait import until_blocking
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from flightmode.model.app_paths import CURRENT
+from flightmode.model.app.app_paths import CURRENT
 from hosts.commands import run
 from hosts.image import CACHE, made_once
 from hosts.installation import CHECKOUT

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from flightmode.provision.block_automatic_restarts import AFTER_APT, APT, NEEDRESTART
+from flightmode.provision.packages.block_automatic_restarts import AFTER_APT, APT, NEEDRESTART
 from tests.hosts.machines import APP, MACHINES, NODES, Founder, acknowledged, founder, missing, told, writing
 
 pytestmark = [

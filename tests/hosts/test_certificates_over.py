@@ -6,7 +6,7 @@ from dataclasses import replace
 import psycopg
 import pytest
 
-from flightmode.model.member import OPERATOR
+from flightmode.model.cluster.member import OPERATOR
 from flightmode.pki import CertificateAuthority, app_certificates
 from tests.hosts.machines import APP, NODES, Founder, founder, missing
 from tests.hosts.test_cut_off import begun

@@ -12,7 +12,7 @@ from shlex import quote
 
 import pytest
 
-from flightmode.model.drill_fault import NODE_RUNNER, fault_runner_socket
+from flightmode.model.drills.drill_fault import NODE_RUNNER, fault_runner_socket
 from hosts.commands import HostsFailed
 from tests.hosts.machines import NODES, Founder, missing
 from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage

@@ -12,8 +12,8 @@ from typing import Protocol
 import pytest
 
 from flightmode.postgres.settings import CONF, HBA, OPEN
-from flightmode.provision.adopt_cutover_script import cutover_steps, start_guard_step
-from flightmode.provision.desired_state import AGENT, FENCE, UNITS
+from flightmode.provision.adopt.adopt_cutover_script import cutover_steps, start_guard_step
+from flightmode.provision.desired.desired_state import AGENT, FENCE, UNITS
 from flightmode.provision.step import ProvisionStep
 from hosts.commands import HostsFailed
 from hosts.image import image_with_packages

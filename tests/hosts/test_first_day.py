@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.desired_state import Ownership
-from flightmode.provision.symlink_safe_commands import render_make_directory
+from flightmode.provision.commands.symlink_safe_commands import render_make_directory
+from flightmode.provision.desired.desired_state import Ownership
 from hosts.image import image_with_packages
 from hosts.like_ubuntu import image_like_ubuntu
 from hosts.machine import Disk

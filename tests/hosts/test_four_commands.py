@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config.edit import replace_node
 from flightmode.config.schema import NodeSettings
+from flightmode.config.text.edit import replace_node
 from flightmode.pki.private_files import write_private
 from tests.hosts.hats_project import PAGE, PROJECT, describe_project, read_style_path
 from tests.hosts.machines import NODES, missing

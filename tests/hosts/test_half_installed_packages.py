@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.apt_install import locked_apt_command
+from flightmode.provision.commands.apt_install import locked_apt_command
 from hosts.image import chroot, image
 from tests.hosts.machines import missing
 

@@ -12,7 +12,7 @@ import pytest
 
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.operations.backups.parse_time import format_utc
-from flightmode.provision.systemd_units import PROGRAM
+from flightmode.provision.desired.systemd_units import PROGRAM
 from hosts.commands import HostsFailed
 from hosts.pgdg import pgdg
 from tests.hosts.machines import Founder, Ran, acknowledged, commits, founder, missing, told, writing

@@ -5,10 +5,10 @@ import signal
 
 import pytest
 
-from flightmode.config.edit import replace_node
 from flightmode.config.schema import NodeSettings
+from flightmode.config.text.edit import replace_node
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
 from tests.hosts.machines import FLIGHTMODE, Founder, acknowledged, founder, missing, told, writing
 from tests.wait import until
 

@@ -8,7 +8,7 @@ import psycopg
 import pytest
 import trustme
 
-from flightmode.model.cache import RUN_DIR, SERVER
+from flightmode.model.app.cache import RUN_DIR, SERVER
 from flightmode.parts.cache.provision.plan import STEP_DOWN
 from flightmode.pki import write_private
 from tests.hosts.machines import APP, NODES, Founder, founder, missing

@@ -12,9 +12,9 @@ from flightmode.config import parse_config
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.errors import HostUnfit
 from flightmode.operations.checks.port_connectivity import check_ports
-from flightmode.provision.desired_state import TOML
-from flightmode.provision.nftables import render_node_firewall
-from flightmode.provision.port_check import PortRoundTrip
+from flightmode.provision.desired.desired_state import TOML
+from flightmode.provision.desired.nftables import render_node_firewall
+from flightmode.provision.network.port_check import PortRoundTrip
 from flightmode.remote.port import RemoteCommandResult
 from hosts import providers
 from hosts.commands import run

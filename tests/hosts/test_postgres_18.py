@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from flightmode.provision.install_postgres_packages import FILES
+from flightmode.provision.packages.install_postgres_packages import FILES
 from hosts.commands import HostsFailed
 from hosts.pgdg import pgdg
 from tests.hosts.machines import Founder, acknowledged, founder, missing, told, writing

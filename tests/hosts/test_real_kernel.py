@@ -21,8 +21,8 @@ import pytest
 import tomlkit
 from web_site import PAGE
 
-from flightmode.model.host_process_releases import CURRENT, RELEASES
-from flightmode.provision.desired_state import KERNEL
+from flightmode.model.hosts.host_process_releases import CURRENT, RELEASES
+from flightmode.provision.desired.desired_state import KERNEL
 from hosts.cloud_image import cloud_layers, compiled_layer
 from hosts.commands import run
 from hosts.image import made_once

@@ -18,9 +18,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model import app_paths
-from flightmode.model.app_paths import PRODUCTION
-from flightmode.model.host_process_releases import CURRENT, RELEASES
+from flightmode.model.app import app_paths
+from flightmode.model.app.app_paths import PRODUCTION
+from flightmode.model.hosts.host_process_releases import CURRENT, RELEASES
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.app.operations import deploy_scripts
 from flightmode.parts.app.operations.deploy_rules import DeployRecord

@@ -11,8 +11,8 @@ import pytest
 import tomlkit
 import web_site
 
-from flightmode.model.app_paths import PRODUCTION, STAGING
-from flightmode.model.staging_site import SECRET, authorization_header
+from flightmode.model.app.app_paths import PRODUCTION, STAGING
+from flightmode.model.web.staging_site import SECRET, authorization_header
 from flightmode.parts.app.provision.staging_site_isolation import FIREWALL_UNIT
 from flightmode.pki.private_files import write_private
 from hosts.installation import CHECKOUT

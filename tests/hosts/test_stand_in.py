@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import pytest
 
 from flightmode.model.node_users import NODE_GROUP
-from flightmode.provision.desired_state import AGENT, STAND_IN, UNITS
-from flightmode.provision.restart_commands import NOT_YET, restart_agent_command
-from flightmode.provision.systemd_units import agent_unit, stand_in_unit
+from flightmode.provision.commands.restart_commands import NOT_YET, restart_agent_command
+from flightmode.provision.desired.desired_state import AGENT, STAND_IN, UNITS
+from flightmode.provision.desired.systemd_units import agent_unit, stand_in_unit
 from hosts.lab import Hosts
 from tests.hosts.machines import missing
 from tests.unit.provision.test_plan import CONFIG

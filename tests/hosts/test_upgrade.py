@@ -18,11 +18,11 @@ from cryptography import x509
 
 from chaos.storage import BUCKET
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from flightmode.model.replication_origins import ORIGINS
+from flightmode.model.postgres.replication_origins import ORIGINS
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import app_certificates, expiry_wall_s, write_private
 from flightmode.postgres.proxy_library.cache_dir import ROOTS_CACHE
-from flightmode.provision.proxy_library_steps import BUILD_LIBRARY
+from flightmode.provision.packages.proxy_library_steps import BUILD_LIBRARY
 from flightmode.provision.release.install import LOCK
 from tests.hosts.machines import APP, MACHINES, Founder, Told, acknowledged, founder, missing, told, writing
 from tests.hosts.released import RELEASED, environment_of

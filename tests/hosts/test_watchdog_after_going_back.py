@@ -4,8 +4,8 @@ import shlex
 
 import pytest
 
-from flightmode.provision.desired_state import AGENT, FENCE, UNITS
-from flightmode.provision.systemd_units import WATCHED
+from flightmode.provision.desired.desired_state import AGENT, FENCE, UNITS
+from flightmode.provision.desired.systemd_units import WATCHED
 from hosts.lab import Hosts
 from tests.hosts.machines import missing
 from tests.unit.provision.test_plan import want

@@ -17,7 +17,7 @@ import pytest
 from web_customers import Customers, Orders, failures, summary
 from web_site import DOMAIN
 
-from flightmode.model.entry_overview import EntryOverview
+from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.parts.entry.rules.address_health import health_by_address
 from tests.hosts.machines import NODES, missing
 from tests.hosts.web_lab import (

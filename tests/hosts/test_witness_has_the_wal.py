@@ -8,7 +8,7 @@ import pytest
 
 from flightmode.demo.load.lost_commit_check import LedgerRow, check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from flightmode.provision.systemd_units import PROGRAM
+from flightmode.provision.desired.systemd_units import PROGRAM
 from tests.hosts.machines import Founder, acknowledged, founder, missing, writing
 from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage, stored
 from tests.integration.object_storage import ObjectStorage

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.model import app_paths, app_report
+from flightmode.model.app import app_paths, app_report
 from flightmode.parts.app.provision.worker_monitoring import REMOVAL
 from flightmode.parts.app.rules.worker_crashes import parse_exits
 from flightmode.provision.desired_with_parts import build_desired_host

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.app_paths import HOME, USER
+from flightmode.model.app.app_paths import HOME, USER
 from tests.hosts.machines import Founder, founder, missing
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.wait import until_blocking

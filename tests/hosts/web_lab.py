@@ -21,7 +21,7 @@ from web_site import DOMAIN
 
 from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
-from flightmode.model.entry_overview import EntryOverview
+from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.parts.entry.operations.node_requests import fetch_overview

@@ -4,9 +4,9 @@ from typing import Any, get_origin
 
 from pydantic import BaseModel
 
-from flightmode.config.describe_fields import describe_allowed_values, section_model_of, unwrap_annotation
-from flightmode.config.reference_docs import field_default, toml_literal
 from flightmode.config.schema import Config
+from flightmode.config.text.describe_fields import describe_allowed_values, section_model_of, unwrap_annotation
+from flightmode.config.text.reference_docs import field_default, toml_literal
 
 
 def render_reference_page() -> str:

@@ -12,8 +12,8 @@ import typer
 from pydantic import BaseModel
 
 from flightmode.cli.main import app
-from flightmode.config.describe_fields import unwrap_annotation
 from flightmode.config.schema import Config
+from flightmode.config.text.describe_fields import unwrap_annotation
 from tests.house import metrics_reference
 from tests.house import proxy_metrics_reference as of_proxy
 from tests.house.reference import known_errors

@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 from flightmode.config import Config, parse_config
-from flightmode.config.derive_staging_config import derive_staging_config
+from flightmode.config.derived.derive_staging_config import derive_staging_config
 from flightmode.daemon.cache import build_respawn_argv
 from flightmode.machine.update_turn import IS_AUTOMATIC
 from flightmode.operations.checks import missing_locales
@@ -35,29 +35,23 @@ from flightmode.parts.entry.provision.plan import plan_entry_removal
 from flightmode.parts.history.bundle.collect_logs import CollectedLogs, read_secrets_and_logs
 from flightmode.postgres.proxy_library.trial_login import TRIAL_SCRIPT
 from flightmode.postgres.restore import serve_restore_command
-from flightmode.provision import (
-    apt_upgrade,
-    carry_witness_store,
-    install_postgres_packages,
-    plan_cluster_from_backup,
-    port_probe,
-    proxy_library_steps,
-    proxy_socket_dir,
-    psql_commands,
-    service_health_scripts,
-    user_separation,
-)
+from flightmode.provision import apt_upgrade, carry_witness_store, plan_cluster_from_backup
 from flightmode.provision.apply import render_quiet_rename
-from flightmode.provision.desired_state import DesiredFile, DesiredHost
+from flightmode.provision.commands import psql_commands
+from flightmode.provision.commands.rename_together import FINISH_RENAMES, render_renames, render_renames_unit
+from flightmode.provision.desired.desired_state import DesiredFile, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.host_facts import DebianCluster, UnitState, render_facts_script
+from flightmode.provision.facts.host_facts import DebianCluster, UnitState, render_facts_script
+from flightmode.provision.network import port_probe
+from flightmode.provision.packages import install_postgres_packages, proxy_library_steps
 from flightmode.provision.plan import ProvisionStep, plan_host_steps
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
-from flightmode.provision.plan_memory_protection import END_STRICT_MODE
 from flightmode.provision.release import compile_on_host, install
 from flightmode.provision.release.binaries_and_platforms import HostPlatform
-from flightmode.provision.rename_together import FINISH_RENAMES, render_renames, render_renames_unit
 from flightmode.provision.rollout import reconcile_etcd_members
+from flightmode.provision.service_probes import service_health_scripts
+from flightmode.provision.steps import proxy_socket_dir, user_separation
+from flightmode.provision.steps.plan_memory_protection import END_STRICT_MODE
 from flightmode.provision.uninstall import plan_uninstall
 from flightmode.remote import ssh_master, ssh_prompts, ssh_session
 from flightmode.remote.port import RemoteCommandResult

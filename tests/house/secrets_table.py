@@ -1,9 +1,9 @@
-"""Generates the table of secrets in SECURITY.md from `provision/secret_catalog.py`."""
+"""Generates the table of secrets in SECURITY.md from `provision/credentials/secret_catalog.py`."""
 
 from pathlib import Path
 from typing import Final
 
-from flightmode.provision.secret_catalog import ALL_SECRETS, SecretKind
+from flightmode.provision.credentials.secret_catalog import ALL_SECRETS, SecretKind
 
 PAGE: Final = Path(__file__).parents[2] / "SECURITY.md"
 _BEGIN: Final = "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->\n"

@@ -1,4 +1,4 @@
-"""Checks that the product writes files only with `process/durable_write.py` and `model/durable_shell.py`."""
+"""Checks that the product writes files only with `process/durable_write.py` and `model/hosts/durable_shell.py`."""
 
 import re
 from pathlib import Path
@@ -26,10 +26,10 @@ EXCEPTIONS = {
         "parts/app/provision/worker_exit_lease_script.py": 1,
         "parts/app/provision/worker_monitoring.py": 1,
         "parts/app/workers/lease_deadline_file.py": 2,
-        "provision/adopt_cutover_script.py": 1,
-        "provision/block_automatic_restarts.py": 1,
-        "provision/proxy_takeover_relay.py": 2,
-        "provision/service_login_probe.py": 1,
+        "provision/adopt/adopt_cutover_script.py": 1,
+        "provision/packages/block_automatic_restarts.py": 1,
+        "provision/steps/proxy_takeover_relay.py": 2,
+        "provision/service_probes/service_login_probe.py": 1,
         "remote/input_feeder.py": 1,
         "witness_wal/order_files.py": 3,
     },
@@ -78,15 +78,15 @@ EXCEPTIONS = {
         "postgres/system/durable_file_operations.py": 3,
         "postgres/wal/add_to_standby.py": 1,
         "postgres/wal/fetch_from_backup.py": 1,
-        "provision/rename_together.py": 1,
-        "provision/witness_wal_units.py": 1,
+        "provision/commands/rename_together.py": 1,
+        "provision/steps/witness_wal_units.py": 1,
     },
     "flushes by itself, where our module is not installed": {
         "parts/app/operations/static_store.py": 4,
         "repository/sftp_upload.py": 2,
         "repository/upload_small_file.py": 1,
     },
-    "a hint for the user": {"postgres/adopt/obstacles.py": 1, "provision/adopt_obstacles.py": 1},
+    "a hint for the user": {"postgres/adopt/obstacles.py": 1, "provision/adopt/adopt_obstacles.py": 1},
 }
 """For each reason, the files with their number of other writes.  So a new write in such a file is noticed too."""
 
@@ -104,7 +104,7 @@ def list_other_writes(source: str) -> list[str]:
 
 def test_every_other_write_has_a_reason() -> None:
     sources = {str(path.relative_to(PACKAGE)): path.read_text() for path in PACKAGE.rglob("*.py")}
-    exempt = ("process/durable_write.py", "model/durable_shell.py", "demo/")
+    exempt = ("process/durable_write.py", "model/hosts/durable_shell.py", "demo/")
     found = {name: list_other_writes(text) for name, text in sources.items() if not name.startswith(exempt)}
     allowed = {name: count for files in EXCEPTIONS.values() for name, count in files.items()}
     assert allowed.keys() <= found.keys()

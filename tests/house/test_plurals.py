@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 
 PACKAGE = Path(__file__).parents[2] / "flightmode"
 NOUNS = re.compile(

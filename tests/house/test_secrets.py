@@ -1,4 +1,4 @@
-"""Every secret is in `provision/secret_catalog.py`, and only its holders get it."""
+"""Every secret is in `provision/credentials/secret_catalog.py`, and only its holders get it."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.provision.desired_state import HostRole
-from flightmode.provision.secret_catalog import ALL_SECRETS, NOT_SECRET, SecretHolder, find_secret
+from flightmode.provision.credentials.secret_catalog import ALL_SECRETS, NOT_SECRET, SecretHolder, find_secret
+from flightmode.provision.desired.desired_state import HostRole
 from tests.house import secrets_table
 from tests.house.test_shape import ROOT
 from tests.unit.operations.credentials.full_directory import list_hosts, make_full_directory

@@ -55,8 +55,8 @@ They are not comments in the scripts: a changed unit restarts its service, and m
 
 NOT_READ = {
     "config/app.py": "a message",
-    "config/app_rules.py": "a message",
-    "config/reference_docs.py": "an example",
+    "config/rules/app_rules.py": "a message",
+    "config/text/reference_docs.py": "an example",
     "decide/major_upgrade/follower.py": "a message",
     "decide/major_upgrade/leader.py": "a message",
     "demo/lab/cgroup.py": "one line, which needs a cgroup and never reaches a host",

@@ -8,7 +8,7 @@ import pytest
 import web_site
 
 from flightmode.config import parse_config
-from flightmode.config.reference_docs import render_sample_config
+from flightmode.config.text.reference_docs import render_sample_config
 from tests.hosts import shop_lab, test_three_servers, test_web_traffic, web_lab
 from tests.hosts.tutorial import PAGE, commands, settings
 

@@ -12,11 +12,11 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from flightmode.config import parse_config
-from flightmode.model import cache
+from flightmode.model.app import cache
 from flightmode.parts.cache.local_node import LocalCacheNode
 from flightmode.parts.cache.provision.credentials import account_password, read_cache_credentials
 from flightmode.pki import CertificateAuthority
-from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.desired.desired_state import HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
 from tests.wait import WAIT_S, until_blocking
 

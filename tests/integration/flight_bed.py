@@ -24,7 +24,7 @@ from flightmode.demo.cluster.host_names import DEPUTY, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import FlightmodeError
 from flightmode.health.machine_load_history import HourlyPeak, MachineReadings
-from flightmode.model.time_units import HOUR_S
+from flightmode.model.text.time_units import HOUR_S
 from flightmode.operations.backups.parse_time import parse_deadline
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.preflight_fly_land import run_preflight_checks

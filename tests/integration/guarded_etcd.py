@@ -8,11 +8,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from flightmode.config import locations_of
-from flightmode.config.derived_values import etcd_endpoints
-from flightmode.config.etcd_command import etcd_argv, etcd_environment, etcd_initial_cluster
+from flightmode.config.derived.derived_values import etcd_endpoints
+from flightmode.config.derived.etcd_command import etcd_argv, etcd_environment, etcd_initial_cluster
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.errors import StoreError
-from flightmode.model.etcd_start import ENDPOINTS_VARIABLE, MEMBER_VARIABLE
+from flightmode.model.cluster.etcd_start import ENDPOINTS_VARIABLE, MEMBER_VARIABLE
 from flightmode.store.etcd_members import EtcdHealth
 from tests.wait import until
 

@@ -15,8 +15,8 @@ from postgres_servers import Server, give, room
 
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
 from flightmode.pki import CertificateAuthority, write_private
-from flightmode.provision.desired_state import ETC
-from flightmode.provision.service_health_scripts import PYTHON
+from flightmode.provision.desired.desired_state import ETC
+from flightmode.provision.service_probes.service_health_scripts import PYTHON
 from tests.integration.ssh_server import ssh_server
 
 PASSWORD = "s3cr'et \\pass@word/"

@@ -25,7 +25,7 @@ from rich.console import Console
 
 from chaos.direct_workload import DirectWorkload
 from flightmode.cli.output import render_status
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derived_values import api_url
 from flightmode.demo.cluster.cluster import DemoCluster, DemoClusterState
 from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.lab_interface import Lab

@@ -3,8 +3,8 @@
 from dataclasses import replace
 from pathlib import Path
 
-from flightmode.model.old_sentences import LEFT
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.cluster.old_sentences import LEFT
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.postgres.major_upgrade.rehearsal import upgrade_copy
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
 from flightmode.postgres.restore.scratch_server import ScratchServer

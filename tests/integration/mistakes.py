@@ -9,9 +9,9 @@ from typing import Any
 
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
-from flightmode.model.backup_archive import BackupKind, expected_segments
-from flightmode.model.undo_row_states import row_states_to_undo
-from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.model.backups.backup_archive import BackupKind, expected_segments
+from flightmode.model.backups.undo_row_states import row_states_to_undo
+from flightmode.model.wal.wal_transaction_summary import TransactionId
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.parts.undo.changes.ranking import ChangesQuery

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 import psycopg
 
 from flightmode.fence.port import FenceStartRequest
-from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresView
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole, PostgresView
 from flightmode.postgres.port import Postgres
 from simulator.conditions import Weather
 from simulator.history import History

@@ -3,8 +3,8 @@
 import time
 from pathlib import Path
 
-from flightmode.model.backup_archive import BackupKind, BaseBackup, RepositoryContents, StoredFile
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import BackupKind, BaseBackup, RepositoryContents, StoredFile
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.restore.run_superuser_queries import connect_as_superuser
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows

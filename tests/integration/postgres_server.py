@@ -33,7 +33,7 @@ from scratch import scratch_dir
 
 from chaos.programs import bin_dir
 from flightmode.demo.lab.kill_processes import kill_until_none, remove_dir_and_shm
-from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView
 from flightmode.pki import CertificateAuthority, create_missing_secrets
 from flightmode.postgres.port import StartCommand
 from flightmode.postgres.server import PostgresServer

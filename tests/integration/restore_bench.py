@@ -7,10 +7,10 @@ from pathlib import Path
 
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
-from flightmode.model.backup_archive import expected_segments
-from flightmode.model.lsn import NOWHERE
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
-from flightmode.model.timeline import history_file_name
+from flightmode.model.backups.backup_archive import expected_segments
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.wal.lsn import NOWHERE
+from flightmode.model.wal.timeline import history_file_name
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.postgres.restore.run_superuser_queries import query_catalogs

@@ -11,7 +11,7 @@ import pytest
 import pytest_asyncio
 
 from chaos.cpu_throttle import Slow
-from flightmode.config.derived_values import locations_of
+from flightmode.config.derived.derived_values import locations_of
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import FenceError
 from flightmode.fence.client import FenceClient

@@ -2,8 +2,8 @@
 
 import pytest
 
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.postgres.server import PostgresServer
 from tests.integration.postgres_server import Machine
 

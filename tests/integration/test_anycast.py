@@ -25,7 +25,7 @@ from flightmode import process
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.demo.lab.run_commands import run
 from flightmode.errors import RehearsalFailed
-from flightmode.model.entry import (
+from flightmode.model.web.entry import (
     REPORT_PATH,
     EntryMachine,
     EntryOrders,
@@ -34,7 +34,7 @@ from flightmode.model.entry import (
     EntrySite,
     MachineDrain,
 )
-from flightmode.model.floating_address import FloatingSettings
+from flightmode.model.web.floating_address import FloatingSettings
 from flightmode.parts.entry.floating import run_address_hook
 from flightmode.pki import CertificateAuthority
 from flightmode.store import codec

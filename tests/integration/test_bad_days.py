@@ -25,11 +25,11 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from chaos import disks
 from chaos.nemeses.store import raise_alarm
-from flightmode.config.derived_values import locations_of
+from flightmode.config.derived.derived_values import locations_of
 from flightmode.demo.cluster.host_names import DATABASES, NODES
 from flightmode.demo.lab.kill_processes import is_alive
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from flightmode.model.cluster_state import CommitMode
+from flightmode.model.cluster.cluster_state import CommitMode
 from flightmode.pki import CertificateAuthority
 from tests.integration.live_cluster import (
     BIN,

@@ -9,7 +9,7 @@ import pytest
 
 from flightmode.config.app import Application
 from flightmode.errors import BuildFailed, LockStale
-from flightmode.model.app_paths import PRODUCTION
+from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.parts.app.operations import deploy_scripts
 from flightmode.parts.app.operations.install_scripts import ask_for_wheels, get_locked_uv
 from flightmode.parts.app.operations.pack_git_commit import check_project, pack_release

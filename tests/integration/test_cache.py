@@ -17,8 +17,8 @@ from redis.backoff import NoBackoff
 
 from flightmode.config import parse_config
 from flightmode.demo.lab.namespace_lab import NamespaceLab
-from flightmode.model import cache as names
-from flightmode.model.cache import CacheObservation
+from flightmode.model.app import cache as names
+from flightmode.model.app.cache import CacheObservation
 from flightmode.operations.credentials.new_authority import forget_old_authorities
 from flightmode.parts.cache.local_node import LocalCacheNode
 from flightmode.parts.cache.provision.credentials import (
@@ -30,7 +30,7 @@ from flightmode.parts.cache.provision.credentials import (
 from flightmode.parts.cache.provision.units import RULES
 from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.pki import BEFORE, CertificateAuthority, write_private, write_public
-from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.desired.desired_state import HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
 from tests.wait import until
 

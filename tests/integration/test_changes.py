@@ -7,8 +7,8 @@ import psycopg
 import pytest
 
 from flightmode.errors import NoSuchTransaction, RequestWrong
-from flightmode.model.lsn import Lsn
-from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.wal_transaction_summary import TransactionId
 from flightmode.parts.undo.changes import wal_scan
 from flightmode.parts.undo.operations.find_wal_transactions import ChangesResult, PrimaryWal
 from tests.integration.mistakes import shop_on, store_wal

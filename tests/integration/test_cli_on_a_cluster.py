@@ -18,7 +18,7 @@ from flightmode.api.routes.record_operator_request import read_request_progress,
 from flightmode.config import etcd_endpoints
 from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from flightmode.model.cluster_state import ClusterRequest, RequestKind, RequestOutcome
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind, RequestOutcome
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import client_context
 from flightmode.postgres.adopt.obstacles import inspect_for_adoption

@@ -18,12 +18,12 @@ from flightmode.agent import other_copies
 from flightmode.agent.complete_standby import CompletionJob
 from flightmode.agent.other_copies import WitnessAndStorages
 from flightmode.errors import ArchiveError, PostgresError, StandbyIncomplete, WitnessWalUnavailable
-from flightmode.model.action import CompleteStandby
-from flightmode.model.backup_archive import BackupKind, WalSegment
-from flightmode.model.cluster_state import StandbyCompletion
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
-from flightmode.model.witness_wal import FetchedWal
+from flightmode.model.backups.backup_archive import BackupKind, WalSegment
+from flightmode.model.backups.witness_wal import FetchedWal
+from flightmode.model.cluster.action import CompleteStandby
+from flightmode.model.cluster.cluster_state import StandbyCompletion
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.datadir.preserve_wal_across_rewind import saved_wal_dir
 from flightmode.postgres.wal import add_to_standby
 from flightmode.repository.port import BackupArchive

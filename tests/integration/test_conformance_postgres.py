@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState, PostgresView
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState, PostgresView
 from simulator.conditions import Weather, fair
 from tests.integration.pairs import Pair, RealPair, Script, Stage, Trace, simulated
 from tests.integration.postgres_server import Machine, installed

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from flightmode.config.derived_values import etcd_endpoints
+from flightmode.config.derived.derived_values import etcd_endpoints
 from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.errors import StoreError

@@ -13,8 +13,8 @@ from flightmode.api.routes.backups import BackupBody, build_backups_answer, requ
 from flightmode.cli.output import render_backup_status
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
-from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY
-from flightmode.model.damaged_pages import PAGES_DUTY
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY
+from flightmode.model.postgres.damaged_pages import PAGES_DUTY
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.postgres.health.page_checksums import PageChecksums

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from tests.integration.guarded_etcd import empty_file, zero_file
 from tests.integration.postgres_server import Machine
 

@@ -20,7 +20,7 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.config_files import chown_to_node_user
 from flightmode.demo.cluster.host_names import APP, NODES
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from flightmode.model.history_record import FILE
+from flightmode.model.monitoring.history_record import FILE
 from tests.browser import browser
 from tests.dashboard_page import complaints_of, forwarded, greens, show_month
 from tests.integration.flight_bed import Bed, flight_bed

@@ -28,9 +28,10 @@ from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import Caution, News, ignore_progress
 from flightmode.operations.rollout.create_databases import create_on_primary
 from flightmode.pki import write_private
-from flightmode.provision import psql_commands, service_health_scripts
-from flightmode.provision.desired_state import ETC, DesiredHost
+from flightmode.provision.commands import psql_commands
+from flightmode.provision.desired.desired_state import ETC, DesiredHost
 from flightmode.provision.host_file_bundle import load_host_bundle
+from flightmode.provision.service_probes import service_health_scripts
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from tests.integration.postgres_server import Machine, Node

@@ -16,7 +16,7 @@ from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.demo.run import newest_postgres_bin_dir
 from flightmode.errors import FaultRefused
-from flightmode.model.drill_fault import LONGEST_S, DrillFaultKind, FaultOrder
+from flightmode.model.drills.drill_fault import LONGEST_S, DrillFaultKind, FaultOrder
 from flightmode.parts.drills.fault.runner_client import FaultRunnerClient
 from tests.integration.live_cluster import needs_servers
 from tests.wait import until

@@ -17,7 +17,7 @@ from uv import find_uv_bin
 
 from flightmode.config import parse_config
 from flightmode.errors import BuildFailed, DeployBusy, MigrationFailed, ReleaseUnhealthy
-from flightmode.model.app_paths import WEB_UNIT
+from flightmode.model.app.app_paths import WEB_UNIT
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
 from flightmode.parts.app.operations.deploy import Deployer, DeployResult

@@ -15,8 +15,8 @@ import pytest
 from chaos.storage import BUCKET
 from flightmode.backup.deletion_protection_verdict import judge_protection
 from flightmode.errors import FlightmodeError
-from flightmode.model.deletion_protection_report import BackupsDestroyable
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.backups.deletion_protection_report import BackupsDestroyable
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, ArchiveConfig
 from flightmode.repository.upload_small_file import upload

@@ -8,7 +8,7 @@ import sys
 import pytest
 import web_site
 
-from flightmode.model.cache import NODE
+from flightmode.model.app.cache import NODE
 from tests.integration.cache_server import run_cache_server
 from tests.integration.server_dirs import room
 

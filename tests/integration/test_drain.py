@@ -10,8 +10,8 @@ from chaos.entries import DOMAIN
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import DrainRefused, EntryUnfinished
 from flightmode.health.customer_evidence import ExpectedReporters
-from flightmode.model.api_and_ssh_address import NodeContact
-from flightmode.model.entry_overview import LatestEntryReport
+from flightmode.model.hosts.api_and_ssh_address import NodeContact
+from flightmode.model.web.entry_overview import LatestEntryReport
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.hooks.health import HOOKS

@@ -20,8 +20,16 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, NODES
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.errors import FlightmodeError
-from flightmode.model.drill import ALL, WITH_FAULT, DrillKind, DrillPhase, DrillPlan, DrillResultRecord, RunningDrill
-from flightmode.model.drill_database_name import DATABASE
+from flightmode.model.drills.drill import (
+    ALL,
+    WITH_FAULT,
+    DrillKind,
+    DrillPhase,
+    DrillPlan,
+    DrillResultRecord,
+    RunningDrill,
+)
+from flightmode.model.drills.drill_database_name import DATABASE
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.drills.operations.drill_client import DrillClient

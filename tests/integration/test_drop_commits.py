@@ -12,7 +12,7 @@ import pytest
 
 from flightmode.config import etcd_endpoints
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from flightmode.model.old_sentences import FORCED
+from flightmode.model.cluster.old_sentences import FORCED
 from flightmode.pki import client_context
 from flightmode.process import run_program
 from flightmode.store import codec, keys

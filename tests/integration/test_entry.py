@@ -14,8 +14,8 @@ from chaos.entries import DOMAIN, HAPROXY
 from flightmode import process
 from flightmode.daemon.entry import prepare_haproxy_config, wait_for_haproxy_config
 from flightmode.errors import HaproxyRefuses, HaproxySilent
-from flightmode.model.entry import EntryRequests, MachineDrain, MaintenanceMode
-from flightmode.model.entry_controller_settings import CERTIFICATE, PAGE_BYTES, SETTINGS
+from flightmode.model.web.entry import EntryRequests, MachineDrain, MaintenanceMode
+from flightmode.model.web.entry_controller_settings import CERTIFICATE, PAGE_BYTES, SETTINGS
 from flightmode.pki import CertificateAuthority, LeafCertificate
 from tests.integration.entry_bed import Bed, bed_of, controller_of
 from tests.wait import until

@@ -16,7 +16,7 @@ from bench.ports import free_port
 from chaos.entries import DOMAIN
 from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
-from flightmode.model.entry import DnsChange, DnsDutyState, DnsRecordSet, SiteCertificate
+from flightmode.model.web.entry import DnsChange, DnsDutyState, DnsRecordSet, SiteCertificate
 from flightmode.parts.entry.acme.subprocess_client import ChildAuthority
 from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.rules.certificate_renewal import build_subject

@@ -7,8 +7,8 @@ import pytest
 
 from chaos.entries import DOMAIN
 from flightmode.errors import HaproxyRefuses
-from flightmode.model.entry import EntryOrders, EntryRequests, MachineDrain, MaintenanceMode
-from flightmode.model.floating_address import OWN_HOOK, FloatingSettings
+from flightmode.model.web.entry import EntryOrders, EntryRequests, MachineDrain, MaintenanceMode
+from flightmode.model.web.floating_address import OWN_HOOK, FloatingSettings
 from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
 from flightmode.parts.entry.rules.order_acceptance import LOWER_AFTER_S
 from flightmode.pki import CertificateAuthority

@@ -14,8 +14,8 @@ import pytest
 from yarl import URL
 
 from chaos.entries import DOMAIN
-from flightmode.model.entry import EntryRequests, MachineDrain
-from flightmode.model.nginx_paths import SERVED, STATIC
+from flightmode.model.web.entry import EntryRequests, MachineDrain
+from flightmode.model.web.nginx_paths import SERVED, STATIC
 from flightmode.parts.entry.controller.nginx_watch import SILENT_S
 from flightmode.parts.entry.rules import haproxy_state
 from tests.integration.entry_bed import Bed, bed_of, controller_of

@@ -11,9 +11,9 @@ import pytest
 from aiohttp import web
 
 from chaos.entries import DOMAIN
-from flightmode.model.entry import EntryRequests, MachineDrain, MaintenanceMode
-from flightmode.model.nginx_paths import SERVED, STATIC
-from flightmode.model.staging_site import StagingSite, authorization_header, digest_password
+from flightmode.model.web.entry import EntryRequests, MachineDrain, MaintenanceMode
+from flightmode.model.web.nginx_paths import SERVED, STATIC
+from flightmode.model.web.staging_site import StagingSite, authorization_header, digest_password
 from flightmode.parts.app.operations.staging_probe import StagingProbe, find_problem
 from flightmode.parts.entry.rules import haproxy_state
 from tests.integration.entry_bed import Answer, Bed, bed_of

@@ -13,7 +13,7 @@ import aiohttp
 import pytest
 
 from chaos.entries import DOMAIN
-from flightmode.model.entry import EntryRequests, MachineDrain
+from flightmode.model.web.entry import EntryRequests, MachineDrain
 from flightmode.pki import CertificateAuthority
 from tests.integration.entry_bed import Bed, Node, bed_of
 from tests.wait import until

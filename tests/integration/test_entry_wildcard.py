@@ -12,16 +12,16 @@ from bench.ports import free_port
 from chaos.knot import ZONE, Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
 from flightmode.config import Config, parse_config
-from flightmode.config.derive_entry_site import CA_SECRET, DNS_SECRET
+from flightmode.config.derived.derive_entry_site import CA_SECRET, DNS_SECRET
 from flightmode.errors import DutyLost
-from flightmode.model.entry import EntryRequests
+from flightmode.model.web.entry import EntryRequests
 from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.hooks import steward as wiring
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki import write_private
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.entry_bed import Bed, bed_of
-from tests.unit.config.test_entry_rules import with_entry
+from tests.unit.config.rules.test_entry_rules import with_entry
 from tests.wait import until
 
 pytestmark = pytest.mark.slow

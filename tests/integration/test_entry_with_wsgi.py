@@ -15,8 +15,8 @@ import pytest
 
 from chaos.entries import DOMAIN, Entry
 from flightmode import process
-from flightmode.model.entry import EntryRequests, MachineDrain
-from flightmode.model.nginx_paths import PROGRAM
+from flightmode.model.web.entry import EntryRequests, MachineDrain
+from flightmode.model.web.nginx_paths import PROGRAM
 from tests.integration.entry_bed import Bed, bed_of
 from tests.wait import until
 

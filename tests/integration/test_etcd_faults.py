@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 
 from flightmode.errors import StoreRefused, StoreUnknown
-from flightmode.model.etcd_leader_location import EtcdLeaderLocation
+from flightmode.model.cluster.etcd_leader_location import EtcdLeaderLocation
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.etcd_leader_placement import EtcdPlacement
 from flightmode.store.etcd_members import EtcdHealth

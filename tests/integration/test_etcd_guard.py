@@ -20,12 +20,12 @@ from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
 from flightmode.config import Config, parse_config
-from flightmode.config.etcd_command import etcd_argv, etcd_initial_cluster
-from flightmode.config.reference_docs import render_sample_config
+from flightmode.config.derived.etcd_command import etcd_argv, etcd_initial_cluster
+from flightmode.config.text.reference_docs import render_sample_config
 from flightmode.daemon.api import build_access_control
 from flightmode.daemon.proxy_api_check import list_unreachable_nodes
 from flightmode.errors import StoreRefused, StoreUnknown
-from flightmode.model.deputy_certificate_names import deputy_common_name
+from flightmode.model.hosts.deputy_certificate_names import deputy_common_name
 from flightmode.pki import CertificateAuthority, app_certificates, client_context, server_context
 from flightmode.pki.private_files import APPS, make_private_directory, write_public
 from flightmode.pki.revocation import issue_node_certificate, revoke_node_certificates, update_revocation_list

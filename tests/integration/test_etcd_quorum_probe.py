@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.config.schema import NodeSettings
-from flightmode.provision.etcd_quorum_probe import ALONE, MAJORITY, probe_etcd
-from flightmode.provision.old_nodes_probe import DEFAULT_PORTS, NONE_FOUND, find_sign_of_life
+from flightmode.provision.service_probes.etcd_quorum_probe import ALONE, MAJORITY, probe_etcd
+from flightmode.provision.service_probes.old_nodes_probe import DEFAULT_PORTS, NONE_FOUND, find_sign_of_life
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.skipif(ETCD is None, reason="etcd is needed")]

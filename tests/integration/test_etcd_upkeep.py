@@ -9,7 +9,7 @@ import pytest_asyncio
 
 from flightmode.agent.etcd_upkeep import EtcdSpaceKeeper
 from flightmode.errors import StoreUnknown
-from flightmode.model.etcd_space import EtcdSpace
+from flightmode.model.cluster.etcd_space import EtcdSpace
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.etcd_leader_placement import EtcdPlacement
 from flightmode.store.etcd_maintenance import EtcdUpkeep

@@ -10,7 +10,7 @@ import pytest
 import redis
 
 from flightmode.daemon.cache_evictor import log_in_to_own_server
-from flightmode.model.cache import APP, NODE, QUEUE, QUEUE_DATABASE
+from flightmode.model.app.cache import APP, NODE, QUEUE, QUEUE_DATABASE
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 from flightmode.parts.cache.eviction import evict_keys
 from flightmode.parts.cache.flush_guard import guard_queues

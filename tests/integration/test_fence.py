@@ -18,7 +18,7 @@ from ports import free_port
 from flightmode.errors import FenceRefused, FenceUnreachable
 from flightmode.fence.client import FenceClient
 from flightmode.fence.port import FenceEvent, FenceStartRequest, PostmasterExited, PrimaryFenced, ProcessTreeEmpty
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from tests.integration.fence_process import ROOT, FenceProcess, Program, binary, boottime_s, postgres_user, proc
 from tests.wait import NEVER_S, WAIT_S, also_timed, until
 

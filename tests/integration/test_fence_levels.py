@@ -23,7 +23,7 @@ import pytest
 from flightmode.errors import FenceRefused, FenceUnreachable
 from flightmode.fence.client import FenceClient
 from flightmode.fence.port import FenceStartRequest
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from tests.integration.fence_process import FenceProcess, boottime_s, proc
 from tests.wait import WAIT_S, also_timed, until, until_blocking
 

@@ -13,11 +13,11 @@ import pytest
 import pytest_asyncio
 
 from flightmode.config import Config, parse_config
-from flightmode.config.reference_docs import render_sample_config
+from flightmode.config.text.reference_docs import render_sample_config
 from flightmode.demo.cluster.host_names import APP, NODES
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.demo.lab.run_commands import run
-from flightmode.provision.nftables import render_node_firewall
+from flightmode.provision.desired.nftables import render_node_firewall
 from tests.wait import until
 
 MISSING = NamespaceLab.unavailable_reason()

@@ -13,9 +13,9 @@ import pytest
 from flightmode.errors import ServerRefusedConnection
 from flightmode.first_aid.choose_remedies import choose_remedies, is_protected_session
 from flightmode.first_aid.diagnose_causes import diagnose_causes
-from flightmode.model.first_aid import WRAPAROUND_AGE, RemedyOutcome
-from flightmode.model.postgres_activity import PostgresActivity, PostgresSession
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.monitoring.first_aid import WRAPAROUND_AGE, RemedyOutcome
+from flightmode.model.postgres.postgres_activity import PostgresActivity, PostgresSession
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.postgres.health.run_wraparound_vacuum import freeze_oldest_tables
 from flightmode.postgres.health.sessions_and_locks import PrimarySessions
 from flightmode.postgres.health.write_probe import DeepProbe

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derived_values import api_url
 from flightmode.demo.cluster.host_names import DEPUTY, NODES
 from flightmode.pki.deputy_certificates import deputy_common_name, issue_deputy_certificate
 from flightmode.pki.private_files import write_private

@@ -15,9 +15,9 @@ from chaos import disks
 from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import RequestRefused
-from flightmode.model.backup_archive import WalSegment
-from flightmode.model.lsn import Lsn
-from flightmode.model.status import Status
+from flightmode.model.backups.backup_archive import WalSegment
+from flightmode.model.monitoring.status import Status
+from flightmode.model.wal.lsn import Lsn
 from flightmode.operations.clients.api import decode_status
 from flightmode.operations.nodes.only_copy_check import check_data_dispensable
 from flightmode.process import ProgramUser, run_program

@@ -23,8 +23,8 @@ from flightmode.errors import (
     SourceNotCleaned,
     SourceUnreachable,
 )
-from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.operations import database_url_and_shell
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress_events import News

@@ -10,7 +10,7 @@ import pytest
 from postgres_servers import Server, room
 
 from flightmode.errors import CopyDiffers, ImportRefused, NotFollowing
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations import database_url_and_shell
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.exports.export import export_database

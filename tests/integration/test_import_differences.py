@@ -13,7 +13,7 @@ import pytest
 
 from flightmode.cli.import_report import choose_exit_status
 from flightmode.errors import ImportRefused
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations import database_url_and_shell
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.parts.exports.export import export_database
@@ -22,7 +22,7 @@ from flightmode.parts.imports.postgres import locales, source_inspection
 from flightmode.parts.imports.postgres.fact_types import ImportRequest, TextSample
 from flightmode.parts.imports.postgres.temporary_target_database import ImportTarget
 from flightmode.postgres.system.environment import ENVIRONMENT
-from flightmode.provision import locale_generation as of_nodes
+from flightmode.provision.commands import locale_generation as of_nodes
 from tests.integration.import_bed import Managed, managed, over_ssh
 from tests.integration.postgres_server import Machine
 from tests.integration.test_import import _TOML, Bed, source  # noqa: F401

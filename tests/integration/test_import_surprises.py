@@ -6,7 +6,7 @@ import psycopg
 import pytest
 
 from flightmode.errors import ImportFailed
-from flightmode.model.resource_limits import LimitKind
+from flightmode.model.monitoring.resource_limits import LimitKind
 from flightmode.parts.imports.operations import live_import_cutover
 from flightmode.parts.imports.postgres.dump_archive import ImportDumpArchive
 from flightmode.postgres.limits import measure_server_wide_usage

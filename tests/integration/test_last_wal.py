@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from tests.integration.postgres_server import Machine
 from tests.wait import until
 

@@ -15,7 +15,7 @@ import pytest
 from flightmode.errors import ServerRefusedConnection
 from flightmode.health.resource_shortages import find_shortages
 from flightmode.health.resource_trends import merge_with_history
-from flightmode.model.resource_limits import LimitKind, LimitMeasurements, LimitsReport
+from flightmode.model.monitoring.resource_limits import LimitKind, LimitMeasurements, LimitsReport
 from flightmode.postgres.limits import inodes_and_temp_files, measure_server_wide_usage
 from flightmode.postgres.limits.measure_per_database_usage import DatabaseLimits
 from tests.integration.postgres_server import SMALL, Machine, Node

@@ -8,8 +8,8 @@ import psycopg
 import pytest
 from structlog.testing import capture_logs
 
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.sync_standby_logical_slots import LogicalSlots, MirroredSlotsFile
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until

@@ -11,7 +11,7 @@ import psycopg
 import pytest
 
 from flightmode.errors import PostgresError, UpgradeBlocked
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade import compatibility_probes, rebuild_text_search_indexes
 from flightmode.postgres.major_upgrade.gather_facts import SUPERUSER_TABLES

@@ -15,10 +15,10 @@ from flightmode.backup.schedule import BackupSchedule
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import BeforeUpgrade, MomentUnreachable, ProgramMissing
-from flightmode.model.backup_archive import BackupReport, RehearsalReport, WalReport
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
-from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.model.backups.backup_archive import BackupReport, RehearsalReport, WalReport
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.wal_transaction_summary import TransactionId
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
 from flightmode.operations.backups.restore_into_empty_node import restore_into_empty_node

@@ -15,8 +15,8 @@ import pytest
 from psycopg import sql
 
 from flightmode.errors import SourceNotReady, StandbyDiffers, UpgradeBlocked, UpgradeFailed
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
-from flightmode.model.upgrade_disk_state import UpgradeStage
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.postgres.upgrade_disk_state import UpgradeStage
 from flightmode.postgres.major_upgrade import carry_over_logical_slots, gather_facts
 from flightmode.postgres.major_upgrade.pg_upgrade import read_control_data
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.postgres.major_upgrade.rehearsal import upgrade_copy
 from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.restore.run_superuser_queries import query_catalogs

@@ -17,9 +17,9 @@ from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.load.lost_commit_check import CommitOutcome, check_ledger, longest_write_gap
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from flightmode.model.cluster_state import CommitMode
-from flightmode.model.major_upgrade import ENDED, PATH, MajorUpgradeRecord, UpgradePhase
-from flightmode.model.upgrade_disk_state import UpgradeStage
+from flightmode.model.cluster.cluster_state import CommitMode
+from flightmode.model.postgres.major_upgrade import ENDED, PATH, MajorUpgradeRecord, UpgradePhase
+from flightmode.model.postgres.upgrade_disk_state import UpgradeStage
 from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
 from tests.integration.live_cluster import Live, needs_servers
 from tests.integration.postgres_server import FLAVOURS, need

@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 from flightmode.errors import PostgresCommandFailed, ServerRefusedConnection, UpgradeFailed
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.parts.exports.source_database_properties import FACTS
 from flightmode.parts.imports.postgres.temporary_target_database import ImportTarget
 from flightmode.parts.staging.postgres import scrub
@@ -35,7 +35,7 @@ from flightmode.postgres.settings import MONITOR, REWIND, STAND_IN, PostgresConf
 from flightmode.postgres.sql.non_utf8_names import build_dbname_argument
 from flightmode.postgres.sql.temporary_role import log_in_like_owner
 from flightmode.postgres.system.run_program import run_as_postgres
-from flightmode.provision import database_sql
+from flightmode.provision.databases import database_sql
 from tests.integration import major_steps
 from tests.integration.markers import LOADED, OBJECTS, MarkerLog, plant
 from tests.integration.postgres_server import SMALL, Machine, Node, need

@@ -11,8 +11,8 @@ import pytest
 
 from flightmode.daemon.passphrase_worker import run_rotation_step
 from flightmode.errors import ArchiveError, RequestWrong
-from flightmode.model.backup_archive import BackupReport, WalReport
-from flightmode.model.stanza import ClusterOrigin
+from flightmode.model.backups.backup_archive import BackupReport, WalReport
+from flightmode.model.backups.stanza import ClusterOrigin
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.new_passphrase import StanzaRekeying
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore

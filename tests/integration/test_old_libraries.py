@@ -16,7 +16,7 @@ import pytest
 import redis
 from ports import free_port
 
-from flightmode.model.cache import APP, NODE, QUEUE, QUEUE_DATABASE
+from flightmode.model.app.cache import APP, NODE, QUEUE, QUEUE_DATABASE
 from flightmode.parts.cache.provision.credentials import account_password
 from hosts.image import CACHE, made_once
 from tests.integration.cache_server import CacheServer, run_cache_server

@@ -8,9 +8,9 @@ import pytest
 from psycopg import sql
 
 from flightmode.errors import PostgresError
-from flightmode.model.backup_archive import BackupKind
-from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.replication_origins import NAMES, OLD_NAMES, ORIGINS, origin_limit_setting
+from flightmode.model.backups.backup_archive import BackupKind
+from flightmode.model.postgres.postgres_state import PostgresRole
+from flightmode.model.postgres.replication_origins import NAMES, OLD_NAMES, ORIGINS, origin_limit_setting
 from flightmode.operations.backups.restore_beside_cluster import RestoreTarget
 from flightmode.postgres import replication_origin_limit
 from flightmode.postgres.replication_origins import CREATE, ReplicationOrigins

@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from flightmode.errors import SettingsRefused
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.postgres import settings
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.settings import PostgresPeer

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import psycopg
 import pytest
 
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
 from flightmode.postgres.adopt.obstacles import inspect_for_adoption
 from flightmode.postgres.health.promotion_readiness import ReadinessChecker
 from tests.integration.postgres_server import HOST, Machine, Node

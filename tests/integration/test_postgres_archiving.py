@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.position_and_retention_slot import HOLD, LocalWal
 from tests.integration.postgres_server import Machine, Node
 

@@ -7,7 +7,7 @@ import signal
 import pytest
 
 from flightmode.errors import NoRoomForCopy, PostgresCommandFailed
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState, PostgresView
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState, PostgresView
 from flightmode.postgres.datadir import initdb_clone_rewind as copying
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system import durable_file_operations

@@ -10,7 +10,7 @@ import psutil
 import psycopg
 import pytest
 
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.postgres.server import PostgresServer
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import until

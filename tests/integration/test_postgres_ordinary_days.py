@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 from flightmode.errors import PostgresCommandFailed, ServerRefusedConnection, SourceNotReady
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState, PostgresView
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState, PostgresView
 from flightmode.postgres import roles
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.sql import connection as connections

@@ -15,9 +15,9 @@ from psycopg.conninfo import make_conninfo
 
 from chaos import disks
 from flightmode.errors import PostgresCommandFailed, SourceNotReady
-from flightmode.model.lsn import NOWHERE
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState, PostgresView
-from flightmode.model.timeline import TimelineSwitch
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState, PostgresView
+from flightmode.model.wal.lsn import NOWHERE
+from flightmode.model.wal.timeline import TimelineSwitch
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system import build_program_argv
 from tests.integration.postgres_server import SMALL, Machine, Node

@@ -11,8 +11,8 @@ import pytest
 from psycopg import sql
 
 from flightmode.errors import DataDirModeUnsafe, DataDirNotEmpty, ServerRefusedConnection, SettingsRefused
-from flightmode.model.lsn import NOWHERE
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.wal.lsn import NOWHERE
 from flightmode.postgres import settings
 from flightmode.postgres.port import QUIET_S
 from flightmode.postgres.server import PostgresServer

@@ -17,7 +17,7 @@ import pytest
 
 from chaos import disks
 from flightmode.errors import DiskSilent, ServerConnectTimeout, ServerRefusedConnection, ServerSilent
-from flightmode.model.postgres_state import FenceView, PostgresRunState
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRunState
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.sql import connection as connections

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
 from tests.integration.postgres_server import Machine
 
 pytestmark = pytest.mark.integration

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.model.postgres_tuning import add_tuned_settings
 from flightmode.postgres.health.slow_statements import slowest_statements
 from flightmode.postgres.major_upgrade.workspace import UpgradeWorkspace

@@ -22,7 +22,7 @@ from flightmode.postgres.proxy_library.install import install_library
 from flightmode.postgres.proxy_library.installation import LIBRARY_NAME, PostgresInstallation, read_installation
 from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
 from flightmode.postgres.proxy_library.trial_login import try_login
-from flightmode.provision.proxy_library_steps import pack_builder
+from flightmode.provision.packages.proxy_library_steps import pack_builder
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 

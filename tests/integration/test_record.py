@@ -11,8 +11,15 @@ import pytest
 from flightmode.config import locations_of
 from flightmode.demo.cluster.host_names import APP, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import FILE, HistoryEventKind, HistoryPage, SamplesPage, VerdictSpan, sum_counts
+from flightmode.model.monitoring.history_record import (
+    FILE,
+    HistoryEventKind,
+    HistoryPage,
+    SamplesPage,
+    VerdictSpan,
+    sum_counts,
+)
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.app.operations.report_deploy_events import report_deploy_events
 from flightmode.store import codec

@@ -8,8 +8,8 @@ import pytest
 
 from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.errors import ArchiveError, PostgresError
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRole, PostgresView
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresView
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres import roles
 from flightmode.postgres.datadir import preserve_wal_across_rewind
 from flightmode.postgres.settings import member_slot_name

@@ -14,7 +14,7 @@ import pytest
 
 from flightmode.agent.clock import SystemClock
 from flightmode.agent.login_probe import LoginProber
-from flightmode.config.derived_values import locations_of
+from flightmode.config.derived.derived_values import locations_of
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import ServerRefusedConnection, ServerSilent
 from flightmode.polling import Poll

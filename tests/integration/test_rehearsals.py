@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 
 from flightmode.agent.clock import SystemClock
-from flightmode.config.derived_values import locations_of
+from flightmode.config.derived.derived_values import locations_of
 from flightmode.demo.cluster.api_client import wait_until_healthy
 from flightmode.demo.cluster.host_names import DATABASES
 from flightmode.demo.failure_scenarios import (

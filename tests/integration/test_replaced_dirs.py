@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.model.old_data import CloneSource, OldDataFate
+from flightmode.model.postgres.old_data import CloneSource, OldDataFate
 from flightmode.postgres.datadir.relocate_tablespaces import read_tablespace_dirs
 from flightmode.postgres.datadir.replaced_dirs import ReplacedDirUpkeep, describe_replaced_dirs
 from tests.integration.postgres_server import Machine

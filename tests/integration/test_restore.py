@@ -11,7 +11,7 @@ from psycopg import sql
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveUnreachable, MomentUnreachable, PostgresCommandFailed
-from flightmode.model.backup_archive import BackupKind, WalSegment, expected_segments
+from flightmode.model.backups.backup_archive import BackupKind, WalSegment, expected_segments
 from flightmode.operations.backups.commit_after_restore_target import request_marker_commit
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
 from flightmode.operations.local.progress_events import ignore_progress

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import ArchiveError, ClusterUnclear
-from flightmode.model.backup_archive import BackupKind, Lineage, LineageBranch
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.backup_archive import BackupKind, Lineage, LineageBranch
+from flightmode.model.postgres.postgres_state import PostgresRole
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.restore_from_either_storage import PairedRestore
 from flightmode.operations.backups.restore_into_empty_node import restore_into_empty_node

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from flightmode.model.backup_archive import BackupKind
+from flightmode.model.backups.backup_archive import BackupKind
 from flightmode.postgres.system import postmaster
 from tests.integration.restore_bench import bench_of
 from tests.wait import WAIT_S, until

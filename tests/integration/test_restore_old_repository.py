@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.repository.pgbackrest_settings import build_environment
 from flightmode.repository.run_pgbackrest import run_pgbackrest

@@ -15,7 +15,7 @@ import pytest
 from flightmode.backup.time_parsing import parse_past_time
 from flightmode.backup.verification_schedule import list_backup_chains
 from flightmode.errors import ArchiveRefused, MomentUnreachable
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     BackupKind,
     BackupReport,
     Lineage,
@@ -24,9 +24,9 @@ from flightmode.model.backup_archive import (
     RehearsalRequest,
     WalReport,
 )
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.restore_into_empty_node import restore_into_empty_node
 from flightmode.operations.local.progress_events import ignore_progress

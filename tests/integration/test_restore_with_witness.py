@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import MomentUnreachable
-from flightmode.model.backup_archive import BackupKind
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.backups.backup_archive import BackupKind
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.operations.backups.fetch_witness_log import WitnessLogFetcher
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.postgres.datadir.begin_timeline import begin_timeline

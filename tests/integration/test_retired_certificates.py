@@ -11,8 +11,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from flightmode.config import parse_config
-from flightmode.config.derived_values import client_hba_lines
-from flightmode.model import cache
+from flightmode.config.derived.derived_values import client_hba_lines
+from flightmode.model.app import cache
 from flightmode.parts.cache.provision.credentials import account_password
 from flightmode.pki import CertificateAuthority, read_secret, write_private, write_public
 from flightmode.postgres.settings import MONITOR

@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from flightmode.errors import RequestWrong, UndoRefused
-from flightmode.model.undo_row_states import describe_undo_caveats, row_states_to_undo
+from flightmode.model.backups.undo_row_states import describe_undo_caveats, row_states_to_undo
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.dropped_database import DroppedDatabase
 from flightmode.parts.undo.repair.row_repair import RowRepair

@@ -9,8 +9,8 @@ import pytest
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ClusterUnclear, DataDirNotEmpty, MomentUnreachable, RequestWrong
-from flightmode.model.backup_archive import BackupKind
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.backups.backup_archive import BackupKind
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.backups.restore_into_empty_node import RestoredDatabase, restore_into_empty_node

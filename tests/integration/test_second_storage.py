@@ -14,12 +14,12 @@ import pytest
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
-from flightmode.daemon.second_storage_duties import build_copying_duties
+from flightmode.daemon.duties.second_storage_duties import build_copying_duties
 from flightmode.errors import ArchiveError, ArchiveTaken, ArchiveUnreachable
-from flightmode.model.backup_archive import ARCHIVE_DUTY, BackupKind
-from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
-from flightmode.model.stanza import ClusterOrigin
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BackupKind
+from flightmode.model.backups.second_storage import SECOND_DUTY, SecondStorageReport
+from flightmode.model.backups.stanza import ClusterOrigin
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.repository import copy_stanza

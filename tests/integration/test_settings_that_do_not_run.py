@@ -8,7 +8,7 @@ import psycopg
 import pytest
 
 from flightmode.errors import AgentOutdated, SettingsRefused
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
 from flightmode.postgres import settings
 from flightmode.postgres.conf.validate import find_conf_errors
 from flightmode.postgres.server import PostgresServer

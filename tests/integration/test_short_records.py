@@ -9,13 +9,13 @@ from unittest.mock import Mock
 import pytest
 import pytest_asyncio
 
-from flightmode.daemon import proxy_takeover
-from flightmode.model.backup_archive import Lineage, LineageBranch, WalReport
-from flightmode.model.longest_history import Copy
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import MemberRecord
-from flightmode.model.restorable_wal import RestorableWal
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.daemon.proxy_process import proxy_takeover
+from flightmode.model.backups.backup_archive import Lineage, LineageBranch, WalReport
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.wal.longest_history import Copy
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.restorable_wal import RestorableWal
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.store import codec, etcd_messages, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Compare, Delete, Op, Put, Txn

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
 from flightmode.postgres.datadir import timeline_history
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import until

@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from flightmode.config import parse_config
-from flightmode.model.cache import QUEUE_DATABASE
+from flightmode.model.app.cache import QUEUE_DATABASE
 from flightmode.parts.app.operations.staging_install_scripts import render_cache_command
 from tests.unit.provision.test_staging_site import WITH_CACHE
 from tests.wait import until

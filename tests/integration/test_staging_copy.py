@@ -25,9 +25,9 @@ from psycopg.conninfo import make_conninfo
 
 from flightmode.config import parse_config
 from flightmode.errors import MomentUnreachable, PostgresError, RequestWrong
-from flightmode.model.backup_archive import BackupKind
-from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.staging_copy_record import HOME, SETTINGS
+from flightmode.model.backups.backup_archive import BackupKind
+from flightmode.model.backups.staging_copy_record import HOME, SETTINGS
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.parts.staging.operations.manage_copies import StagingCopyManager, StagingUpOptions

@@ -6,7 +6,7 @@ import psycopg
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.model.replication_origins import TABLE_LOCKS
+from flightmode.model.postgres.replication_origins import TABLE_LOCKS
 from flightmode.parts.staging.postgres.demote_roles_grant_logins import revoke_superuser_access
 from flightmode.parts.staging.postgres.demote_superuser_objects import (
     CREATE_OWNER,

@@ -10,7 +10,7 @@ import pytest
 
 from flightmode.api.routes.backups import BackupBody, request_backup
 from flightmode.errors import ArchiveUnreachable, PostgresError
-from flightmode.model.backup_archive import BackupKind, RecoveryTarget
+from flightmode.model.backups.backup_archive import BackupKind, RecoveryTarget
 from flightmode.process import progress
 from tests.integration.postgres_server import Machine
 from tests.integration.test_damaged_page import Leader, labels, leader

@@ -10,8 +10,8 @@ from playwright.async_api import expect
 
 from flightmode.config.status_page import StatusPage
 from flightmode.errors import StatusPageNotPushed
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.status_page_push_report import KEY, KEY_ID
+from flightmode.model.monitoring.status_page_push_report import KEY, KEY_ID
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.status_page_html import render_status_page
 from flightmode.pki.passwords import read_secret
 from flightmode.pki.private_files import write_private

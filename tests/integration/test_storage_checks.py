@@ -14,8 +14,8 @@ from flightmode.backup.deletion_protection_verdict import judge_protection
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused
-from flightmode.model.backup_archive import StorageTrial
-from flightmode.model.deletion_protection_report import StorageProtection
+from flightmode.model.backups.backup_archive import StorageTrial
+from flightmode.model.backups.deletion_protection_report import StorageProtection
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest import PgBackRest

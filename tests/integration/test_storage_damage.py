@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from flightmode.api.routes.backups import request_rehearsal
-from flightmode.model.backup_archive import REHEARSAL_DUTY
+from flightmode.model.backups.backup_archive import REHEARSAL_DUTY
 from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
 from flightmode.steward.duty import Duty, DutyPlacement
 from tests.integration.test_damaged_page import Leader, labels, leader

@@ -10,7 +10,7 @@ from typing import TypeVar
 import pytest
 
 from flightmode.backup.timeline_lineage import FIRST
-from flightmode.model.backup_archive import BackupKind
+from flightmode.model.backups.backup_archive import BackupKind
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository.pgbackrest import PgBackRest

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.errors import ArchiveError
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
@@ -17,7 +17,7 @@ from flightmode.model.backup_archive import (
     SecondRehearsal,
     WalReport,
 )
-from flightmode.model.stanza import ClusterOrigin
+from flightmode.model.backups.stanza import ClusterOrigin
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.postgres.restore.run_superuser_queries import query_catalogs

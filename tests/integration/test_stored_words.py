@@ -5,7 +5,7 @@ import re
 import pytest
 
 from flightmode.errors import UpgradeBlocked
-from flightmode.model.old_sentences import LEFT
+from flightmode.model.cluster.old_sentences import LEFT
 from flightmode.postgres.major_upgrade import compatibility_probes, rebuild_text_search_indexes
 from flightmode.postgres.major_upgrade.probe_verdict import compare_probe_results
 from flightmode.postgres.system.run_program import run_as_postgres

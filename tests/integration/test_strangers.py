@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 
 from flightmode.config import etcd_endpoints, locations_of
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derived_values import api_url
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import FenceError
 from flightmode.fence.client import FenceClient

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.operations.backups.restore_tables import copy_restored_tables
 from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
 from flightmode.postgres.restore.tables import TableRestore

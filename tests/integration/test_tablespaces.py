@@ -12,7 +12,7 @@ import pytest
 from flightmode.backup.restorable_periods import earliest_restore_time
 from flightmode.backup.restore_plan import plan_restore
 from flightmode.errors import MomentUnreachable
-from flightmode.model.backup_archive import BackupKind
+from flightmode.model.backups.backup_archive import BackupKind
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
 from flightmode.parts.staging.postgres.build_copy import StagingCopyBuilder
 from flightmode.postgres.datadir.relocate_tablespaces import read_tablespace_dirs

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.backup_archive import BackupKind
+from flightmode.model.backups.backup_archive import BackupKind
 from flightmode.parts.undo.operations.look_after_commit import list_needed_files
 from flightmode.parts.undo.repair import throwaway_copy
 from flightmode.parts.undo.repair.connect import UndoDatabase

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from flightmode.model.backup_archive import BackupKind
+from flightmode.model.backups.backup_archive import BackupKind
 from tests.integration.mistakes import Shop, archiving, shop_on, store_wal
 from tests.integration.postgres_server import SMALL, Machine, need
 from tests.integration.test_postgres_replication import promoted

@@ -12,7 +12,7 @@ from itertools import count
 import pytest
 
 from flightmode.errors import UndoBlocked, UndoRefused
-from flightmode.model.undo_row_states import TableRepair, row_states_to_undo
+from flightmode.model.backups.undo_row_states import TableRepair, row_states_to_undo
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.row_repair import RowRepair
 from flightmode.parts.undo.repair.transaction_diff import TransactionDiff, diff_with_before_state, export_after_state

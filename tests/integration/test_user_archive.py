@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.user_archive_command import UserArchive
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until

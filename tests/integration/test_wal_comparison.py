@@ -6,7 +6,7 @@ import signal
 import pytest
 
 from flightmode.errors import SourceNotReady
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
 from flightmode.postgres.datadir.wal_end import read_local_copy
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.wal.read_samples import match_wal

@@ -4,10 +4,10 @@ import signal
 
 import pytest
 
-from flightmode.model.longest_history import Copy
-from flightmode.model.lsn import Lsn
-from flightmode.model.old_data import OldDataFate
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.postgres.old_data import OldDataFate
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.wal.longest_history import Copy
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.datadir import old_data
 from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.postgres.datadir.wal_end import read_local_copy

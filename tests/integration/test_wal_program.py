@@ -19,8 +19,8 @@ from cryptography import x509
 from postgres_servers import HOST, Server, give
 
 from flightmode.errors import WitnessWalUnavailable
-from flightmode.model.timeline import parse_history_file
-from flightmode.model.witness_wal import FetchedWal
+from flightmode.model.backups.witness_wal import FetchedWal
+from flightmode.model.wal.timeline import parse_history_file
 from flightmode.pki.authority import CertificateAuthority
 from flightmode.pki.revocation import revoke_at_etcd
 from flightmode.witness_wal.commands import directory_source

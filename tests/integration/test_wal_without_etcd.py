@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from flightmode.errors import StoreUnknown
-from flightmode.model.backup_archive import ARCHIVE_DUTY, BackupKind
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BackupKind
 from flightmode.postgres.wal.detect_idle_primary import IdleAwarePrimary
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader

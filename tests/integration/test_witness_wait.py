@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from flightmode.model.cluster_state import CommitMode
+from flightmode.model.cluster.cluster_state import CommitMode
 from tests.integration.live_cluster import live, needs_servers
 from tests.wait import until
 

@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.postgres.health import witness_wait_proof
 from tests.integration.postgres_server import Machine, Node
 

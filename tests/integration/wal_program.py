@@ -11,7 +11,7 @@ from typing import Any
 from ports import free_port
 from postgres_servers import HOST, Server
 
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.pki.authority import CertificateAuthority
 from flightmode.witness_wal.fetch import find_program
 from tests.integration.postgres_server import FLAVOURS, need

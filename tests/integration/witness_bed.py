@@ -7,7 +7,7 @@ import subprocess
 
 from ports import free_port
 
-from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.pki import CertificateAuthority
 from flightmode.witness_wal.fetch import find_program
 from tests.integration.postgres_server import HOST, MEMBERS, Machine, Node

@@ -6,7 +6,7 @@ ams leads from the beginning.  fra is its standby, and is in the sync set after 
 from dataclasses import replace
 from itertools import pairwise
 
-from flightmode.model.cluster_state import ClusterState
+from flightmode.model.cluster.cluster_state import ClusterState
 from simulator.conditions import Weather, fair
 from simulator.fault import Fault
 from simulator.history import Acknowledged, PermissionEnded, StateChanged

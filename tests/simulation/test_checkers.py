@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cluster_state import ClusterPause, ClusterState, CommitMode, Handover, RequestKind
+from flightmode.model.cluster.cluster_state import ClusterPause, ClusterState, CommitMode, Handover, RequestKind
 from simulator.checkers import Violation
 from simulator.checkers.checker import Checker
 from simulator.checkers.guards import crashes_do_not_go_round, no_primary_is_killed_in_vain

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cluster_state import ClusterPause, ClusterState, CommitMode
+from flightmode.model.cluster.cluster_state import ClusterPause, ClusterState, CommitMode
 from simulator.checkers.checker import FORCED
 from simulator.checkers.no_false_failover import the_ttl_is_waited_for
 from simulator.checkers.nothing_lost import nothing_acknowledged_is_lost

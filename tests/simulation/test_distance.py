@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cluster_state import CommitMode
-from flightmode.model.latency_timing_rules import FARTHEST_S
+from flightmode.model.cluster.cluster_state import CommitMode
+from flightmode.model.cluster.latency_timing_rules import FARTHEST_S
 from simulator.fault import Fault
 from simulator.history import Acknowledged
 from simulator.run import Result, plan_of, run

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.drill import DrillKind, DrillPhase, DrillVerdict, RunningDrill
-from flightmode.model.drill_fault import DrillFaultKind
+from flightmode.model.drills.drill import DrillKind, DrillPhase, DrillVerdict, RunningDrill
+from flightmode.model.drills.drill_fault import DrillFaultKind
 from flightmode.parts.drills.rules import plan, preconditions, state_machine, verdict
 from flightmode.parts.drills.rules.alert_suppression import is_drilled_failover
 from flightmode.parts.drills.steward import duty

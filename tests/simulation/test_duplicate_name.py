@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.model.cluster_state import CommitMode
+from flightmode.model.cluster.cluster_state import CommitMode
 from simulator.fault import Fault
 from tests.simulation.stories import AT_S, began_s, gap_s, leaders, play, states
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import compare_at_start
-from flightmode.model.cluster_state import CommitMode
+from flightmode.model.cluster.cluster_state import CommitMode
 from simulator.checkers.solo_not_fenced import who_is_alone_is_not_fenced
 from simulator.history import StateKnown, Struck
 from simulator.regression_plans import KEPT, load

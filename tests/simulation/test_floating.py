@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.errors import HookFailed
-from flightmode.model.entry import EntryMachine
+from flightmode.model.web.entry import EntryMachine
 from flightmode.parts.entry.rules import address_health, floating_holder_choice
 from flightmode.parts.entry.steward import floating_duty as duty
 from simulator.entry.floating import TROUBLED_S, violations

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.model.cluster_state import CommitMode
+from flightmode.model.cluster.cluster_state import CommitMode
 from simulator.conditions import Weather
 from simulator.fault import Fault
 from simulator.history import BecamePrimary, StateChanged

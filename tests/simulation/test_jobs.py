@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.jobs import GRACE_S, LEASE_S, JobRunState, ScheduledJob
+from flightmode.model.app.jobs import GRACE_S, LEASE_S, JobRunState, ScheduledJob
 from flightmode.parts.jobs.runner import single_run_supervisor
 from simulator.jobs.database import Link
 from simulator.jobs.stories import HOURLY, failover, lost_machine

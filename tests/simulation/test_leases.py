@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.worker_lease import LEASE_S, LeaseMemory, LeaseRow
+from flightmode.model.app.worker_lease import LEASE_S, LeaseMemory, LeaseRow
 from flightmode.parts.app.rules import worker_lease
 from flightmode.parts.app.rules.worker_lease import record_claim, record_lease_row
 from simulator.leases.stories import STORIES, Story, fail_over_and_move, inject_faults, play_story, restore_old_row

@@ -5,8 +5,8 @@ from collections import Counter
 import pytest
 
 from flightmode.agent import loop
-from flightmode.model.decision import Decision
-from flightmode.model.view import View
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import View
 from tests.simulation.stories import play
 
 # An agent wakes twice a second on its timer, and when it sees a renewal.  The leader also wakes to

@@ -8,8 +8,8 @@ from functools import cache
 
 import pytest
 
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.major_upgrade import ENDED, MajorUpgradeRecord, UpgradePhase
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.postgres.major_upgrade import ENDED, MajorUpgradeRecord, UpgradePhase
 from simulator.fault import Fault
 from simulator.history import Acknowledged, Answered, BecamePrimary, CopyBegan, StateChanged
 from simulator.run import Result

@@ -3,7 +3,7 @@
 import pytest
 
 from flightmode.decide import detect_leader_host_loss
-from flightmode.model.old_sentences import WAITED_LONGER
+from flightmode.model.cluster.old_sentences import WAITED_LONGER
 from simulator.fault import Fault
 from tests.simulation.stories import AT_S, began_s, leaders, play, states
 

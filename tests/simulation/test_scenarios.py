@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cluster_state import CommitMode
+from flightmode.model.cluster.cluster_state import CommitMode
 from simulator.conditions import Weather, fair
 from simulator.fault import Fault
 from simulator.history import Acknowledged, Answered, BecamePrimary, CopyBegan, Parted, PermissionEnded, StateChanged

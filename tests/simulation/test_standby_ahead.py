@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.decide.only_copy import judge_old_data
 from flightmode.errors import SourceNotReady
-from flightmode.model.old_data import OldDataFate
+from flightmode.model.postgres.old_data import OldDataFate
 from simulator.conditions import fair
 from simulator.fault import Fault
 from simulator.replication import Receiver

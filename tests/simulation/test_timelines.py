@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cluster_state import CommitMode
+from flightmode.model.cluster.cluster_state import CommitMode
 from simulator import regression_plans
 from simulator.checkers.checker import FORCED
 from simulator.checkers.timeline_used_once import a_timeline_is_used_once

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from flightmode.model.cluster_state import ClusterRequest, RequestKind, RequestOutcome
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind, RequestOutcome
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator import regression_plans

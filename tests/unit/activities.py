@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import Any
 
-from flightmode.model.postgres_activity import LockWait, PostgresActivity, PostgresSession
+from flightmode.model.postgres.postgres_activity import LockWait, PostgresActivity, PostgresSession
 
 REPORT = PostgresSession(1, role="app", database="shop", state_s=300, statement="SELECT slow('secret')")
 IDLE = replace(REPORT, state="idle in transaction", state_us=11)

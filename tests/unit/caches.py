@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import Any
 
-from flightmode.model.cache import CacheNode, CacheObservation, CacheServerState, CacheTopology, SentinelState
+from flightmode.model.app.cache import CacheNode, CacheObservation, CacheServerState, CacheTopology, SentinelState
 
 AMS, FRA, WIT = "10.0.0.1", "10.0.0.2", "10.0.0.3"
 NODES = CacheNode("ams", AMS, True), CacheNode("fra", FRA, True), CacheNode("wit", WIT, False)

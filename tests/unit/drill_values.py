@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import Any
 
-from flightmode.model.drill import (
+from flightmode.model.drills.drill import (
     DrillKind,
     DrillMeasurements,
     DrillPhase,

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from flightmode.model.status import FullStatus
+from flightmode.model.monitoring.status import FullStatus
 from flightmode.store import codec
 
 

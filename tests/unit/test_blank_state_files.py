@@ -8,7 +8,7 @@ import pytest
 
 from flightmode.daemon.agent import machine_id
 from flightmode.errors import FlightmodeError
-from flightmode.model.stanza import UPGRADES
+from flightmode.model.backups.stanza import UPGRADES
 from flightmode.parts.app.operations.static_store import collect_releases
 from flightmode.parts.entry.controller.last_accepted_config import EntryStateDir
 from flightmode.parts.staging.steward.copy_lifetime_duty import StagingRecordFile

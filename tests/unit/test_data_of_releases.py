@@ -11,8 +11,8 @@ import pytest
 
 from flightmode.agent.journal_replay import replay_journal
 from flightmode.config import parse_config, policy_of
-from flightmode.model.cluster_state import ClusterState, CommitMode, RequestKind, RequestOutcome
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode, RequestKind, RequestOutcome
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.postgres.settings import PostgresPeer, ReplicationSettings, parse_replication_settings
 from flightmode.store import codec, keys
 from flightmode.store.port import Put

@@ -8,16 +8,16 @@ from unittest.mock import Mock
 
 import pytest
 
-from flightmode.model.durable_shell import (
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.hosts.durable_shell import (
     render_close_cache,
     render_durable_move,
     render_durable_write,
     render_flushed,
     render_open_cache,
 )
-from flightmode.model.member import NodeKind
 from flightmode.process import durable_write
-from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
+from flightmode.provision.credentials.distribute_node_secrets import copy_secrets_to_node_dir
 
 
 def test_the_content_is_flushed_before_the_rename_and_the_directory_after_it(

@@ -17,8 +17,8 @@ from flightmode.parts.history.bundle import collect_logs
 from flightmode.parts.staging.postgres import chown_and_empty_directory
 from flightmode.process.drop_root_file_rights import limit_writes_to_user
 from flightmode.process.symlink_safe_path import GuardedPath
-from flightmode.provision.desired_state import Ownership
-from flightmode.provision.symlink_safe_commands import render_in_data_parent, render_safe_chown_dir
+from flightmode.provision.commands.symlink_safe_commands import render_in_data_parent, render_safe_chown_dir
+from flightmode.provision.desired.desired_state import Ownership
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="it needs root")
 USER = pwd.getpwnam("nobody")

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from flightmode.errors import SiteCertificateInvalid
-from flightmode.model.entry import EntrySite
+from flightmode.model.web.entry import EntrySite
 from flightmode.parts.entry.steward.https_probe import HttpsProbe
 from flightmode.pki.site_certificate_pinning import certificate_to_pin, find_distrust_reason, merge_pins
 from flightmode.pki.validate_site_certificate import validate_and_order_pem

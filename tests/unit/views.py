@@ -2,13 +2,13 @@
 
 from dataclasses import replace
 
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.failover_readiness_results import EtcdMemberHealth, NodeReadiness, ReadinessSurvey
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
-from flightmode.model.policy import Policy
-from flightmode.model.postgres_state import (
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.failover_readiness_results import EtcdMemberHealth, NodeReadiness, ReadinessSurvey
+from flightmode.model.cluster.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.view import LastRenewal, StoreView, View
+from flightmode.model.postgres.postgres_state import (
     FenceView,
     PhysicalSlot,
     PostgresRole,
@@ -17,8 +17,8 @@ from flightmode.model.postgres_state import (
     ReplicationRow,
     WalReceiver,
 )
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.view import LastRenewal, StoreView, View
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 
 NOW_S = 1000.0
 WALL_S = 1_800_000_000.0

@@ -11,10 +11,10 @@ from flightmode.alert.acknowledgements import list_ack_audit_entries
 from flightmode.alert.alert_book import AlertBook
 from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.errors import NotAllowed, StoreError
-from flightmode.model.audit_log import AuditEntry, AuditLogRecord
-from flightmode.model.cluster_state import ClusterRequest, RequestKind
-from flightmode.model.deputy_certificate_names import person_from_common_name
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.cluster.audit_log import AuditEntry, AuditLogRecord
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.hosts.deputy_certificate_names import person_from_common_name
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.store import codec, keys
 from flightmode.store.audit_log import append_audit_entries, read_audit_log
 from flightmode.store.port import Store

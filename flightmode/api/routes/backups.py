@@ -7,7 +7,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.backup.deletion_protection_verdict import judge_protection_report
 from flightmode.backup.summarize_reports import summarize_backups
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
@@ -18,9 +18,9 @@ from flightmode.model.backup_archive import (
     RehearsalRequest,
     WalReport,
 )
-from flightmode.model.damaged_pages import PAGES_DUTY, PageReport
-from flightmode.model.deletion_protection_report import PROTECTION_DUTY, ProtectionReport
-from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
+from flightmode.model.backups.deletion_protection_report import PROTECTION_DUTY, ProtectionReport
+from flightmode.model.backups.second_storage import SECOND_DUTY, SecondStorageReport
+from flightmode.model.postgres.damaged_pages import PAGES_DUTY, PageReport
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store, StoreSnapshot
 

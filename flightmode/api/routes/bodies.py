@@ -7,7 +7,7 @@ from pydantic import BaseModel, ConfigDict, Field, RootModel, ValidationError
 from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.routes.record_operator_request import RequestProgress
 from flightmode.errors import FlightmodeError, RequestWrong
-from flightmode.model.cluster_state import StandbyCompletion
+from flightmode.model.cluster.cluster_state import StandbyCompletion
 
 if TYPE_CHECKING:
     from starlette.requests import Request

@@ -15,12 +15,12 @@ from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.health.major_upgrade_status import describe_upgrade_phase, has_just_failed, is_planned_wait
 from flightmode.health.witness_wal_checks import find_current_progress, find_last_progress
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.decision import Decision
-from flightmode.model.member import ClusterNode, MemberRecord, ObservedMember
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.term_cause import TermCause
-from flightmode.model.view import View
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import ClusterNode, MemberRecord, ObservedMember
+from flightmode.model.cluster.term_cause import TermCause
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.store import codec
 
 

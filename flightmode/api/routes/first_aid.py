@@ -17,8 +17,9 @@ from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS, caller_of
 from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.errors import RequestUnknown
-from flightmode.model.audit_log import AuditEntry
-from flightmode.model.first_aid import (
+from flightmode.model.cluster.audit_log import AuditEntry
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.monitoring.first_aid import (
     COMMAND,
     FRESH_S,
     PATH,
@@ -29,7 +30,6 @@ from flightmode.model.first_aid import (
     RemedyRequest,
     merge_applied_remedies,
 )
-from flightmode.model.member import NodeKind
 from flightmode.pki.private_files import make_private_directory, write_private
 from flightmode.store import codec
 from flightmode.store.first_aid_log_files import HEARD, LOOKED, read_recorded_acts

@@ -18,8 +18,8 @@ from flightmode.api.routes.record_operator_request import PATIENCE_S, store_requ
 from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS, caller_of
 from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.errors import AgentUnavailable, RequestOpen
-from flightmode.model.cluster_state import ClusterRequest, RequestKind
-from flightmode.model.major_upgrade import PATH
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.postgres.major_upgrade import PATH
 from flightmode.store.port import Store
 
 

@@ -21,10 +21,10 @@ from flightmode.health.collect_findings import collect_findings
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.health.customer_impact import judge_customer_impact
 from flightmode.health.finding import Finding
-from flightmode.model.cluster_state import CommitMode
-from flightmode.model.member import NodeKind
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.cluster_state import CommitMode
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRunState
 
 Sample = tuple[tuple[str, ...], float]
 Values = Callable[[View], Iterable[Sample]]

@@ -12,7 +12,7 @@ from starlette.responses import JSONResponse, Response
 from flightmode.api.endpoint import GET, Route
 from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import OWNER_OR_PROXY, WITNESS
-from flightmode.config.database_owner_rules import OWNER_SECRET
+from flightmode.config.rules.database_owner_rules import OWNER_SECRET
 from flightmode.pki.password_change_log import read_password_changes
 from flightmode.pki.passwords import BOTH, read_old_and_new_password, read_secret
 

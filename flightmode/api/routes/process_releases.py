@@ -13,8 +13,8 @@ from flightmode.api.endpoint import GET, Route
 from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import OWNER_OR_PROXY, WITNESS, caller_of
 from flightmode.machine.processes import Installation, inspect_installation
-from flightmode.model.host_process_releases import USER_AGENT
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.hosts.host_process_releases import USER_AGENT
+from flightmode.model.text.printable import escape_unprintable
 
 PATH: Final = "/processes"
 _FRESH_S: Final = 5.0

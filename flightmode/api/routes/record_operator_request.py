@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.errors import RequestOpen, RequestUnknown
-from flightmode.model.cluster_state import ClusterRequest, LeaderChange, RequestKind, RequestOutcome
+from flightmode.model.cluster.cluster_state import ClusterRequest, LeaderChange, RequestKind, RequestOutcome
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store, StoreSnapshot
 

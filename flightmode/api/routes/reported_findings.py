@@ -11,7 +11,7 @@ from flightmode.errors import FlightmodeError
 from flightmode.health.finding import Finding
 from flightmode.health.finding_codes import Unseen
 from flightmode.health.judge_reports import judge_reports
-from flightmode.model.view import View
+from flightmode.model.cluster.view import View
 from flightmode.store import keys
 from flightmode.store.read_reported_facts import read_reported_facts
 from flightmode.store.stored_reports import StoredReports

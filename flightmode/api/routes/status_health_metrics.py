@@ -19,7 +19,7 @@ from flightmode.api.state.agent_state_interface import AgentStateReader, require
 from flightmode.api.state.health_findings import STALL_S, advance_view, findings_at
 from flightmode.decide.client_routing import is_streaming_standby, is_writable_primary, unhealthy_reason
 from flightmode.errors import AgentUnavailable, RequestWrong
-from flightmode.model.view import View
+from flightmode.model.cluster.view import View
 from flightmode.store import codec
 
 _YES_NO: Final = {200: "Yes.", 503: "No. If the body is an error, the agent does not know."}

@@ -23,7 +23,7 @@ from flightmode.errors.base import LossPreview
 from flightmode.errors.node_reports import StandbyWasAhead
 from flightmode.health.finding_codes import ServerLibraryMissing
 from flightmode.health.server_library_checks import explain_switchover_refusal
-from flightmode.model.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
 from flightmode.store.audit_log import AuditLog, read_audit_log
 from flightmode.store.port import Store
 

@@ -13,10 +13,10 @@ from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import OWNER, OWNER_OR_PROXY, PROXIES, WITNESS, caller_of
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.customer_evidence import Heard
-from flightmode.model import proxy_stop_confirmations
-from flightmode.model.customer_verdict import CAUSES_PATH, SITES_PATH, HarmCauses, WebsiteChecks
-from flightmode.model.proxy_stop_confirmations import StopConfirmation
-from flightmode.model.proxy_traffic import PATH, ProxyTraffic
+from flightmode.model.traffic import proxy_stop_confirmations
+from flightmode.model.traffic.customer_verdict import CAUSES_PATH, SITES_PATH, HarmCauses, WebsiteChecks
+from flightmode.model.traffic.proxy_stop_confirmations import StopConfirmation
+from flightmode.model.traffic.proxy_traffic import PATH, ProxyTraffic
 
 
 class _Report(BaseModel):

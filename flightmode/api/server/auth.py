@@ -14,9 +14,9 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
 from flightmode.errors import NotAllowed, RequestWrong
-from flightmode.model.audit_log import BY_TOKEN
-from flightmode.model.deputy_certificate_names import person_from_common_name
-from flightmode.model.member import OPERATOR
+from flightmode.model.cluster.audit_log import BY_TOKEN
+from flightmode.model.cluster.member import OPERATOR
+from flightmode.model.hosts.deputy_certificate_names import person_from_common_name
 from flightmode.model.node_users import PROXY_OF
 from flightmode.pki.metrics_token import derive_metrics_token
 

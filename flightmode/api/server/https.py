@@ -14,7 +14,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol, RequestResponseCycle
 
 from flightmode.api.server.connection_admission import ClientConnection, ConnectionGate
-from flightmode.model.deputy_certificate_names import fingerprint_of
+from flightmode.model.hosts.deputy_certificate_names import fingerprint_of
 from flightmode.model.node_users import PROXY_OF, PROXY_UNIT_NAME
 from flightmode.timeouts import limit_time
 

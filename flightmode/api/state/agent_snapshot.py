@@ -12,8 +12,8 @@ from functools import cache
 from typing import Any, Final
 
 from flightmode.api.state.agent_state_interface import DecisionSummary, append_decision
-from flightmode.model.decision import Decision
-from flightmode.model.view import View
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import View
 
 TALES: Final = 200
 """How many notable decisions are kept for GET /why."""

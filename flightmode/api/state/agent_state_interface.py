@@ -7,8 +7,8 @@ from typing import Protocol
 
 from flightmode.decide.describe_actions import describe_action, is_routine
 from flightmode.errors import AgentUnavailable
-from flightmode.model.decision import Decision
-from flightmode.model.view import View
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import View
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ import structlog
 
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import StoreError
-from flightmode.model.replication_origins import ORIGINS_DUTY, OriginsReport
+from flightmode.model.postgres.replication_origins import ORIGINS_DUTY, OriginsReport
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 

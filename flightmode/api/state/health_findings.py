@@ -7,7 +7,7 @@ from flightmode.health.collect_findings import collect_findings
 from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.model.view import View
+from flightmode.model.cluster.view import View
 
 STALL_S = 3.0
 """An older observation is not trusted.  The loop observes at least every half second."""

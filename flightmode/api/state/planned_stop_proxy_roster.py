@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from flightmode.health.customer_evidence import CustomerEvidence
-from flightmode.model.proxy_stop_confirmations import SILENT_S, ProxyRoster, StopConfirmation
+from flightmode.model.traffic.proxy_stop_confirmations import SILENT_S, ProxyRoster, StopConfirmation
 
 
 def build_proxy_roster(evidence: CustomerEvidence, said: Mapping[tuple[str, str], StopConfirmation]) -> ProxyRoster:

@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from flightmode.api.endpoint import Handler
 from flightmode.api.state.agent_state_interface import AgentStateReader
-from flightmode.model.view import View
+from flightmode.model.cluster.view import View
 
 KEPT_S: Final = 0.2
 """The longest lifetime of a response.

@@ -7,7 +7,7 @@ import structlog
 
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import StoreError
-from flightmode.model.external_service_probes import NodeProofs
+from flightmode.model.monitoring.external_service_probes import NodeProofs
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 

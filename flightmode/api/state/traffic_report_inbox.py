@@ -10,14 +10,14 @@ from typing import Final
 
 from flightmode.api.state.planned_stop_proxy_roster import build_proxy_roster
 from flightmode.health.customer_evidence import SILENT_S, CustomerEvidence, ExpectedReporters, Heard
-from flightmode.model import proxy_stop_confirmations
-from flightmode.model.cache import CacheReport
-from flightmode.model.customer_verdict import HarmCauses, WebsiteChecks
-from flightmode.model.external_service_probes import NodeProofs
-from flightmode.model.history_feed_messages import NO_SAMPLES, STALE_S
-from flightmode.model.proxy_stop_confirmations import ProxyRoster, StopConfirmation
-from flightmode.model.proxy_traffic import ProxyTraffic
-from flightmode.model.replication_origins import OriginsReport
+from flightmode.model.app.cache import CacheReport
+from flightmode.model.monitoring.external_service_probes import NodeProofs
+from flightmode.model.monitoring.history_feed_messages import NO_SAMPLES, STALE_S
+from flightmode.model.postgres.replication_origins import OriginsReport
+from flightmode.model.traffic import proxy_stop_confirmations
+from flightmode.model.traffic.customer_verdict import HarmCauses, WebsiteChecks
+from flightmode.model.traffic.proxy_stop_confirmations import ProxyRoster, StopConfirmation
+from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 
 _SITES_S: Final = 45.0
 _CAUSES_S: Final = 15.0

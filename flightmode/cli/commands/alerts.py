@@ -10,7 +10,7 @@ from rich.text import Text
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import format_time, out, print_json
 from flightmode.cli.terminal import HangingText
-from flightmode.model.old_sentences import says_customers_are_fine
+from flightmode.model.cluster.old_sentences import says_customers_are_fine
 from flightmode.operations.clients.choose_best_status import fetch_alerts
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir

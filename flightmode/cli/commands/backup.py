@@ -11,7 +11,7 @@ from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import err, format_size, format_time, out, print_json, render_backup_status
 from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.terminal import is_wrapping_enabled
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.operations.backups.list_and_request import (
     fetch_backups,
     request_backup,

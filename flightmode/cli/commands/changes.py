@@ -16,10 +16,10 @@ from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.terminal import is_wrapping_enabled
 from flightmode.daemon.factories import postgres_config
-from flightmode.daemon.restore_factories import act_as_postgres_user, build_read_only_restore, local_node_name
+from flightmode.daemon.restores.restore_factories import act_as_postgres_user, build_read_only_restore, local_node_name
 from flightmode.errors import ChangesIncomplete
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.wal_transaction_summary import ObjectChange, ObjectLoss, TransactionSummary
+from flightmode.model.text.printable import escape_unprintable
+from flightmode.model.wal.wal_transaction_summary import ObjectChange, ObjectLoss, TransactionSummary
 from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.backups.parse_time import local_zone
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir

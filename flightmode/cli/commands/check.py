@@ -10,7 +10,7 @@ from flightmode.cli.output import out, print_json
 from flightmode.daemon.check_command_checks import check_setting_values, run_all_checks
 from flightmode.errors import AppSecretsWrong, CheckFailed, FileUnsafe, FlightmodeError, ProjectUnfit
 from flightmode.health.finding import Finding, Level, advise, alarm, confirm
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 
 _STYLES = {"ok": "green", "warning": "yellow", "error": "red"}

@@ -11,8 +11,8 @@ from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import shell_quote
-from flightmode.model.app_role import APP
-from flightmode.model.plural import format_count
+from flightmode.model.app.app_role import APP
+from flightmode.model.text.plural import format_count
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.credentials.renew_certificates import renew_certificates
 from flightmode.operations.credentials.rotate_app_password import PasswordChange, check_changeable

@@ -8,12 +8,12 @@ import typer
 
 from flightmode.cli.options import ConfigPath, NodeName
 from flightmode.cli.platform_check import require_binaries, require_linux
-from flightmode.daemon.certificate_ends import check_node_certificate
+from flightmode.daemon.agent_process.certificate_ends import check_node_certificate
 from flightmode.daemon.fence_launcher import exec_fence
-from flightmode.daemon.json_logging import configure_json_logging
 from flightmode.daemon.reexec import exec_module
 from flightmode.daemon.skip_public_authorities import hide_public_authorities
-from flightmode.model.member import NodeKind
+from flightmode.daemon.startup.json_logging import configure_json_logging
+from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
 

@@ -12,9 +12,9 @@ from flightmode.cli.cancel_on_signal import run_cancellable
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.config.derive_staging_config import derive_staging_config
+from flightmode.config.derived.derive_staging_config import derive_staging_config
 from flightmode.errors import RequestWrong, shell_quote
-from flightmode.model.staging_site import LOGIN
+from flightmode.model.web.staging_site import LOGIN
 from flightmode.operations.checks.flight_guard import refuse_known_flight, require_no_flight
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import Caution

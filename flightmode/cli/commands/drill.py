@@ -16,7 +16,7 @@ from flightmode.cli.commands.drill_disaster import disaster
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import err, out, print_json
 from flightmode.errors import DrillOutcomeUnknown, RequestRefused, RequestWrong
-from flightmode.model.drill import (
+from flightmode.model.drills.drill import (
     ALL,
     DrillKind,
     DrillPlan,
@@ -25,7 +25,7 @@ from flightmode.model.drill import (
     DrillVerdict,
     RunningDrill,
 )
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.parts.drills.operations.drill_client import DrillClient, refuse_during_drill

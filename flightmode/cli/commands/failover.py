@@ -14,9 +14,9 @@ from flightmode.config import policy_of
 from flightmode.errors import FlightmodeError, RequestRefused, RequestWrong, StandbyIncomplete
 from flightmode.errors.base import ErrorCase
 from flightmode.errors.node_reports import LeaderLacksWal
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.policy import Policy
-from flightmode.model.status import Status
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.monitoring.status import Status
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.operations.clients.api import ClusterClient, fetch_freshest_status
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client
 from flightmode.operations.failover import (

@@ -10,7 +10,7 @@ from flightmode.cli.exit_status import DONE_IN_PART
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import err, out, print_json
 from flightmode.errors import FirstAidFailed, FirstAidUnknown, NotConfirmed
-from flightmode.model.first_aid import (
+from flightmode.model.monitoring.first_aid import (
     COMMAND,
     AppliedRemedy,
     Remedy,

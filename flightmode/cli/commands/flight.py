@@ -15,11 +15,11 @@ from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import FirstAidFailed, FirstAidGiven, NotConfirmed
 from flightmode.health.remedy_machine import find_remedy_machine, label_remedy
 from flightmode.health.silent_machines import fold_findings
-from flightmode.model import first_aid
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.plural import format_count
-from flightmode.model.status import Status
+from flightmode.model.monitoring import first_aid
+from flightmode.model.monitoring.status import Status
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.plural import format_count
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.operations import preflight_fly_land
 from flightmode.operations.backups.parse_time import parse_deadline
 from flightmode.operations.clients.api import decode_status

@@ -16,7 +16,7 @@ from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.config import Config
-from flightmode.config.database_owner_rules import database_name_problem
+from flightmode.config.rules.database_owner_rules import database_name_problem
 from flightmode.config.schema import Database
 from flightmode.errors import RequestWrong
 from flightmode.operations.database_url_and_shell import default_database

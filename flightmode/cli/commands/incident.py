@@ -14,10 +14,10 @@ from flightmode.cli import incident_report
 from flightmode.cli.incident_story import fit_story_to_screen, render_story
 from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
 from flightmode.cli.output import err, out, print_json
-from flightmode.config.derived_values import policy_of
+from flightmode.config.derived.derived_values import policy_of
 from flightmode.errors import FlightmodeError, NoIncident, RequestWrong, shell_quote
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.history_record import UptimePage
+from flightmode.model.monitoring.history_record import UptimePage
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.operations.backups.parse_time import local_zone
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.submit_and_await_request import operator_client

@@ -7,7 +7,7 @@ import typer
 
 from flightmode.cli.init_report import print_init_result
 from flightmode.cli.progress import make_progress_printer
-from flightmode.model.api_and_ssh_address import SSH_PORT, SSH_USER
+from flightmode.model.hosts.api_and_ssh_address import SSH_PORT, SSH_USER
 from flightmode.operations.init import ADVISED_POSTGRES, build_node_settings, create_cluster_dir, reissue_certificates
 from flightmode.parts.app.operations.init_options import SiteOptions, describe_site
 

@@ -10,12 +10,12 @@ from rich.text import Text
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import out, print_json
-from flightmode.config.cron_schedule import format_local_time
+from flightmode.config.derived.cron_schedule import format_local_time
 from flightmode.errors import RequestWrong, shell_quote
 from flightmode.health.finding import Finding
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.jobs import JobRun, JobRunState, JobRunWithOutput, JobStatus
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.app.jobs import JobRun, JobRunState, JobRunWithOutput, JobStatus
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.node_addresses import DEFAULT_CONFIG, QuickConfig

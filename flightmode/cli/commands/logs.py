@@ -14,7 +14,7 @@ from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.output import print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import MomentUnclear, RequestWrong
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.backups.parse_time import local_zone
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.logs import local

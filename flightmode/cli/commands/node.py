@@ -10,7 +10,7 @@ from flightmode.cli.options import AsJson, ConfigPath, DropCommits, DuringFlight
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import NotConfirmed, RequestWrong
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.unfinished_node_replacements import list_reinstall_records, list_replace_records
@@ -23,7 +23,7 @@ from flightmode.operations.nodes.replacement_plan import (
 )
 from flightmode.operations.nodes.uninstall_cluster import destroy_cluster
 from flightmode.operations.rollout.machine_access_interface import NETWORK
-from flightmode.provision.desired_state import ETC, DesiredHost
+from flightmode.provision.desired.desired_state import ETC, DesiredHost
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
 
 WaitWhole = Annotated[float, typer.Option("--wait", help="Seconds to wait for the cluster at each step.")]

@@ -8,7 +8,7 @@ import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import err, out, print_json
-from flightmode.config.pasted_values import clean_alert_address
+from flightmode.config.text.pasted_values import clean_alert_address
 from flightmode.errors import ButtonBroken, RequestUnfinished, shell_quote
 from flightmode.operations.alert_recipients import (
     add_person,

@@ -15,7 +15,7 @@ from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.provision_progress import compact_progress
 from flightmode.cli.time_option import parse_at_option
 from flightmode.errors import AppSecretsWrong, FileUnsafe, ProjectUnfit, RequestWrong, shell_quote
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.backups.parse_time import format_utc, local_zone_name
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir

@@ -11,7 +11,7 @@ from flightmode.cli.platform_check import require_binaries
 from flightmode.config import policy_of
 from flightmode.daemon.proxy_config_reader import to_proxy_config
 from flightmode.daemon.proxy_launch import ProxyLaunch, exec_proxy
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.proxy.socket_dir import check_socket_dir

@@ -10,8 +10,8 @@ from flightmode.cli.commands.switchover import Wait
 from flightmode.cli.options import AsJson, ConfigPath, DropCommits, TlsDirectory
 from flightmode.cli.output import err
 from flightmode.errors import NotConfirmed
-from flightmode.model.member import NodeKind
-from flightmode.model.status import Status
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import fetch_freshest_status
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest, await_all_requests, operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir

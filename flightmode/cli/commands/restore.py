@@ -16,8 +16,8 @@ from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.restored_tables_report import show_tables, tables_json
 from flightmode.cli.time_option import parse_at_option
-from flightmode.daemon.in_place_restore_factory import restore_cluster_in_place
-from flightmode.daemon.restore_factories import (
+from flightmode.daemon.restores.in_place_restore_factory import restore_cluster_in_place
+from flightmode.daemon.restores.restore_factories import (
     act_as_postgres_user,
     build_backup_chooser,
     build_locked_restore,

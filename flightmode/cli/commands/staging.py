@@ -11,7 +11,7 @@ from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.output import err, format_size, format_time, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.time_option import parse_at_option
-from flightmode.daemon.restore_factories import act_as_postgres_user, build_staging_factory
+from flightmode.daemon.restores.restore_factories import act_as_postgres_user, build_staging_factory
 from flightmode.errors import FlightmodeError
 from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.backups.parse_time import parse_deadline

@@ -12,9 +12,9 @@ from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
 from flightmode.cli.output import out, print_json, render_status
 from flightmode.cli.terminal import FoldedRenderable
 from flightmode.errors import FlightmodeError
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.status import FullStatus
+from flightmode.model.monitoring.status import FullStatus
+from flightmode.model.text.printable import escape_unprintable
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.operations.checks.not_green_reasons import are_customers_affected, list_concerns
 from flightmode.operations.clients.api import ClusterClient, decode_status
 from flightmode.operations.clients.submit_and_await_request import operator_client

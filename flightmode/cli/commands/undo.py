@@ -14,10 +14,10 @@ from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.undo_report import show_outcome, show_plan, undo_json
 from flightmode.daemon.factories import postgres_config
-from flightmode.daemon.restore_factories import act_as_postgres_user, build_locked_restore, local_node_name
+from flightmode.daemon.restores.restore_factories import act_as_postgres_user, build_locked_restore, local_node_name
 from flightmode.errors import NotConfirmed
-from flightmode.model.undo_row_states import row_states_to_undo
-from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.model.backups.undo_row_states import row_states_to_undo
+from flightmode.model.wal.wal_transaction_summary import TransactionId
 from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.parts.undo.operations.undo import UndoOperation, UndoResult

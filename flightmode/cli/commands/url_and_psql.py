@@ -7,7 +7,7 @@ import typer
 
 from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.output import err, print_json
-from flightmode.config.database_owner_rules import database_owner
+from flightmode.config.rules.database_owner_rules import database_owner
 from flightmode.errors import RequestWrong
 from flightmode.operations.checks.stale_local_passwords import is_directory_current
 from flightmode.operations.database_url_and_shell import database_url, default_database, open_psql_on_primary

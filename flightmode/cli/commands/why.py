@@ -9,7 +9,7 @@ import typer
 from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
 from flightmode.cli.output import err, out, print_json, render_decision
 from flightmode.errors import ReplayDiffers
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 from flightmode.operations.decision_history import fetch_last_decisions, find_replay_differences
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 from flightmode.decide.major_upgrade.follower import is_new_directory_expected
 from flightmode.decide.major_upgrade.shared_rules import WAITS_S, build_step_action, local_upgrade_stage, may_try_step
-from flightmode.model.decision import Decision
-from flightmode.model.major_upgrade import HOLDING, SWAPPED, MajorUpgradeRecord, UpgradePhase, UpgradeStepKind
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.upgrade_disk_state import UpgradeStage
-from flightmode.model.view import View
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.major_upgrade import HOLDING, SWAPPED, MajorUpgradeRecord, UpgradePhase, UpgradeStepKind
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.postgres.upgrade_disk_state import UpgradeStage
 
 # The delay before a failed step after the end is tried again. Nothing waits for these.
 _AGAIN_S = 30.0

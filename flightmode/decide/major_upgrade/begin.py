@@ -15,14 +15,14 @@ from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.decide.successor import find_successor
 from flightmode.decide.switchover_lag import describe_target_lag, measure_target_speed
 from flightmode.decide.sync_set import is_standby_alive, next_sync_set_step
-from flightmode.model.action import Checkpoint, FinishRequest
-from flightmode.model.cluster_state import ClusterRequest, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.major_upgrade import ENDED, MajorUpgradeRecord, UpgradePhase
-from flightmode.model.member import NodeKind
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.upgrade_disk_state import UpgradeStage
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.action import Checkpoint, FinishRequest
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.major_upgrade import ENDED, MajorUpgradeRecord, UpgradePhase
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.postgres.upgrade_disk_state import UpgradeStage
 
 # After this long, checkpoint again: the writes since the last checkpoint would slow down the stop.
 _STALE_S = 15.0

@@ -13,11 +13,17 @@ from flightmode.decide.major_upgrade.shared_rules import (
 from flightmode.decide.operator_requests import build_planned_stop
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.decide.unusable_data import is_pre_upgrade_data
-from flightmode.model.decision import Decision
-from flightmode.model.major_upgrade import IN_BETWEEN, SWAPPED, MajorUpgradeRecord, UpgradePhase, UpgradeStepKind
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.upgrade_disk_state import UpgradeStage
-from flightmode.model.view import View
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.major_upgrade import (
+    IN_BETWEEN,
+    SWAPPED,
+    MajorUpgradeRecord,
+    UpgradePhase,
+    UpgradeStepKind,
+)
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.postgres.upgrade_disk_state import UpgradeStage
 
 _DOWN = (PostgresRunState.STOPPED, PostgresRunState.ABSENT)
 

@@ -31,19 +31,19 @@ from flightmode.decide.primary_permission import (
 from flightmode.decide.sync_set import is_standby_alive
 from flightmode.decide.unusable_data import unusable_data_reason
 from flightmode.decide.yield_to_forced_failover import yield_to_forced_failover
-from flightmode.model.action import KillRemnants, Prepare, StartPostgres
-from flightmode.model.cluster_state import CommitMode, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.major_upgrade import (
+from flightmode.model.cluster.action import KillRemnants, Prepare, StartPostgres
+from flightmode.model.cluster.cluster_state import CommitMode, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import JobKind, JobResult, View
+from flightmode.model.postgres.major_upgrade import (
     IN_BETWEEN,
     STANDBY_STARTS_S,
     MajorUpgradeRecord,
     UpgradePhase,
     UpgradeStepKind,
 )
-from flightmode.model.postgres_state import PostgresRole, PostgresRunState
-from flightmode.model.upgrade_disk_state import UpgradeStage
-from flightmode.model.view import JobKind, JobResult, View
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.postgres.upgrade_disk_state import UpgradeStage
 
 # How long after the deadline a standby may take to claim, before this node goes on alone.
 _CLAIMS_S = 10.0

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.primary_permission import build_swap, cluster_state_of
-from flightmode.model.action import SwapState, UpgradeStep
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.decision import Decision
-from flightmode.model.lsn import NOWHERE
-from flightmode.model.major_upgrade import MajorUpgradeRecord, UpgradePhase, UpgradeReport, UpgradeStepKind
-from flightmode.model.upgrade_disk_state import UpgradeStage
-from flightmode.model.view import View
+from flightmode.model.cluster.action import SwapState, UpgradeStep
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.major_upgrade import MajorUpgradeRecord, UpgradePhase, UpgradeReport, UpgradeStepKind
+from flightmode.model.postgres.upgrade_disk_state import UpgradeStage
+from flightmode.model.wal.lsn import NOWHERE
 
 WAITS_S = 0.1
 """The delay while another job or node works. Clients are held meanwhile."""

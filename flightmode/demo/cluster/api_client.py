@@ -2,7 +2,7 @@
 
 import json
 
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derived_values import api_url
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.errors import RehearsalFailed
 from flightmode.node_client import NodeApiClient

@@ -12,8 +12,8 @@ from typing import Self
 from urllib.parse import quote, urlencode
 
 from flightmode.config import Config, etcd_endpoints, parse_config, policy_of
-from flightmode.config.derived_values import locations_of
-from flightmode.config.etcd_command import etcd_argv, etcd_environment, etcd_initial_cluster
+from flightmode.config.derived.derived_values import locations_of
+from flightmode.config.derived.etcd_command import etcd_argv, etcd_environment, etcd_initial_cluster
 from flightmode.demo.cluster.config_files import DemoClusterOptions, chown_to_node_user, node_user, write_cluster_files
 from flightmode.demo.cluster.create_replication_origins import create_origins
 from flightmode.demo.cluster.fault_runner import BootProgram, LabFaultConfig, LabFaultNode, start_runner
@@ -23,11 +23,11 @@ from flightmode.demo.lab.cpu_priority import raise_cpu_priority
 from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.lab.run_commands import run_in_thread
 from flightmode.errors import RehearsalFailed, StoreError
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.drill_fault import SOCKET_VARIABLE
-from flightmode.model.member import MemberRecord
-from flightmode.model.policy import Policy
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.drills.drill_fault import SOCKET_VARIABLE
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.parts.drills.fault.nftables_rules import render_isolation_rules
 from flightmode.pki import client_context, read_secret
 from flightmode.polling import Poll

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from flightmode.demo.cluster.host_names import APP, DEPUTY, NODES, WITNESS
-from flightmode.model.member import OPERATOR
-from flightmode.model.signing_keys import ORDER_KEY
+from flightmode.model.cluster.member import OPERATOR
+from flightmode.model.cluster.signing_keys import ORDER_KEY
 from flightmode.notify.secret_names import addresses_secret_name
 from flightmode.pki import SECRETS, CertificateAuthority, app_certificates, create_missing_secrets
 from flightmode.pki.private_files import APPS, write_private, write_public

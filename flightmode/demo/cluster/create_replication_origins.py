@@ -9,11 +9,11 @@ from typing import Final
 import structlog
 
 from flightmode.config import Config
-from flightmode.config.derived_values import locations_of
+from flightmode.config.derived.derived_values import locations_of
 from flightmode.demo.cluster.config_files import node_user
 from flightmode.demo.cluster.host_names import DATABASES
 from flightmode.errors import PostgresError, RehearsalFailed
-from flightmode.model.replication_origins import ORIGINS_DUTY, OriginsReport
+from flightmode.model.postgres.replication_origins import ORIGINS_DUTY, OriginsReport
 from flightmode.polling import Poll
 from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.settings import PostgresConfig, PostgresPeer

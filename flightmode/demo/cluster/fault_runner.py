@@ -25,7 +25,7 @@ from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.demo.lab.spawn import spawn
 from flightmode.errors import FaultUnknown, RehearsalFailed
-from flightmode.model.drill_fault import DrillFaultKind, FaultOrder, Obstacles
+from flightmode.model.drills.drill_fault import DrillFaultKind, FaultOrder, Obstacles
 from flightmode.parts.drills.fault import nftables_rules as rules
 from flightmode.parts.drills.fault.ledger import FaultLedger
 from flightmode.parts.drills.fault.runner import LONGEST_LINE, serve_request

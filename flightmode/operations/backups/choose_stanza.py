@@ -18,7 +18,7 @@ from flightmode.backup.stanza_naming import (
     stanzas_ended_by_upgrade,
 )
 from flightmode.errors import ArchiveTaken, BeforeUpgrade, ConfigError, RequestWrong, shell_quote
-from flightmode.model.stanza import Ancestry, StoredCluster
+from flightmode.model.backups.stanza import Ancestry, StoredCluster
 from flightmode.operations.backups.parse_time import format_utc, local_zone
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.postgres.datadir.system_identifier import read_system_identifier

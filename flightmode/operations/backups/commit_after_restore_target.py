@@ -9,7 +9,7 @@ from typing import Final
 
 from flightmode.errors import ArchiveTaken, MomentUnreachable, StoreError
 from flightmode.errors.base import read_code
-from flightmode.model.backup_archive import ARCHIVE_DUTY, EndMarkerRequest, Lineage, WalReport
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, EndMarkerRequest, Lineage, WalReport
 from flightmode.polling import Poll
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store

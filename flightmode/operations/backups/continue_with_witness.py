@@ -14,9 +14,9 @@ from flightmode.backup.witness_continuation import (
     plan_with_all_logs,
 )
 from flightmode.errors import NoRoomForCopy, RequestRefused, WitnessWalUnavailable
-from flightmode.model.backup_archive import BackupCatalog
-from flightmode.model.lsn import Lsn
-from flightmode.model.witness_wal import ListedLog, WitnessLog
+from flightmode.model.backups.backup_archive import BackupCatalog
+from flightmode.model.backups.witness_wal import ListedLog, WitnessLog
+from flightmode.model.wal.lsn import Lsn
 from flightmode.operations.local.progress_events import Report
 from flightmode.steward.backups.wal_prefetch import WitnessSegments
 

@@ -18,10 +18,10 @@ from typing import Final
 
 from flightmode.decide.older_witness_logs import list_logs_with_more
 from flightmode.errors import ArchiveError, NoRoomForCopy, WitnessWalUnavailable
-from flightmode.model.backup_archive import WalSegment
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import TimelineHistory, history_file_name, parse_history_file
-from flightmode.model.witness_wal import FetchedWal, ListedLog, WitnessLog
+from flightmode.model.backups.backup_archive import WalSegment
+from flightmode.model.backups.witness_wal import FetchedWal, ListedLog, WitnessLog
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory, history_file_name, parse_history_file
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 from flightmode.process import ProgramUser

@@ -13,8 +13,8 @@ from flightmode.backup.restorable_periods import backups_on_timeline, earliest_r
 from flightmode.backup.stanza_naming import new_cluster_ancestry
 from flightmode.backup.wal_gaps import gap_cause_by_segment
 from flightmode.errors import ArchiveError, ArchiveUnreachable, RequestWrong
-from flightmode.model.backup_archive import ArchiveGapCause, BackupKind, BaseBackup, expected_segments
-from flightmode.model.stanza import Ancestry, ClusterOrigin
+from flightmode.model.backups.backup_archive import ArchiveGapCause, BackupKind, BaseBackup, expected_segments
+from flightmode.model.backups.stanza import Ancestry, ClusterOrigin
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWritePosition
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.copy_previous_stanza_wal import copy_segment, list_stored_segments

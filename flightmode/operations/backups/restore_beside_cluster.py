@@ -11,8 +11,8 @@ from flightmode.backup.restore_plan import RestorePlan, plan_restore
 from flightmode.backup.timeline_lineage import advance_lineage, new_branch_start_time, resumes_branch
 from flightmode.errors import ArchiveTaken, ArchiveUnreachable, MomentUnreachable, PostgresError, RequestWrong
 from flightmode.errors.base import ErrorCase
-from flightmode.model.backup_archive import AT_ONCE, BackupCatalog, Lineage, expected_segments
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import AT_ONCE, BackupCatalog, Lineage, expected_segments
+from flightmode.model.wal.lsn import Lsn
 from flightmode.operations.backups.choose_stanza import ChosenBackups
 from flightmode.operations.backups.continue_with_witness import WitnessInquiry, WitnessWalSource
 from flightmode.operations.backups.restore_tables import copy_restored_tables

@@ -20,9 +20,9 @@ from flightmode.backup.choose_storage import (
 )
 from flightmode.backup.join_storages import plan_storage_join
 from flightmode.errors import ArchiveError, MomentUnreachable
-from flightmode.model.backup_archive import BackupCatalog, Lineage
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.backups.backup_archive import BackupCatalog, Lineage
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.operations.backups.choose_stanza import ChosenBackups
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Caution

@@ -29,8 +29,8 @@ from flightmode.errors import (
     RequestWrong,
     StoreUnknown,
 )
-from flightmode.model.cluster_state import ClusterState, CommitMode, TimelineSkip
-from flightmode.model.term_cause import TermCause, TermKind
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode, TimelineSkip
+from flightmode.model.cluster.term_cause import TermCause, TermKind
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Report
 from flightmode.steward.backups.restore_and_replay import CompletedRestore

@@ -15,8 +15,8 @@ from typing import Final
 from flightmode.backup.stanza_naming import new_cluster_ancestry
 from flightmode.backup.time_parsing import format_full_time
 from flightmode.errors import BeforeUpgrade, DataDirNotEmpty, StoreError, shell_quote
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.stanza import Ancestry, ClusterOrigin
+from flightmode.model.backups.stanza import Ancestry, ClusterOrigin
+from flightmode.model.cluster.cluster_state import ClusterState
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.parse_time import local_zone
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore

@@ -9,17 +9,21 @@ from functools import partial
 from flightmode.errors import FlightmodeError, RecordUnreadable, RequestUnfinished, shell_quote
 from flightmode.health.external_service_checks import ServiceUnproved
 from flightmode.health.finding_codes import EtcdVoteMissing
-from flightmode.model.plural import format_count
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
+from flightmode.model.text.plural import format_count
 from flightmode.operations.clients.api import StatusAnswer, fetch_freshest_status, fetch_statuses
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.polling import Poll
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.rollout.reconcile_etcd_members import nodes_without_member
-from flightmode.provision.service_health_scripts import parse_service_problems, render_entry_check, render_service_check
+from flightmode.provision.service_probes.service_health_scripts import (
+    parse_service_problems,
+    render_entry_check,
+    render_service_check,
+)
 from flightmode.store.etcd_members import EtcdHealth
 
 QUIET_S = 2.0

@@ -7,7 +7,7 @@ from typing import Final
 
 from cryptography import x509
 
-from flightmode.model.api_and_ssh_address import canonical_host
+from flightmode.model.hosts.api_and_ssh_address import canonical_host
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki.revoked_serials import REVOKED, read_serials
 from flightmode.remote.known_hosts import list_known_hosts

@@ -8,9 +8,9 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.errors import DatabaseNotMade, RequestRefused
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.psql import SuperuserPsql
-from flightmode.provision.postgres_package_check import DATABASES
+from flightmode.provision.checks.postgres_package_check import DATABASES
 from flightmode.remote.port import RemoteHost
 
 UNLOADABLE: Final = """

@@ -10,12 +10,12 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.errors import DatabaseNotMade, HostUnfit
-from flightmode.model.member import NodeKind
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.clients.psql import SuperuserPsql
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.provision.desired_state import FENCE
-from flightmode.provision.locale_generation import build_locale_command, find_localedef_recipe
+from flightmode.provision.commands.locale_generation import build_locale_command, find_localedef_recipe
+from flightmode.provision.desired.desired_state import FENCE
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.remote.port import RemoteHost
 from flightmode.timeouts import limit_time

@@ -6,9 +6,9 @@ from itertools import combinations, product
 from flightmode.config import Config, policy_of
 from flightmode.errors import HostUnfit
 from flightmode.health.latency_checks import check_timing_vs_latency
-from flightmode.model.latency_timing_rules import NEAR_S, describe_commit_latency
+from flightmode.model.cluster.latency_timing_rules import NEAR_S, describe_commit_latency
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.provision.port_check import PortRoundTrip
+from flightmode.provision.network.port_check import PortRoundTrip
 
 
 def check_round_trips(

@@ -6,9 +6,9 @@ from dataclasses import replace
 from flightmode.errors import StewardSilent
 from flightmode.health.finding import Finding, warn
 from flightmode.health.finding_codes import CustomersUnseen, Unseen
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.host_process_releases import PROXY
-from flightmode.model.status import FullStatus, Status
+from flightmode.model.hosts.host_process_releases import PROXY
+from flightmode.model.monitoring.status import FullStatus, Status
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.operations.checks.outdated_processes import REPLACED, UNKNOWN, describe_outdated
 
 

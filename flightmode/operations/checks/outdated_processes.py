@@ -6,8 +6,8 @@ from http import HTTPStatus
 from typing import Any
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.host_process_releases import AGENT, PROXY, node_process_names
-from flightmode.model.status import FullStatus, StatusNode
+from flightmode.model.hosts.host_process_releases import AGENT, PROXY, node_process_names
+from flightmode.model.monitoring.status import FullStatus, StatusNode
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 
 CURRENT, BEHIND, REPLACED, UNKNOWN = "current", "behind", "replaced", "unknown"

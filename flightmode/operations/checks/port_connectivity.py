@@ -8,9 +8,9 @@ from flightmode.config import Config
 from flightmode.errors import HostUnfit
 from flightmode.operations.checks.network_latency import check_round_trips
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.provision import port_probe
-from flightmode.provision.desired_state import DesiredHost
-from flightmode.provision.port_check import PortRoundTrip, judge_all_probes, list_required_ports
+from flightmode.provision.desired.desired_state import DesiredHost
+from flightmode.provision.network import port_probe
+from flightmode.provision.network.port_check import PortRoundTrip, judge_all_probes, list_required_ports
 from flightmode.remote.port import RemoteHost
 
 _WITHIN_S = 120.0

@@ -11,8 +11,8 @@ from flightmode.health.resource_shortages import (
     check_resource_limits,
     describe_report_subject,
 )
-from flightmode.model.resource_limits import LimitsReport
-from flightmode.model.status import Status
+from flightmode.model.monitoring.resource_limits import LimitsReport
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.choose_best_status import fetch_unless_older
 from flightmode.store import codec

@@ -4,7 +4,7 @@ from flightmode.errors import FlightmodeError
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki.password_change_log import read_password_changes
-from flightmode.provision.detect_stale_local_passwords import refuse_outdated_directory
+from flightmode.provision.facts.detect_stale_local_passwords import refuse_outdated_directory
 
 
 async def is_directory_current(cluster_dir: ClusterDir) -> bool:

@@ -4,14 +4,14 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from flightmode.backup.second_storage_state import check_storage_change, is_working_second_storage
-from flightmode.config.backup_places import name_storage
 from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.derived.backup_places import name_storage
 from flightmode.errors import FlightmodeError, RequestWrong, shell_quote
 from flightmode.operations.backups.list_and_request import fetch_backups
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.provision.desired_state import TOML
+from flightmode.provision.desired.desired_state import TOML
 from flightmode.provision.step import HostPlan
 from flightmode.repository.pgbackrest_settings import SECOND_FILES, all_secret_names
 

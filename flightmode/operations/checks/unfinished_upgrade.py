@@ -6,7 +6,7 @@ from flightmode.errors import FileMissing, FileUnsafe
 from flightmode.health.finding import Finding
 from flightmode.health.finding_codes import UnsignedOrdersAccepted
 from flightmode.health.secret_checks import build_unsigned_finding
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.pki.signing_keys import read_order_keys
 
 

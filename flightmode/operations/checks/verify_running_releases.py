@@ -8,8 +8,8 @@ from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.polling import Poll
-from flightmode.provision.desired_state import DesiredHost
-from flightmode.provision.probe_process_releases import (
+from flightmode.provision.desired.desired_state import DesiredHost
+from flightmode.provision.facts.probe_process_releases import (
     HostProcesses,
     describe_outdated,
     parse_process_probe,

@@ -5,7 +5,7 @@ from typing import Final
 
 from flightmode.errors import FlightmodeError, shell_quote
 from flightmode.health.finding_codes import CustomersUnseen, ProxySilent
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import fetch_statuses
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir

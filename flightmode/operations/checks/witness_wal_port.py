@@ -4,10 +4,10 @@ from collections.abc import Mapping
 from shlex import join
 
 from flightmode.config import Config
-from flightmode.config.derived_values import find_wal_witness
-from flightmode.model.printable import escape_unprintable
+from flightmode.config.derived.derived_values import find_wal_witness
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.provision.systemd_units import WAL_PROGRAM
+from flightmode.provision.desired.systemd_units import WAL_PROGRAM
 from flightmode.remote.port import RemoteHost
 from flightmode.witness_wal.commands import witness_source
 

@@ -8,9 +8,9 @@ from dataclasses import dataclass, fields, is_dataclass
 from typing import Any, Self, TypeVar
 
 from flightmode.errors import FlightmodeError, NodeUnreachable, RecordUnreadable, WrongAnswer, error_from_code
-from flightmode.model.api_and_ssh_address import STALE_S, NodeContact
-from flightmode.model.finding import Finding
-from flightmode.model.status import OPTIONAL_KEYS, Status
+from flightmode.model.hosts.api_and_ssh_address import STALE_S, NodeContact
+from flightmode.model.monitoring.finding import Finding
+from flightmode.model.monitoring.status import OPTIONAL_KEYS, Status
 from flightmode.operations.clients.https import HttpsConnection, RequestNotSent
 from flightmode.store import codec
 from flightmode.timeouts import limit_time

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from flightmode.errors import FlightmodeError, WrongAnswer
-from flightmode.model.api_and_ssh_address import STALE_S
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.status import Status
+from flightmode.model.hosts.api_and_ssh_address import STALE_S
+from flightmode.model.monitoring.status import Status
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.operations.clients.api import ClusterClient, NodeResponse, StatusAnswer, freshness_rank
 
 _WITHOUT_ETCD: Final = 1e11

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import h11
 
-from flightmode.model.api_and_ssh_address import bracket_ipv6
+from flightmode.model.hosts.api_and_ssh_address import bracket_ipv6
 from flightmode.timeouts import limit_time
 
 _PIECE_BYTES = 65536

@@ -1,6 +1,6 @@
 """Finds a machine's SSH login.  A command that needs no more is spared the slow import of etcd's client."""
 
-from flightmode.config.derived_values import describe_machines
+from flightmode.config.derived.derived_values import describe_machines
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.logins import find_login
 from flightmode.remote.ssh_login import SshLogin

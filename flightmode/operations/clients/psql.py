@@ -10,7 +10,7 @@ from flightmode.errors import DatabaseNotMade
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.postgres.sql.connection import HOME
-from flightmode.provision import psql_commands
+from flightmode.provision.commands import psql_commands
 from flightmode.remote.port import RemoteHost
 from flightmode.remote.ssh import SshHost
 from flightmode.remote.terminal import run_on_terminal

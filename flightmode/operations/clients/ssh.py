@@ -9,7 +9,7 @@ from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, shel
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.clients.submit_and_await_request import operator_tls_context
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.provision.desired_state import DesiredHost, HostRole
+from flightmode.provision.desired.desired_state import DesiredHost, HostRole
 from flightmode.remote.port import RemoteHost
 from flightmode.remote.ssh import SshHost
 from flightmode.store.etcd import EtcdStore

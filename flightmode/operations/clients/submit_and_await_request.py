@@ -18,8 +18,8 @@ from flightmode.errors import (
     RequestUnknown,
 )
 from flightmode.errors.base import ErrorCase, LossPreview
-from flightmode.model.old_sentences import says_commits_would_be_lost
-from flightmode.model.status import Status
+from flightmode.model.cluster.old_sentences import says_commits_would_be_lost
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import ClusterClient, fetch_freshest_status
 from flightmode.operations.local.node_addresses import NodeContacts
 from flightmode.operations.local.progress_events import DecisionMade, Report, ignore_progress

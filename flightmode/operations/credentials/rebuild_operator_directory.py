@@ -8,13 +8,13 @@ import os
 import time
 from pathlib import Path
 
-from flightmode.config.derive_entry_site import CERTIFICATE_SECRET
-from flightmode.config.machine_logins import update_machines
+from flightmode.config.derived.derive_entry_site import CERTIFICATE_SECRET
+from flightmode.config.text.machine_logins import update_machines
 from flightmode.errors import CertificateInvalid, DirectoryUnwritable, FilesAlreadyExist, RequestWrong, shell_quote
 from flightmode.hooks import load_all_hooks
-from flightmode.model.entry_controller_settings import CERTIFICATE, PAGE
-from flightmode.model.floating_address import OWN_HOOK, SECRET
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.web.entry_controller_settings import CERTIFICATE, PAGE
+from flightmode.model.web.floating_address import OWN_HOOK, SECRET
 from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
@@ -32,9 +32,9 @@ from flightmode.pki import (
 from flightmode.pki.certificate_checks import subtract_certificates
 from flightmode.pki.key_pair_files import write_key_pair
 from flightmode.pki.private_files import APPS, CLIENTS, make_private_directory, write_public
-from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
-from flightmode.provision.read_config_referenced_files import read_named_files
-from flightmode.provision.systemd_units import PROXY_HOME
+from flightmode.provision.credentials.distribute_node_secrets import copy_secrets_to_node_dir
+from flightmode.provision.credentials.read_config_referenced_files import read_named_files
+from flightmode.provision.desired.systemd_units import PROXY_HOME
 
 _TOML = "flightmode.toml"
 

@@ -10,8 +10,8 @@ from typing import Final
 
 from flightmode.errors import BundleMissing, CertificateInvalid, FlightmodeError, RequestWrong, shell_quote
 from flightmode.hooks import load_hooks
-from flightmode.model.api_and_ssh_address import NodeContact
-from flightmode.model.member import OPERATOR
+from flightmode.model.cluster.member import OPERATOR
+from flightmode.model.hosts.api_and_ssh_address import NodeContact
 from flightmode.operations.checks.node_identity import check_no_node_moved
 from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -27,7 +27,7 @@ from flightmode.pki.private_files import APPS, write_public
 from flightmode.pki.revocation import issue_node_certificate
 from flightmode.process import durable_write
 from flightmode.provision.apply import plan_all_hosts
-from flightmode.provision.distribute_node_secrets import refuse_copy_conflicts
+from flightmode.provision.credentials.distribute_node_secrets import refuse_copy_conflicts
 
 _SHOWS_WITHIN_S: Final = 3.0
 

@@ -16,12 +16,13 @@ from functools import partial
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.app_machine_selection import app_machines
-from flightmode.config.database_owner_rules import app_login_roles, database_owner, password_file_name
+from flightmode.config.derived.app_machine_selection import app_machines
+from flightmode.config.rules.database_owner_rules import app_login_roles, database_owner, password_file_name
 from flightmode.errors import FlightmodeError, OldSecretWorks, PasswordChangeOpen, RequestWrong, shell_quote
 from flightmode.hooks import load_all_hooks, load_hooks
-from flightmode.model import cache, staging_site
-from flightmode.model.app_role import APP
+from flightmode.model.app import cache
+from flightmode.model.app.app_role import APP
+from flightmode.model.web import staging_site
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.credentials.new_authority import create_authorities, forget_old_authorities
@@ -49,9 +50,15 @@ from flightmode.pki.password_change_log import RENEWAL_BEGINS, record_password_c
 from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY, generate_secret, read_old_and_new_password
 from flightmode.process import durable_write
 from flightmode.provision.apply import plan_all_hosts
-from flightmode.provision.desired_state import ETCD, DesiredHost
+from flightmode.provision.credentials.secret_catalog import (
+    ALL_SECRETS,
+    APP_SECRETS,
+    RENEWAL_RECORD,
+    SSH_LOGIN,
+    SecretKind,
+)
+from flightmode.provision.desired.desired_state import ETCD, DesiredHost
 from flightmode.provision.plan import HostPlan
-from flightmode.provision.secret_catalog import ALL_SECRETS, APP_SECRETS, RENEWAL_RECORD, SSH_LOGIN, SecretKind
 from flightmode.provision.step import AppWork
 from flightmode.remote.port import RemoteHost
 

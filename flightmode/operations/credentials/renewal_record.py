@@ -10,7 +10,7 @@ from flightmode.pki import BEFORE
 from flightmode.pki.password_change_log import record_password_change
 from flightmode.pki.passwords import generate_secret
 from flightmode.pki.private_files import read_private_text, write_private
-from flightmode.provision.secret_catalog import RENEWAL_RECORD, find_secret
+from flightmode.provision.credentials.secret_catalog import RENEWAL_RECORD, find_secret
 
 
 @dataclass(slots=True)

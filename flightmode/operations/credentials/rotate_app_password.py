@@ -16,10 +16,10 @@ from functools import partial
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.database_owner_rules import app_login_roles, password_file_name
+from flightmode.config.rules.database_owner_rules import app_login_roles, password_file_name
 from flightmode.errors import PasswordNotChanged, RequestWrong, shell_quote
-from flightmode.model.app_role import APP
-from flightmode.model.member import NodeKind
+from flightmode.model.app.app_role import APP
+from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.clients.psql import SuperuserPsql
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -30,13 +30,13 @@ from flightmode.pki.password_change_log import record_password_change
 from flightmode.pki.passwords import BOTH, generate_secret, read_old_and_new_password
 from flightmode.pki.private_files import write_private
 from flightmode.postgres.sql import scram_verifier
-from flightmode.provision import database_sql
-from flightmode.provision.app_login_passwords import read_or_create_password
 from flightmode.provision.apply import plan_all_hosts
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.credentials.app_login_passwords import read_or_create_password
+from flightmode.provision.databases import database_sql
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
-from flightmode.provision.service_health_scripts import ACCEPTED, REFUSED, login_test_command
+from flightmode.provision.service_probes.service_health_scripts import ACCEPTED, REFUSED, login_test_command
 
 
 def check_changeable(config: Config, role: str, *, direct_clients_may_fail: bool) -> None:

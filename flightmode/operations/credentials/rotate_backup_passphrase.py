@@ -7,8 +7,8 @@ from functools import partial
 from typing import Final
 
 from flightmode.errors import StepFailed, shell_quote
-from flightmode.model.member import NodeKind
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.credentials.renewal_record import RenewalRecord, write_secret
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
@@ -16,8 +16,8 @@ from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.pki import read_private_text, read_secret
 from flightmode.provision.apply import plan_all_hosts
-from flightmode.provision.desired_state import TOML
-from flightmode.provision.service_health_scripts import PYTHON
+from flightmode.provision.desired.desired_state import TOML
+from flightmode.provision.service_probes.service_health_scripts import PYTHON
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.old_passphrase_chain import ancestry_up_to_passphrase
 from flightmode.repository.pgbackrest_settings import PASSPHRASE, RENEWALS

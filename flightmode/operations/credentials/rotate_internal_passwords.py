@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from flightmode.errors import RequestWrong, StepFailed, shell_quote
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -22,9 +22,9 @@ from flightmode.pki.passwords import generate_secret
 from flightmode.pki.private_files import write_private
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision.apply import upload_drafts
-from flightmode.provision.desired_state import ETC, DesiredFile, DesiredHost
+from flightmode.provision.desired.desired_state import ETC, DesiredFile, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.detect_stale_local_passwords import LAST_CHANGE, PATH, refuse_outdated_files
+from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE, PATH, refuse_outdated_files
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.remote.port import RemoteHost
 

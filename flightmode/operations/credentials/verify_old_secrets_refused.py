@@ -14,8 +14,8 @@ from cryptography import x509
 from flightmode.heartbeat.datagram import HeartbeatMessage, encode_heartbeat
 from flightmode.heartbeat.last_heard import HeartbeatChannel
 from flightmode.hooks import load_hooks
-from flightmode.model.member import NodeKind
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.clients.psql import SuperuserPsql
 from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.credentials.renewal_record import RenewalRecord
@@ -26,10 +26,11 @@ from flightmode.pki import CertificateAuthority, app_certificates, read_secret
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.system.password_files import OWN
-from flightmode.provision import database_sql, service_login_probe
 from flightmode.provision.apply import plan_all_hosts
+from flightmode.provision.databases import database_sql
 from flightmode.provision.plan import FENCE_RESTART
-from flightmode.provision.service_login_probe import LoginProbe, PortProtocol, was_login_accepted
+from flightmode.provision.service_probes import service_login_probe
+from flightmode.provision.service_probes.service_login_probe import LoginProbe, PortProtocol, was_login_accepted
 
 OWNER_S_PATH: Final = "/deeds"
 """A GET of the API that no stranger may ask for."""

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from flightmode.config import Config, NodePaths, locations_of, parse_config
-from flightmode.config.derived_values import contacts_of, describe_machines
+from flightmode.config.derived.derived_values import contacts_of, describe_machines
 from flightmode.errors import NodeUnnamed, RequestWrong
-from flightmode.model.api_and_ssh_address import NodeContact, canonical_host
-from flightmode.model.host_process_releases import CURRENT
+from flightmode.model.hosts.api_and_ssh_address import NodeContact, canonical_host
+from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.operations.local.config_file import DEFAULT_CONFIG, locate_operator_cert, read_config_text, require_node
 from flightmode.operations.local.logins import format_ssh_arguments
 from flightmode.pki.key_pair_files import finish_key_pairs

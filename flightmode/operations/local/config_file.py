@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import ConfigMissing, FileMissing, NodeUnnamed, shell_quote
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.text.text_file import decode_text_file
 
 DEFAULT_CONFIG: Final = Path("/etc/flightmode/flightmode.toml")
 

@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from flightmode.model.api_and_ssh_address import ssh_login_arguments
-from flightmode.model.machine_login import LOGINS_FILE, MachineLogin, choose_login
+from flightmode.model.hosts.api_and_ssh_address import ssh_login_arguments
+from flightmode.model.hosts.machine_login import LOGINS_FILE, MachineLogin, choose_login
 
 
 def find_login(machine: Mapping[str, Any], provision: Mapping[str, Any]) -> MachineLogin:

@@ -7,12 +7,12 @@ from shutil import which
 from typing import Any
 
 from flightmode.config import Config
-from flightmode.config.machine_logins import update_machines
-from flightmode.config.pasted_values import clean_address, clean_settings
-from flightmode.config.validation_rules import is_ip_address
+from flightmode.config.rules.validation_rules import is_ip_address
+from flightmode.config.text.machine_logins import update_machines
+from flightmode.config.text.pasted_values import clean_address, clean_settings
 from flightmode.errors import RequestWrong
-from flightmode.model.api_and_ssh_address import SSH_PORT
-from flightmode.model.machine_login import (
+from flightmode.model.hosts.api_and_ssh_address import SSH_PORT
+from flightmode.model.hosts.machine_login import (
     LOGIN_KEYS,
     choose_login,
     list_machine_tables,

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from flightmode.model.provision_progress import ProvisionProgress, ProvisionTiming
+from flightmode.model.hosts.provision_progress import ProvisionProgress, ProvisionTiming
 
 
 @dataclass(frozen=True, slots=True)

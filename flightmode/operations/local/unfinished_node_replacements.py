@@ -16,7 +16,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.pki import BEFORE, write_private
 from flightmode.process import durable_write
-from flightmode.provision.secret_catalog import RENEWAL_RECORD
+from flightmode.provision.credentials.secret_catalog import RENEWAL_RECORD
 
 _ROOM = "leaving"
 

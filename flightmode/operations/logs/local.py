@@ -11,14 +11,14 @@ from pathlib import Path
 from typing import IO, Final
 
 from flightmode.errors import FileMissing, ProgramMissing, RequestWrong, shell_quote
-from flightmode.model import app_paths
-from flightmode.model.entry_controller_settings import DIRECTORY
+from flightmode.model.app import app_paths
+from flightmode.model.web.entry_controller_settings import DIRECTORY
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.logs.postgres_file import read_lines
 from flightmode.operations.logs.sources import LogPeriod, LogSource, choose_machines
 from flightmode.process.drop_root_file_rights import find_directory_owner
 from flightmode.process.symlink_safe_path import OwnerPath
-from flightmode.provision.systemd_units import PROGRAM
+from flightmode.provision.desired.systemd_units import PROGRAM
 
 _DIRECTORIES: Final = {"app": app_paths.DIRECTORY, "entry": DIRECTORY}
 

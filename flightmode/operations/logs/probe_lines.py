@@ -7,8 +7,8 @@ import re
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derive_entry_site import health_check_path, site_of
-from flightmode.model.entry import mark_as_probe
+from flightmode.config.derived.derive_entry_site import health_check_path, site_of
+from flightmode.model.web.entry import mark_as_probe
 
 _PLAIN: Final = r'[^"\\\n]*'
 """Text without a quote.  So a client's header can't pass for the request."""

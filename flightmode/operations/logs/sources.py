@@ -7,16 +7,17 @@ from shlex import join
 from typing import Final
 
 from flightmode.config import Config, locations_of
-from flightmode.config.app_machine_selection import app_machines, cache_client_machines
-from flightmode.config.derive_entry_site import entry_machines
+from flightmode.config.derived.app_machine_selection import app_machines, cache_client_machines
+from flightmode.config.derived.derive_entry_site import entry_machines
 from flightmode.errors import NoEntry, RequestWrong
-from flightmode.model import cache, nginx_paths
-from flightmode.model.app_paths import STAGING
-from flightmode.model.entry_controller_settings import CONTROLLER, HAPROXY
-from flightmode.model.member import NodeKind
+from flightmode.model.app import cache
+from flightmode.model.app.app_paths import STAGING
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.web import nginx_paths
+from flightmode.model.web.entry_controller_settings import CONTROLLER, HAPROXY
 from flightmode.operations.logs import journal_grep, postgres_file
 from flightmode.operations.logs.probe_lines import build_shown_pattern
-from flightmode.provision.desired_state import AGENT, ETCD, FENCE, PROXY, STEWARD, WAL_UNITS
+from flightmode.provision.desired.desired_state import AGENT, ETCD, FENCE, PROXY, STEWARD, WAL_UNITS
 from flightmode.remote.system_python import module_source_argv
 
 ANCHOR: Final = b"anchor "

@@ -7,7 +7,7 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.errors import MajorRefused
-from flightmode.model.upgrade_disk_state import UpgradeObstacle
+from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle
 
 _SLOWER: Final = 1.2
 _AROUND_S: Final = 4.0

@@ -7,12 +7,12 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
-from flightmode.config.derived_values import list_database_nodes
+from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.errors import MajorRehearsalFailed, RequestWrong
-from flightmode.model.host_process_releases import CURRENT
-from flightmode.model.major_upgrade import PATH, MajorUpgradeRecord, UpgradePhase
-from flightmode.model.old_sentences import list_left_work
-from flightmode.model.upgrade_disk_state import UpgradeObstacle
+from flightmode.model.cluster.old_sentences import list_left_work
+from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.postgres.major_upgrade import PATH, MajorUpgradeRecord, UpgradePhase
+from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle
 from flightmode.operations.backups.list_and_request import fetch_backups, request_backup
 from flightmode.operations.checks.cluster_health import wait_until_stable
 from flightmode.operations.clients.api import ClusterClient
@@ -26,12 +26,12 @@ from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.operations.rollout.apply_config import config_only_rollout
 from flightmode.postgres.settings import member_of_slot
 from flightmode.provision.apply import LASTS_WITHIN_S, run_plans
-from flightmode.provision.desired_state import TOML
-from flightmode.provision.install_postgres_packages import install_step, required_packages, simulate_install
-from flightmode.provision.proxy_library_steps import rebuild_step
+from flightmode.provision.desired.desired_state import TOML
+from flightmode.provision.packages.install_postgres_packages import install_step, required_packages, simulate_install
+from flightmode.provision.packages.proxy_library_steps import rebuild_step
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import HostPlan
-from flightmode.provision.user_separation import render_as_agent
+from flightmode.provision.steps.user_separation import render_as_agent
 from flightmode.remote.port import RemoteHost
 from flightmode.store import codec
 

@@ -9,11 +9,18 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.config.edit import set_postgres_major
+from flightmode.config.text.edit import set_postgres_major
 from flightmode.errors import FlightmodeError, InterfaceError, MajorGivenUp, MajorUnfinished, NodeUnreachable
-from flightmode.model.major_upgrade import ENDED, HOLDING, PREPARES_S, SWAPPED, MajorUpgradeRecord, UpgradePhase
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.upgrade_disk_state import UpgradeObstacle
+from flightmode.model.postgres.major_upgrade import (
+    ENDED,
+    HOLDING,
+    PREPARES_S,
+    SWAPPED,
+    MajorUpgradeRecord,
+    UpgradePhase,
+)
+from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.backups.list_and_request import WaitClock
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir, read_config_text
 from flightmode.operations.local.progress_events import Caution, Report

@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 
 from flightmode.errors import DirectoryUnwritable, shell_quote
-from flightmode.model.api_and_ssh_address import bracket_ipv6
+from flightmode.model.hosts.api_and_ssh_address import bracket_ipv6
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki.metrics_token import METRICS_TOKEN, derive_metrics_token
 from flightmode.pki.passwords import HEARTBEAT_KEY, read_secret

@@ -4,7 +4,7 @@ import tempfile
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.model.api_and_ssh_address import canonical_host
+from flightmode.model.hosts.api_and_ssh_address import canonical_host
 from flightmode.operations.checks.missing_locales import check_locales
 from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -15,7 +15,7 @@ from flightmode.operations.nodes.reinstall import check_etcd_version, load_desir
 from flightmode.operations.nodes.replace import issue_node_credentials
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.provision.apply import plan_all_hosts
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.host_file_bundle import list_expiry_warnings
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.rollout.node_replacement_order import next_exchange

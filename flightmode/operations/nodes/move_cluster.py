@@ -3,10 +3,10 @@
 from typing import Any
 
 from flightmode.config import Config, parse_config
-from flightmode.config.derive_entry_site import entry_machines
-from flightmode.config.edit import add_app_machines
-from flightmode.config.entry_edit import entry_addresses_in, update_entry_machines
-from flightmode.config.machine_logins import keep_default_logins
+from flightmode.config.derived.derive_entry_site import entry_machines
+from flightmode.config.text.edit import add_app_machines
+from flightmode.config.text.entry_edit import entry_addresses_in, update_entry_machines
+from flightmode.config.text.machine_logins import keep_default_logins
 from flightmode.errors import RequestWrong
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.new_machines import resolve_move_target

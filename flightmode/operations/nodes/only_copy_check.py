@@ -2,8 +2,8 @@
 
 from flightmode.errors import RequestRefused
 from flightmode.errors.node_reports import StandbyWasAhead
-from flightmode.model.plural import format_count
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
+from flightmode.model.text.plural import format_count
 
 
 def check_data_dispensable(status: Status, name: str, *, drop_commits: bool, is_leaving: bool) -> str:

@@ -21,7 +21,7 @@ from flightmode.errors import (
     RequestWrong,
     shell_quote,
 )
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.checks.missing_locales import check_locales
 from flightmode.operations.checks.node_identity import check_etcd_data_present, refuse_moved_nodes
 from flightmode.operations.checks.port_connectivity import check_ports
@@ -41,7 +41,7 @@ from flightmode.pki.app_certificates import find_missing_ca_key
 from flightmode.pki.revocation import revoke_node_certificates
 from flightmode.process import durable_write
 from flightmode.provision.apply import plan_all_hosts, run_plans
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle
 from flightmode.provision.release.wheels import NOTHING_NEW

@@ -24,9 +24,9 @@ from flightmode.errors import (
     shell_quote,
 )
 from flightmode.hooks import load_all_hooks
-from flightmode.model.api_and_ssh_address import canonical_host
-from flightmode.model.member import NodeKind
-from flightmode.model.status import Status
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.hosts.api_and_ssh_address import canonical_host
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.checks.extensions_before_switchover import check_standby_extensions, primary_and_standbys
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir, read_config_text
@@ -70,8 +70,8 @@ from flightmode.pki.revocation import issue_node_certificate, revoke_node_certif
 from flightmode.polling import Poll
 from flightmode.process import durable_write
 from flightmode.provision.apply import plan_all_hosts, run_plans
-from flightmode.provision.desired_state import ETCD, UNITS
-from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir, refuse_copy_conflicts
+from flightmode.provision.credentials.distribute_node_secrets import copy_secrets_to_node_dir, refuse_copy_conflicts
+from flightmode.provision.desired.desired_state import ETCD, UNITS
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.rollout.node_replacement_order import NodeExchange

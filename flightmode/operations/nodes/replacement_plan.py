@@ -3,14 +3,14 @@
 from typing import Any
 
 from flightmode.config import Config, parse_config
-from flightmode.config.derive_entry_site import entry_machines
-from flightmode.config.edit import replace_node
-from flightmode.config.entry_edit import entry_for_new_node, update_entry_machines
+from flightmode.config.derived.derive_entry_site import entry_machines
+from flightmode.config.rules.validation_rules import is_ip_address
 from flightmode.config.schema import NodeSettings
-from flightmode.config.validation_rules import is_ip_address
+from flightmode.config.text.edit import replace_node
+from flightmode.config.text.entry_edit import entry_for_new_node, update_entry_machines
 from flightmode.errors import RequestWrong
-from flightmode.model.machine_login import LOGIN_KEYS
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.hosts.machine_login import LOGIN_KEYS
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.new_machines import resolve_named_machine
 from flightmode.operations.local.unfinished_node_replacements import (

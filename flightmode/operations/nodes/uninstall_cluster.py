@@ -9,9 +9,9 @@ from typing import Final
 from flightmode.config.app import Application
 from flightmode.config.entry import Entry
 from flightmode.errors import HostUnfit, HostUnreachable, shell_quote
-from flightmode.model.app_paths import ROOT
-from flightmode.model.entry_controller_settings import DIRECTORY
-from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.app.app_paths import ROOT
+from flightmode.model.hosts.provision_progress import ProvisionProgress
+from flightmode.model.web.entry_controller_settings import DIRECTORY
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.local.unfinished_node_replacements import (
@@ -22,9 +22,9 @@ from flightmode.operations.local.unfinished_node_replacements import (
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.process import durable_write
 from flightmode.provision.apply import run_plans
-from flightmode.provision.desired_state import AUTHORITY, DesiredHost
+from flightmode.provision.checks.forbidden_config_edits import ANOTHER_S, trusts_only_foreign_cas
+from flightmode.provision.desired.desired_state import AUTHORITY, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.forbidden_config_edits import ANOTHER_S, trusts_only_foreign_cas
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import FlightmodeRelease

@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from flightmode.errors import RequestUnfinished, StepFailed
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report

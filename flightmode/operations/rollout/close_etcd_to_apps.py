@@ -13,11 +13,11 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.rollout.apply_config import config_only_rollout
 from flightmode.pki import app_certificates
-from flightmode.provision.desired_state import OWN_USER, DesiredHost
+from flightmode.provision.desired.desired_state import OWN_USER, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.facts.probe_process_releases import describe_outdated
 from flightmode.provision.host_file_bundle import load_host_bundle
-from flightmode.provision.probe_process_releases import describe_outdated
-from flightmode.provision.service_health_scripts import PYTHON
+from flightmode.provision.service_probes.service_health_scripts import PYTHON
 from flightmode.remote.port import RemoteHost
 
 _LOOK_WITHIN_S = 60.0

@@ -5,9 +5,9 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 
-from flightmode.config.database_owner_rules import app_login_roles, password_file_name
+from flightmode.config.rules.database_owner_rules import app_login_roles, password_file_name
 from flightmode.errors import DatabaseNotMade, ExtensionMissing, HostUnreachable, shell_quote
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.checks.cluster_health import list_health_problems, poll_for_primary, wait_until_stable
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.clients.psql import SuperuserPsql
@@ -15,9 +15,9 @@ from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.pki.passwords import read_valid_passwords
-from flightmode.provision import database_sql
-from flightmode.provision.app_login_passwords import read_or_create_password
-from flightmode.provision.database_plan import (
+from flightmode.provision.credentials.app_login_passwords import read_or_create_password
+from flightmode.provision.databases import database_sql
+from flightmode.provision.databases.database_plan import (
     DatabaseChange,
     DatabaseInventory,
     ExistingDatabase,
@@ -26,7 +26,7 @@ from flightmode.provision.database_plan import (
     list_missing_extensions,
     plan_database_changes,
 )
-from flightmode.provision.database_sql import AvailableExtension
+from flightmode.provision.databases.database_sql import AvailableExtension
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.step import HostPlan, ProvisionStep

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, ClassVar
 from flightmode.hooks import load_all_hooks
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.step import HostPlan
 from flightmode.remote.port import RemoteHost
 

@@ -8,8 +8,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from flightmode.model.host_process_releases import CURRENT
-from flightmode.model.plural import format_count
+from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.text.plural import format_count
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
@@ -17,7 +17,7 @@ from flightmode.operations.rollout.rolling_update import BOOT_ID, wait_for_reboo
 from flightmode.provision import apt_upgrade
 from flightmode.provision.apply import run_plans
 from flightmode.provision.apt_upgrade import OutdatedSoftware
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.release.wheels import NOTHING_NEW
 
 IS_FRESH: Final = f"[ ! -L {CURRENT} ] && ! cat /proc/[0-9]*/comm 2>/dev/null | grep -qxE 'postgres|postmaster'"

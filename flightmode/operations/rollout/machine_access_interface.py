@@ -6,7 +6,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Final, Protocol
 
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.checks.cluster_health import fetch_status
 from flightmode.operations.checks.node_identity import check_no_node_moved
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
@@ -16,7 +16,7 @@ from flightmode.operations.local.progress_events import Report
 from flightmode.operations.rollout.provision import provision
 from flightmode.operations.rollout.rolling_update import Planner, RollingUpdate
 from flightmode.operations.rollout.signing_key_rotation import sign_records_again
-from flightmode.provision.desired_state import DesiredFile, DesiredHost
+from flightmode.provision.desired.desired_state import DesiredFile, DesiredHost
 from flightmode.provision.release.prepare import prepare_release_wheels
 from flightmode.provision.release.wheels import NOTHING_NEW, build_release
 from flightmode.remote.port import RemoteHost

@@ -11,10 +11,10 @@ from types import MappingProxyType
 
 from flightmode.errors import BundleMissing
 from flightmode.hooks import load_all_hooks
-from flightmode.model.host_process_releases import FENCE
-from flightmode.model.member import NodeKind
-from flightmode.model.plural import format_count
-from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.hosts.host_process_releases import FENCE
+from flightmode.model.hosts.provision_progress import ProvisionProgress
+from flightmode.model.text.plural import format_count
 from flightmode.operations.checks.cluster_health import (
     QUIET_S,
     list_health_problems,
@@ -58,8 +58,8 @@ from flightmode.operations.rollout.take_over_old_witness import (
 )
 from flightmode.pki.revocation import list_certified_apps
 from flightmode.provision.apply import Say, plan_all_hosts, run_plans
-from flightmode.provision.desired_state import FENCE as FENCE_UNIT
-from flightmode.provision.desired_state import DesiredFile, DesiredHost, Ownership
+from flightmode.provision.desired.desired_state import FENCE as FENCE_UNIT
+from flightmode.provision.desired.desired_state import DesiredFile, DesiredHost, Ownership
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle, new_passphrase_warning
 from flightmode.provision.plan import HostPlan

@@ -8,7 +8,7 @@ from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.local.unfinished_node_replacements import record_left_secrets, warn_of_left_secrets
 from flightmode.pki.app_certificates import find_missing_ca_key
 from flightmode.pki.revocation import revoke_app_certificates
-from flightmode.provision.desired_state import AUTHORITY
+from flightmode.provision.desired.desired_state import AUTHORITY
 from flightmode.provision.plan import HostPlan
 from flightmode.remote.port import RemoteHost
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from flightmode.config.derived_values import bootstrap_node_name
+from flightmode.config.derived.derived_values import bootstrap_node_name
 from flightmode.operations.checks.earlier_nodes import find_earlier_nodes
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report

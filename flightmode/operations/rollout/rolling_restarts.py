@@ -3,7 +3,7 @@
 import time
 from collections.abc import Awaitable, Callable, Sequence
 
-from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.hosts.provision_progress import ProvisionProgress
 from flightmode.operations.checks.cluster_health import (
     is_etcd_healthy,
     poll_for_primary,

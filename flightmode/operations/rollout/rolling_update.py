@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from flightmode.config.derive_entry_site import entry_machines
+from flightmode.config.derived.derive_entry_site import entry_machines
 from flightmode.errors import (
     HostRefused,
     HostUnreachable,
@@ -21,7 +21,7 @@ from flightmode.errors import (
 )
 from flightmode.health.finding_codes import ServerLibraryMissing
 from flightmode.hooks import load_all_hooks
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.checks.cluster_health import (
     fetch_status,
     list_health_problems,
@@ -39,7 +39,7 @@ from flightmode.operations.local.unfinished_node_replacements import require_not
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, end_drains, finish_rollout
 from flightmode.polling import Poll
 from flightmode.provision.apply import prepare_release_for_plans, run_plans
-from flightmode.provision.desired_state import WAL_UNITS, DesiredHost
+from flightmode.provision.desired.desired_state import WAL_UNITS, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import HostPlan

@@ -8,8 +8,8 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from functools import partial
 
-from flightmode.config.derived_values import list_database_nodes
-from flightmode.model.signing_keys import ORDER_KEY, OrderKeys
+from flightmode.config.derived.derived_values import list_database_nodes
+from flightmode.model.cluster.signing_keys import ORDER_KEY, OrderKeys
 from flightmode.operations.checks.cluster_health import wait_until_healthy
 from flightmode.operations.checks.unfinished_upgrade import is_reported_unsigned
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
@@ -20,11 +20,11 @@ from flightmode.pki.passwords import generate_secret
 from flightmode.pki.private_files import write_private
 from flightmode.pki.signing_keys import read_or_create_order_keys, read_order_keys
 from flightmode.provision.apply import gather_facts, plan_all_hosts, run_plans
-from flightmode.provision.desired_state import ETC, DesiredHost
+from flightmode.provision.checks.prevent_unsigned_order_downgrade import PATH, refuses_unsigned_orders
+from flightmode.provision.desired.desired_state import ETC, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import ProvisionStep
-from flightmode.provision.prevent_unsigned_order_downgrade import PATH, refuses_unsigned_orders
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.remote.port import RemoteHost
 from flightmode.store.signed_store import SignedStore

@@ -11,8 +11,8 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from flightmode.config import locations_of
-from flightmode.config.derived_values import bootstrap_node_name, find_wal_witness, list_database_nodes
-from flightmode.config.detect_shared_proxy_user import describe_shared_user
+from flightmode.config.derived.derived_values import bootstrap_node_name, find_wal_witness, list_database_nodes
+from flightmode.config.derived.detect_shared_proxy_user import describe_shared_user
 from flightmode.errors import (
     HostKeyChanged,
     HostRefused,
@@ -22,22 +22,22 @@ from flightmode.errors import (
     WitnessWalUnavailable,
 )
 from flightmode.errors.base import ErrorCase
-from flightmode.model.durable_shell import render_durable_move
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.hosts.durable_shell import render_durable_move
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.backups.continue_with_witness import build_loss_refusal
 from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.provision import etcd_quorum_probe, old_nodes_probe
 from flightmode.provision.apply import plan_all_hosts, run_plans
 from flightmode.provision.carry_witness_store import carry_witness_store
-from flightmode.provision.desired_state import ETC, ETCD, TOML
+from flightmode.provision.desired.desired_state import ETC, ETCD, TOML
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.release.wheels import FlightmodeRelease, build_release
 from flightmode.provision.rollout.reconcile_etcd_members import ETCD_DATA
+from flightmode.provision.service_probes import etcd_quorum_probe, old_nodes_probe
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.provision.uninstall import DELETION, KEPT, plan_uninstall
 from flightmode.remote.port import RemoteHost

@@ -12,9 +12,9 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from flightmode.errors import RequestWrong, shell_quote
-from flightmode.model import cache
-from flightmode.model.entry_controller_settings import DIRECTORY
-from flightmode.model.status import Status
+from flightmode.model.app import cache
+from flightmode.model.monitoring.status import Status
+from flightmode.model.web.entry_controller_settings import DIRECTORY
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
@@ -27,12 +27,12 @@ from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.pki import RENEWAL
 from flightmode.pki.private_files import APPS, CLIENTS
 from flightmode.provision.apply import plan_all_hosts
-from flightmode.provision.desired_state import ETC, DesiredHost
+from flightmode.provision.desired.desired_state import ETC, DesiredHost
+from flightmode.provision.desired.systemd_units import PROXY_HOME, RETIRED
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import HostPlan
-from flightmode.provision.systemd_units import PROXY_HOME, RETIRED
-from flightmode.provision.user_separation import OF_POSTGRES
+from flightmode.provision.steps.user_separation import OF_POSTGRES
 from flightmode.remote.port import RemoteHost
 
 

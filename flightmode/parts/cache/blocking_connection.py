@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from io import BufferedReader
 from typing import Any, Final
 
-from flightmode.model.cache import PEER_NAME
+from flightmode.model.app.cache import PEER_NAME
 
 _CONNECT_S: Final = 60.0
 

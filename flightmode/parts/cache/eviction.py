@@ -8,7 +8,7 @@ runs inside the server, so no key changes before its deletion, and writers wait 
 from collections.abc import Iterator
 from typing import Final
 
-from flightmode.model.cache import EVICTS_ABOVE, QUEUE_DATABASE
+from flightmode.model.app.cache import EVICTS_ABOVE, QUEUE_DATABASE
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 
 QUEUE_PREFIXES: Final = ("rq:", "redbeat:", "arq:", "saq:", "dramatiq:", "huey.", "bull:", "django_q:")

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from flightmode.model.cache import APP
+from flightmode.model.app.cache import APP
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 from flightmode.parts.cache.eviction import IS_OF_QUEUE
 

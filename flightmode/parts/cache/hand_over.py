@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from flightmode.model.cache import GROUP, NODE, STEERER, CacheObservation
+from flightmode.model.app.cache import GROUP, NODE, STEERER, CacheObservation
 from flightmode.parts.cache.local_node import NO_ANSWER, POLL_S, LocalCacheNode, wait_until_healthy
 from flightmode.parts.cache.rules import planned_stop
 from flightmode.timeouts import limit_time

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from flightmode.model import cache
-from flightmode.model.cache import WATCHER, CacheObservation, CacheSettings
+from flightmode.model.app import cache
+from flightmode.model.app.cache import WATCHER, CacheObservation, CacheSettings
 from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.pki.private_files import write_private
 from flightmode.store import codec

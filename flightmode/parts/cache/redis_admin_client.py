@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
-from flightmode.model.cache import (
+from flightmode.model.app.cache import (
     FULL_ABOVE,
     GROUP,
     PEER_NAME,

@@ -6,7 +6,7 @@ import ssl
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.cache import EVICTION, SERVER, SERVER_CONF
+from flightmode.model.app.cache import EVICTION, SERVER, SERVER_CONF
 from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 
 _UNIT: Final = Path("/etc/systemd/system", SERVER)

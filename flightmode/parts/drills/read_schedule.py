@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from flightmode.model.drill import DrillKind
+from flightmode.model.drills.drill import DrillKind
 
 if TYPE_CHECKING:
     from flightmode.config import Config

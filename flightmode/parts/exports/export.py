@@ -21,7 +21,7 @@ from flightmode.parts.exports.dump_rewriter import ScriptRewriter, list_warnings
 from flightmode.parts.exports.materialized_view_check import build_hash_script
 from flightmode.parts.exports.source_database_properties import FACTS, ExportFacts, parse_facts
 from flightmode.process import durable_write
-from flightmode.provision import psql_commands
+from flightmode.provision.commands import psql_commands
 from flightmode.remote.ssh import SshHost
 from flightmode.remote.ssh_session import SshSession
 

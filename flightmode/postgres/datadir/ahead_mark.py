@@ -8,8 +8,8 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.errors import DataUnreadable, PostgresError
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.postgres_state import PostgresRunState, PostgresView
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader

@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 
 _START: Final = re.compile(rb"^START WAL LOCATION: (\S+)", re.MULTILINE)
 

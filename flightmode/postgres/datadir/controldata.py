@@ -1,8 +1,8 @@
 """Parses the output of pg_controldata.  Pure."""
 
 from flightmode.errors import DataUnreadable
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import DataDirectory
+from flightmode.model.postgres.postgres_state import DataDirectory
+from flightmode.model.wal.lsn import Lsn
 
 
 def parse(text: str, *, pg_major: int, standby_signal: bool, unfinished: str | None) -> DataDirectory:

@@ -26,8 +26,8 @@ from flightmode.errors import (
     shell_quote,
 )
 from flightmode.errors.node_reports import StandbyWasAhead
-from flightmode.model.lsn import Lsn
-from flightmode.model.old_data import CloneSource, OldDataFate, OldDataJudge, has_room_for_copy
+from flightmode.model.postgres.old_data import CloneSource, OldDataFate, OldDataJudge, has_room_for_copy
+from flightmode.model.wal.lsn import Lsn
 from flightmode.polling import Poll
 from flightmode.postgres.datadir import (
     controldata,

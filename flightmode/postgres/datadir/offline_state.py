@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from flightmode.errors import DataUnreadable, PostgresError
-from flightmode.model.postgres_state import DataDirectory
+from flightmode.model.postgres.postgres_state import DataDirectory
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.settings import SIGNAL, PostgresConfig
 from flightmode.postgres.system import build_program_argv

@@ -6,8 +6,8 @@ from pathlib import Path
 import structlog
 
 from flightmode.errors import PostgresError
-from flightmode.model.lsn import Lsn
-from flightmode.model.old_data import OldDataFate, OldDataJudge, build_ahead_suffix
+from flightmode.model.postgres.old_data import OldDataFate, OldDataJudge, build_ahead_suffix
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.datadir.offline_state import DataDirReader
 from flightmode.postgres.datadir.relocate_tablespaces import read_tablespace_dirs
 from flightmode.postgres.datadir.wal_end import read_local_copy

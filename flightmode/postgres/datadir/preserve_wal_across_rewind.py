@@ -15,9 +15,9 @@ from pathlib import Path
 
 import structlog
 
-from flightmode.model.backup_archive import expected_segments
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.backup_archive import expected_segments
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.postgres.datadir.backup_label import read_label_start
 from flightmode.postgres.system import durable_file_operations
 

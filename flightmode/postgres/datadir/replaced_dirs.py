@@ -10,9 +10,9 @@ from typing import Final
 
 import structlog
 
-from flightmode.model.lsn import Lsn
-from flightmode.model.old_data import CloneSource
-from flightmode.model.replaced_dir import ReplacedDir
+from flightmode.model.postgres.old_data import CloneSource
+from flightmode.model.postgres.replaced_dir import ReplacedDir
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.datadir.old_data import measure_old_data
 from flightmode.postgres.datadir.relocate_tablespaces import read_tablespace_dirs
 from flightmode.postgres.settings import PostgresConfig

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import DataUnreadable
-from flightmode.model.backup_archive import WalSegment
-from flightmode.model.longest_history import Copy, build_node_copy
-from flightmode.model.lsn import Lsn, find_record_end, skip_page_header
+from flightmode.model.backups.backup_archive import WalSegment
+from flightmode.model.wal.longest_history import Copy, build_node_copy
+from flightmode.model.wal.lsn import Lsn, find_record_end, skip_page_header
 from flightmode.postgres.datadir import controldata, timeline_history
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import build_program_argv

@@ -9,8 +9,8 @@ Source: PostgreSQL's manual, "ALTER COLLATION", Notes.
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from flightmode.model.plural import join_first_names
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.plural import join_first_names
+from flightmode.model.text.printable import escape_unprintable
 
 _NAMED: Final = 3
 

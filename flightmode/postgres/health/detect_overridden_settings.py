@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.postgres import roles
 from flightmode.postgres.conf import check_safety_settings, standby_minimums, validate
 from flightmode.postgres.health import locales

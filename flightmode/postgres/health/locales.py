@@ -13,7 +13,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.plural import join_first_names
+from flightmode.model.text.plural import join_first_names
 
 _ALL: Final = 0x1FBF
 """LC_ALL_MASK of glibc."""

@@ -16,7 +16,7 @@ from typing import Final
 
 from flightmode import process
 from flightmode.errors import PostgresCommandFailed, PostgresError
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
 from flightmode.process.progress import require_progress

@@ -8,8 +8,7 @@ from typing import Any
 from psycopg import ProgrammingError
 from psycopg.conninfo import conninfo_to_dict
 
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.postgres_state import (
+from flightmode.model.postgres.postgres_state import (
     DataDirectory,
     PhysicalSlot,
     PostgresRunState,
@@ -18,7 +17,8 @@ from flightmode.model.postgres_state import (
     WalReceiver,
     WalRetention,
 )
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.postgres.settings import PostgresConfig, member_of_slot, member_slot_name, parse_sync_names
 from flightmode.postgres.wal.position_and_retention_slot import HOLD
 

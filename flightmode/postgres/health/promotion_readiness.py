@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import PostgresError
-from flightmode.model.failover_readiness_results import CHOSEN_PER_MACHINE, NodeReadiness
-from flightmode.model.old_data import has_room_for_copy
+from flightmode.model.cluster.failover_readiness_results import CHOSEN_PER_MACHINE, NodeReadiness
+from flightmode.model.postgres.old_data import has_room_for_copy
 from flightmode.model.postgres_tuning import BUFFERS, FITTED
 from flightmode.postgres.datadir.replaced_dirs import describe_replaced_dirs
 from flightmode.postgres.health import collation_dependent_indexes, reindex_advisories

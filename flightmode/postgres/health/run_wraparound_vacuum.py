@@ -4,7 +4,7 @@ import os
 from typing import Final
 
 from flightmode.errors import PostgresCommandFailed
-from flightmode.model.first_aid import WRAPAROUND_AGE
+from flightmode.model.monitoring.first_aid import WRAPAROUND_AGE
 from flightmode.polling import Poll
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows, local_connection

@@ -5,8 +5,8 @@ from dataclasses import replace
 from typing import Any, Final, LiteralString
 
 from flightmode.errors import PostgresError
-from flightmode.model.first_aid import WRAPAROUND_AGE, RemedyOutcome
-from flightmode.model.postgres_activity import LockWait, PostgresActivity, PostgresSession, VacuumHorizon
+from flightmode.model.monitoring.first_aid import WRAPAROUND_AGE, RemedyOutcome
+from flightmode.model.postgres.postgres_activity import LockWait, PostgresActivity, PostgresSession, VacuumHorizon
 from flightmode.polling import Poll
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import Connection, fetch_rows, is_on_postgres_database, open_local

@@ -8,7 +8,7 @@ a transaction that it never commits.  So it also needs no CREATE EXTENSION.
 from typing import Final
 
 from flightmode.first_aid.mask_sql import mask_sql_values
-from flightmode.model.statement_stats import StatementStats, TopStatements
+from flightmode.model.postgres.statement_stats import StatementStats, TopStatements
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
 

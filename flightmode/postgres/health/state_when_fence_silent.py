@@ -3,7 +3,7 @@
 from functools import partial
 
 from flightmode.errors import DataUnreadable
-from flightmode.model.postgres_state import PostgresRunState, PostgresView
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
 from flightmode.postgres.datadir.offline_state import DataDirReader
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import postmaster

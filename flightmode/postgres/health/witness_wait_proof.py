@@ -12,7 +12,7 @@ import structlog
 from psycopg import sql
 
 from flightmode.errors import PostgresError
-from flightmode.model.postgres_state import NOT_OURS, PostgresRunState, PostgresView
+from flightmode.model.postgres.postgres_state import NOT_OURS, PostgresRunState, PostgresView
 from flightmode.postgres.settings import PostgresConfig, render_sync_names
 from flightmode.postgres.sql import queries
 from flightmode.postgres.sql.connection import fetch_rows, local_connection

@@ -8,8 +8,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.resource_limits import LimitGauge, LimitKind, LimitMeasurements
+from flightmode.model.monitoring.resource_limits import LimitGauge, LimitKind, LimitMeasurements
+from flightmode.model.text.printable import escape_unprintable
 
 _OWNER: Final = re.compile(r"pgsql_tmp(\d+)")
 """A temporary file, or the directory of a parallel query, is named after its process."""

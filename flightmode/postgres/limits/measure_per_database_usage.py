@@ -6,9 +6,7 @@ from itertools import groupby
 from typing import Final
 
 from flightmode.errors import ServerRefusedConnection
-from flightmode.model.plural import join_first_names
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.resource_limits import (
+from flightmode.model.monitoring.resource_limits import (
     LimitDeadline,
     LimitGauge,
     LimitHazard,
@@ -16,6 +14,8 @@ from flightmode.model.resource_limits import (
     LimitMeasurements,
     UncheckedKeys,
 )
+from flightmode.model.text.plural import join_first_names
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.postgres.limits.lock_timeout_session import IN_THE_WAY, open_short_session, query_rows
 from flightmode.postgres.limits.sequence_exhaustion import SequenceUsage, read_sequences
 from flightmode.postgres.limits.unprivileged_reader_login import LogIn, open_reader_logins

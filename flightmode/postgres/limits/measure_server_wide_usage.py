@@ -6,9 +6,15 @@ import shutil
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.resource_limits import LimitDeadline, LimitGauge, LimitHazard, LimitKind, LimitMeasurements
+from flightmode.model.monitoring.resource_limits import (
+    LimitDeadline,
+    LimitGauge,
+    LimitHazard,
+    LimitKind,
+    LimitMeasurements,
+)
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.postgres.limits.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.settings import APPLICATION, IMPORT_PREFIX, PostgresConfig, member_of_slot
 from flightmode.postgres.sql.connection import Connection, fetch_rows

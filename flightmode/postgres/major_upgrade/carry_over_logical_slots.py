@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.errors import UpgradeBlocked, UpgradeFailed
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.polling import Poll
 from flightmode.postgres.conf.dry_run import logical_slots
 from flightmode.postgres.limits.lock_timeout_session import open_short_session

@@ -5,7 +5,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.stanza import UPGRADES, StanzaUpgrade
+from flightmode.model.backups.stanza import UPGRADES, StanzaUpgrade
 from flightmode.postgres import settings
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
 from flightmode.postgres.system import durable_file_operations

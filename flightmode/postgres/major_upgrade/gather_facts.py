@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final, LiteralString
 
 from flightmode.errors import PostgresCommandFailed
-from flightmode.model.replication_origins import NAMES
+from flightmode.model.postgres.replication_origins import NAMES
 from flightmode.postgres.conf import dry_run
 from flightmode.postgres.datadir import swap_in_restored_dir
 from flightmode.postgres.limits.lock_timeout_session import open_short_session

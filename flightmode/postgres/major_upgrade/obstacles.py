@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.plural import join_first_names
-from flightmode.model.upgrade_disk_state import UpgradeObstacle
+from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle
+from flightmode.model.text.plural import join_first_names
 
 _OLDEST: Final = 15
 _NEWEST: Final = 18

@@ -20,7 +20,7 @@ the role `flightmode_rewind`.  Before the swap in etcd, `roll_back` undoes any o
 
 from typing import Protocol
 
-from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeObstacle
+from flightmode.model.postgres.upgrade_disk_state import UpgradeDiskState, UpgradeObstacle
 
 
 class MajorUpgrade(Protocol):

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from flightmode.model.upgrade_disk_state import UpgradeObstacle
+from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle
 
 SET_PATH: Final = (
     "if it calls a function that names objects without their schema, run "

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.errors import UpgradeBlocked
-from flightmode.model.upgrade_disk_state import UpgradeObstacle, UpgradeWarning
+from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle, UpgradeWarning
 from flightmode.postgres.major_upgrade import (
     compatibility_probes,
     rebuild_text_search_indexes,

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.plural import join_first_names
-from flightmode.model.upgrade_disk_state import UpgradeWarning
+from flightmode.model.postgres.upgrade_disk_state import UpgradeWarning
+from flightmode.model.text.plural import join_first_names
 from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade.compatibility_probes import PATHLESS
 from flightmode.postgres.major_upgrade.gather_facts import PATIENT

@@ -5,9 +5,9 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn
-from flightmode.model.stanza import StanzaUpgrade
-from flightmode.model.timeline import TimelineHistory, history_file_name, parse_history_file
+from flightmode.model.backups.stanza import StanzaUpgrade
+from flightmode.model.wal.lsn import WAL_PAGE_BYTES, Lsn
+from flightmode.model.wal.timeline import TimelineHistory, history_file_name, parse_history_file
 from flightmode.postgres.major_upgrade.workspace import UpgradeWorkspace, find_data_dir_major, old_wal_dir
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import StandbyDiffers, UpgradeBlocked, UpgradeFailed
-from flightmode.model.lsn import Lsn
-from flightmode.model.stanza import StanzaUpgrade
-from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeObstacle, UpgradeStage
+from flightmode.model.backups.stanza import StanzaUpgrade
+from flightmode.model.postgres.upgrade_disk_state import UpgradeDiskState, UpgradeObstacle, UpgradeStage
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.datadir import preserve_wal_across_rewind, swap_in_restored_dir
 from flightmode.postgres.datadir.offline_state import read_major_version
 from flightmode.postgres.health.reindex_advisories import record_outdated_indexes

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from flightmode.errors import DataUnreadable
-from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeStage
+from flightmode.model.postgres.upgrade_disk_state import UpgradeDiskState, UpgradeStage
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 

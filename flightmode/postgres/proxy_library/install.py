@@ -1,4 +1,4 @@
-"""Installs the library into a node's PostgreSQL.  `provision/proxy_library_steps.py` gives this program to the node.
+"""Installs the library into a node's PostgreSQL.  `proxy_library_steps.py` gives this program to the node.
 
 install|check|remove BIN_DIR POSTGRES_USER
 """

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.plural import join_first_names
+from flightmode.model.text.plural import join_first_names
 from flightmode.postgres.restore.unprivileged_session import Restorer
 from flightmode.postgres.sql.row_transfer_session import DataSession, quote_literal
 

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from flightmode.errors import MomentUnreachable
-from flightmode.model.backup_archive import RecoveryTarget
+from flightmode.model.backups.backup_archive import RecoveryTarget
 from flightmode.postgres.restore.serve_restore_command import COMMAND
 from flightmode.postgres.settings import RECOVERY_TARGETS
 

@@ -25,9 +25,9 @@ from flightmode.errors import (
     RequestOpen,
     shell_quote,
 )
-from flightmode.model.backup_archive import UNSTORED, RecoveryOutcome, RecoveryTarget, WalCommit
-from flightmode.model.lsn import NOWHERE
-from flightmode.model.old_data import RESTORE_LEAST_FREE, restore_room_bytes
+from flightmode.model.backups.backup_archive import UNSTORED, RecoveryOutcome, RecoveryTarget, WalCommit
+from flightmode.model.postgres.old_data import RESTORE_LEAST_FREE, restore_room_bytes
+from flightmode.model.wal.lsn import NOWHERE
 from flightmode.postgres import replication_origin_limit
 from flightmode.postgres.datadir import preserve_wal_across_rewind, relocate_tablespaces
 from flightmode.postgres.datadir.offline_state import read_major_version

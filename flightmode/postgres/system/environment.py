@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.text.text_file import decode_text_file
 from flightmode.postgres.settings import PostgresConfig
 
 ENVIRONMENT: Final = "environment"

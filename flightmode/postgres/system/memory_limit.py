@@ -16,7 +16,7 @@ from typing import Final
 
 import psutil
 
-from flightmode.config.parameter_units import parse_kilobytes
+from flightmode.config.rules.parameter_units import parse_kilobytes
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.postmaster import find_postmaster
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.text.text_file import decode_text_file
 from flightmode.postgres.settings import MONITOR, REPLICATION, REWIND, PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import PostgresError, ServerRefusedConnection, ServerSilent
-from flightmode.model.backup_archive import WalSegment, expected_segments, segment_in_history
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, history_file_name, render_history_file
-from flightmode.model.witness_wal import FetchedWal, StandbyWal
+from flightmode.model.backups.backup_archive import WalSegment, expected_segments, segment_in_history
+from flightmode.model.backups.witness_wal import FetchedWal, StandbyWal
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, history_file_name, render_history_file
 from flightmode.polling import Poll
 from flightmode.postgres.datadir import controldata, timeline_history
 from flightmode.postgres.settings import PostgresConfig

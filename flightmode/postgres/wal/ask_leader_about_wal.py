@@ -5,7 +5,7 @@ from typing import Final
 from psycopg import sql
 
 from flightmode.errors import PostgresError
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.polling import Poll
 from flightmode.postgres.datadir.initdb_clone_rewind import connect_to_peer, query_peer
 from flightmode.postgres.settings import MONITOR, REPLICATION, PostgresConfig, member_slot_name

@@ -1,4 +1,4 @@
-"""Keeps samples of a standby's WAL, and marks its data once `model/wal_samples.py` finds one lost (FM633)."""
+"""Keeps samples of a standby's WAL, and marks its data once `model/wal/wal_samples.py` finds one lost (FM633)."""
 
 import asyncio
 import json
@@ -11,10 +11,10 @@ from typing import Final
 import structlog
 
 from flightmode.errors import PostgresError
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRunState, PostgresView
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.wal_samples import SampleVerdict, WalSample, add_sample, find_overwritten_end
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
+from flightmode.model.wal.wal_samples import SampleVerdict, WalSample, add_sample, find_overwritten_end
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.datadir.ahead_mark import AheadMark
 from flightmode.postgres.datadir.wal_end import read_local_copy

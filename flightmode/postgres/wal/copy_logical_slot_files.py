@@ -15,8 +15,8 @@ import psycopg
 import structlog
 
 from flightmode.errors import PostgresError
-from flightmode.model.logical_slot_copy_rules import PENDING
-from flightmode.model.lsn import Lsn
+from flightmode.model.postgres.logical_slot_copy_rules import PENDING
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.settings import REWIND, SUPERUSER, PostgresConfig, peer_conninfo
 from flightmode.postgres.sql.connection import fetch_rows
 from flightmode.postgres.sql.login import connect

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from flightmode import process
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWritePosition
 

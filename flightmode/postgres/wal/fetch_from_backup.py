@@ -21,8 +21,8 @@ from typing import Final, Protocol
 import structlog
 
 from flightmode.errors import ArchiveError, PostgresError
-from flightmode.model.backup_archive import StoredFile, WalSegment
-from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn
+from flightmode.model.backups.backup_archive import StoredFile, WalSegment
+from flightmode.model.wal.lsn import WAL_PAGE_BYTES, Lsn
 from flightmode.polling import Poll
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.datadir import preserve_wal_across_rewind as segments

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import PostgresError
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, history_file_name
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, history_file_name
 from flightmode.postgres.datadir import timeline_history as history
 from flightmode.postgres.datadir.system_identifier import read_system_identifier
 from flightmode.postgres.settings import PostgresConfig

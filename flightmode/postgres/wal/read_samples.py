@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import DataUnreadable, SourceNotReady
-from flightmode.model.backup_archive import WalSegment, segment_in_history
-from flightmode.model.longest_history import Copy
-from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn
-from flightmode.model.timeline import TimelineHistory, history_file_name, parse_history_file
-from flightmode.model.wal_samples import PrimaryWal, SampleVerdict, WalMatch, WalSample, judge_sample
+from flightmode.model.backups.backup_archive import WalSegment, segment_in_history
+from flightmode.model.wal.longest_history import Copy
+from flightmode.model.wal.lsn import WAL_PAGE_BYTES, Lsn
+from flightmode.model.wal.timeline import TimelineHistory, history_file_name, parse_history_file
+from flightmode.model.wal.wal_samples import PrimaryWal, SampleVerdict, WalMatch, WalSample, judge_sample
 from flightmode.postgres.datadir.initdb_clone_rewind import connect_to_peer
 from flightmode.postgres.datadir.timeline_history import received_timeline
 from flightmode.postgres.settings import REWIND, PostgresConfig

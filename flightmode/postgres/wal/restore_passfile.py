@@ -8,7 +8,7 @@ from time import monotonic
 from typing import Final
 
 from flightmode.errors import PostgresError
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 
 _FIRST_SAMPLE_S: Final = 5.0

@@ -2,7 +2,7 @@
 
 PostgreSQL doesn't replicate slots.  So this module advances the standby's slots as the consumers
 progress.  Before PostgreSQL 16 a standby can't create a logical slot, so the slot is copied as a
-file before a start (`bring`).  model/logical_slot_copy_rules.py says why a new slot is pending at first.
+file before a start (`bring`).  model/postgres/logical_slot_copy_rules.py says why a new slot is pending at first.
 
 A slot needs the system catalogs as they were at its position.  The standby asks its primary to keep
 them (hot_standby_feedback).  What the primary removed before that is unknown, but the primary's own
@@ -20,15 +20,15 @@ import psycopg
 import structlog
 
 from flightmode.errors import PostgresError, SourceNotReady
-from flightmode.model.logical_slot_copy_rules import (
+from flightmode.model.postgres.logical_slot_copy_rules import (
     PENDING,
     has_all_unconfirmed_changes,
     may_keep_real_name,
     may_stay_pending,
     pending_slot_name,
 )
-from flightmode.model.logical_slots import LogicalSlot
-from flightmode.model.lsn import Lsn
+from flightmode.model.postgres.logical_slots import LogicalSlot
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.settings import MONITOR, SUPERUSER, PostgresConfig, member_slot_name, peer_conninfo
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
 from flightmode.postgres.sql.login import connect

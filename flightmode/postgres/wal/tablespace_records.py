@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.backup_archive import WalSegment
-from flightmode.model.lsn import NOWHERE, WAL_PAGE_BYTES, Lsn
+from flightmode.model.backups.backup_archive import WalSegment
+from flightmode.model.wal.lsn import NOWHERE, WAL_PAGE_BYTES, Lsn
 from flightmode.postgres.datadir.backup_label import read_label_start
 from flightmode.postgres.wal.spanning_record import PAGE_HEADER, page_header_bytes
 

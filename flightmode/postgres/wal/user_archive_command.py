@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.backup_archive import expected_segments
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.backup_archive import expected_segments
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.postgres.datadir import timeline_history as history
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows, local_connection

@@ -8,8 +8,8 @@ from typing import Final
 
 from flightmode import process
 from flightmode.errors import PostgresCommandFailed
-from flightmode.model.backup_archive import WalCommit
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import WalCommit
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 

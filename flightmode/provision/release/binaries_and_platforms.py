@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Self
 
-from flightmode.provision.supported_distros import SYSTEMS
+from flightmode.provision.packages.supported_distros import SYSTEMS
 
 EXTENSION, FENCE, WAL = "lib_native.so", "flightmode-fence", "flightmode-wal"
 """The names that cargo gives them."""

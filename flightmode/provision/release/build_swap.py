@@ -5,7 +5,7 @@ program, which the optimizer no longer reads.  The kernel would also swap out id
 and the proxy, with their secrets.  So Flightmode's running services may not swap meanwhile.
 """
 
-from flightmode.model.durable_shell import render_durable_write
+from flightmode.model.hosts.durable_shell import render_durable_write
 
 SWAP_FILE = "/var/cache/flightmode-build.swap"
 SWAP_MB = 512

@@ -19,14 +19,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from flightmode.errors import HostUnfit, StepFailed
-from flightmode.model.durable_shell import render_open_cache
-from flightmode.provision.apt_install import UPDATE, locked_apt_command
+from flightmode.model.hosts.durable_shell import render_open_cache
+from flightmode.provision.commands.apt_install import UPDATE, locked_apt_command
+from flightmode.provision.commands.throwaway_user import render_systemd_run
+from flightmode.provision.packages.supported_distros import NAMED, SYSTEMS
 from flightmode.provision.release.binaries_and_platforms import OUTPUTS, Binaries, HostPlatform, tar
 from flightmode.provision.release.build_swap import SWAP_MB, render_lend_swap
 from flightmode.provision.release.cargo import cargo_argv, cargo_output_dir
 from flightmode.provision.release.wheels import FlightmodeRelease
-from flightmode.provision.supported_distros import NAMED, SYSTEMS
-from flightmode.provision.throwaway_user import render_systemd_run
 from flightmode.remote.port import RemoteHost
 
 BUILDS = "/var/cache/flightmode-build"

@@ -6,9 +6,9 @@ and after a power loss a file may exist without its content.  Two operators may 
 
 import shlex
 
-from flightmode.model.durable_shell import render_durable_move, render_durable_write, render_flush
-from flightmode.model.host_process_releases import AGAIN, CURRENT, RELEASES
-from flightmode.provision.host_facts import COMPLETE
+from flightmode.model.hosts.durable_shell import render_durable_move, render_durable_write, render_flush
+from flightmode.model.hosts.host_process_releases import AGAIN, CURRENT, RELEASES
+from flightmode.provision.facts.host_facts import COMPLETE
 
 _HELD = 75
 LOCK = "/run/flightmode-release.lock"

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from flightmode.errors import HostUnfit
-from flightmode.model.provision_progress import ProvisionProgress
-from flightmode.provision.desired_state import HostRole
+from flightmode.model.hosts.provision_progress import ProvisionProgress
+from flightmode.provision.desired.desired_state import HostRole
 from flightmode.provision.release.binaries_and_platforms import HostPlatform
 from flightmode.provision.release.cargo import can_compile_locally_for, compile_locally
 from flightmode.provision.release.compile_on_host import (

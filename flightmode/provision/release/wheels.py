@@ -13,7 +13,8 @@ from pathlib import Path
 
 import flightmode
 from flightmode.errors import RequestWrong, StepFailed, shell_quote
-from flightmode.provision.desired_state import HostRole
+from flightmode.provision.desired.desired_state import HostRole
+from flightmode.provision.packages.supported_distros import SYSTEMS
 from flightmode.provision.release import cache
 from flightmode.provision.release.binaries_and_platforms import FENCE, WAL, Binaries, HostPlatform, tar, untar
 from flightmode.provision.release.cargo import chosen_profile
@@ -27,7 +28,6 @@ from flightmode.provision.release.read_installed_source import (
     read_source,
 )
 from flightmode.provision.release.wheel_format import EXTENSION_IN_WHEEL, extract_binaries, pack_wheel, unpack_wheel
-from flightmode.provision.supported_distros import SYSTEMS
 
 READY = "FLIGHTMODE_WHEEL"
 """The variable that names a wheel whose binaries the hosts get, so that none has to compile."""

@@ -10,12 +10,12 @@ from dataclasses import replace
 
 from flightmode.config import Config
 from flightmode.errors import HostRefused, HostUnreachable, RequestUnfinished, StepFailed
-from flightmode.model.member import NodeKind
-from flightmode.model.status import Status
-from flightmode.provision.desired_state import ETCD
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.monitoring.status import Status
+from flightmode.provision.desired.desired_state import ETCD
 from flightmode.provision.plan import TAKEOVER, HostPlan, ProvisionStep
 from flightmode.provision.step import RUN_AGAIN
-from flightmode.provision.user_separation import CLOSING
+from flightmode.provision.steps.user_separation import CLOSING
 
 
 def split_off_restarts(plan: HostPlan) -> tuple[HostPlan, HostPlan]:

@@ -11,9 +11,9 @@ from itertools import product
 
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import RequestWrong
-from flightmode.model.machine_login import LOGIN_KEYS
-from flightmode.model.member import NodeKind
-from flightmode.model.plural import format_count
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.hosts.machine_login import LOGIN_KEYS
+from flightmode.model.text.plural import format_count
 
 Nodes = Mapping[str, NodeSettings]
 

@@ -10,7 +10,7 @@ from enum import StrEnum
 
 from flightmode.errors import RequestWrong, SettingsRefused
 from flightmode.errors.base import read_code
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 
 FLOORS = (
     "max_connections",

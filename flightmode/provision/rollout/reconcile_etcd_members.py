@@ -16,12 +16,12 @@ from typing import TypeVar
 
 from flightmode.config import Config
 from flightmode.errors import RequestRefused, RequestUnfinished, StoreUnknown
-from flightmode.model.api_and_ssh_address import bracket_ipv6
-from flightmode.model.durable_shell import render_durable_move
-from flightmode.model.etcd_start import MEMBER_VARIABLE
-from flightmode.model.plural import format_count
+from flightmode.model.cluster.etcd_start import MEMBER_VARIABLE
+from flightmode.model.hosts.api_and_ssh_address import bracket_ipv6
+from flightmode.model.hosts.durable_shell import render_durable_move
+from flightmode.model.text.plural import format_count
 from flightmode.polling import Poll
-from flightmode.provision.desired_state import ETCD, ETCD_DROP_INS, STATE, DesiredFile, Ownership
+from flightmode.provision.desired.desired_state import ETCD, ETCD_DROP_INS, STATE, DesiredFile, Ownership
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.store.etcd_members import EtcdHealth, EtcdMember, EtcdMembers
 

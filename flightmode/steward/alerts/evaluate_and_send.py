@@ -48,8 +48,8 @@ from flightmode.health.reported_facts import (
     ReportedFacts,
 )
 from flightmode.health.weekly_preflight_results import WeekReadiness
-from flightmode.model.logical_slots import SLOTS_DUTY, SlotsReport
-from flightmode.model.status import Status, StatusTerm
+from flightmode.model.monitoring.status import Status, StatusTerm
+from flightmode.model.postgres.logical_slots import SLOTS_DUTY, SlotsReport
 from flightmode.pki.private_files import make_private_directory
 from flightmode.steward.alerts import hourly_preflight_checks
 from flightmode.steward.alerts.deliver import AlertDelivery

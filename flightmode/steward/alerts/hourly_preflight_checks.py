@@ -15,8 +15,8 @@ from flightmode.health.reported_facts import (
     ExpiringToken,
 )
 from flightmode.health.weekly_preflight_results import WeekReadiness, add_check_results, add_drill_results
-from flightmode.model.status import Status
-from flightmode.model.time_units import DAY_S
+from flightmode.model.monitoring.status import Status
+from flightmode.model.text.time_units import DAY_S
 from flightmode.steward.duty import DutyContext
 from flightmode.steward.hooks import ReadReadiness
 from flightmode.store.decode_api_reports import decode_limit_reports, decode_readings

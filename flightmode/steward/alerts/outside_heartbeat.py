@@ -16,7 +16,7 @@ import structlog
 from yarl import URL
 
 from flightmode.health.outside_heartbeat_rules import HEARTBEAT_DUTY, HURT, HeartbeatPing, reason_to_withhold_ping
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.hooks import (
     AlertSource,

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from flightmode.errors import NotDelivered
-from flightmode.model.time_units import DAY_S
+from flightmode.model.text.time_units import DAY_S
 
 _REFUSED_S: Final = 60.0
 """The wait after the first refusal of a message.  It doubles with each further one."""

@@ -10,8 +10,8 @@ import structlog
 
 from flightmode.alert.merge_offline_alerts import OfflineBook
 from flightmode.errors import RecordUnreadable
-from flightmode.model.api_and_ssh_address import STALE_S
-from flightmode.model.status import Status
+from flightmode.model.hosts.api_and_ssh_address import STALE_S
+from flightmode.model.monitoring.status import Status
 from flightmode.node_client import NodeApiClient, NodeReply
 from flightmode.store import codec
 

@@ -7,7 +7,7 @@ has the unarchived segments (the duty `hold`).
 from pathlib import Path
 from typing import Final, Protocol
 
-from flightmode.model.backup_archive import ARCHIVE_DUTY, WalReport
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, WalReport
 from flightmode.postgres.wal.position_and_retention_slot import WalReplayPosition
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.duty import DutyContext

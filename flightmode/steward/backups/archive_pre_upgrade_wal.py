@@ -19,8 +19,14 @@ from flightmode.backup.stanza_naming import list_earlier_stanzas, stanzas_ended_
 from flightmode.backup.timeline_lineage import advance_lineage, replace_live_branch
 from flightmode.backup.verification_schedule import list_unreadable_backups, mark_unreadable
 from flightmode.errors import StoredFileDiffers
-from flightmode.model.backup_archive import ARCHIVE_DUTY, REHEARSAL_DUTY, BackupCatalog, RehearsalReport, WalReport
-from flightmode.model.stanza import Ancestry, ClusterOrigin, StanzaUpgrade
+from flightmode.model.backups.backup_archive import (
+    ARCHIVE_DUTY,
+    REHEARSAL_DUTY,
+    BackupCatalog,
+    RehearsalReport,
+    WalReport,
+)
+from flightmode.model.backups.stanza import Ancestry, ClusterOrigin, StanzaUpgrade
 from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal, last_record_end
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.port import BackupArchive

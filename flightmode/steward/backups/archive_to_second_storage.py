@@ -12,11 +12,11 @@ from flightmode.backup.second_storage_plan import drop_storage_claims
 from flightmode.backup.verification_schedule import list_unreadable_in_second, mark_unreadable
 from flightmode.errors import ArchiveError, ProgramMissing
 from flightmode.health.machine_load_history import MachineReadings
-from flightmode.model.backup_archive import ARCHIVE_DUTY, REHEARSAL_DUTY, RehearsalReport, WalReport
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.restorable_wal import RestorableWal
-from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, REHEARSAL_DUTY, RehearsalReport, WalReport
+from flightmode.model.backups.second_storage import SECOND_DUTY, SecondStorageReport
+from flightmode.model.text.printable import escape_unprintable
+from flightmode.model.wal.restorable_wal import RestorableWal
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.backups.copy_to_second_storage import SecondStorageProgress
 from flightmode.steward.duty import DutyContext

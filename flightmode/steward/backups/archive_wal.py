@@ -25,7 +25,7 @@ from flightmode.backup.restorable_periods import (
 )
 from flightmode.backup.timeline_lineage import SKEW_S, add_losses, omit_expired_branches
 from flightmode.errors import ArchiveError, ProgramMissing
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
@@ -35,9 +35,9 @@ from flightmode.model.backup_archive import (
     RehearsalRequest,
     WalReport,
 )
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.postgres.wal.gradual_segment_padding import SegmentDeadline
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.repository.port import BackupArchive

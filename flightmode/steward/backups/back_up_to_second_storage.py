@@ -10,7 +10,7 @@ from flightmode.backup.schedule import BackupSchedule
 from flightmode.backup.second_storage_plan import choose_direct_backup, is_first_storage_failing
 from flightmode.backup.verification_schedule import list_unreadable_in_second, mark_unreadable
 from flightmode.errors import FlightmodeError
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,

@@ -11,7 +11,7 @@ from flightmode.backup.retention import newest_label_if_damaged, outdated_backup
 from flightmode.backup.schedule import BackupSchedule, due_backup_kind, has_backup_after_gaps, spread_checkpoint_wait_s
 from flightmode.backup.verification_schedule import list_unreadable_backups, mark_unreadable
 from flightmode.errors import ArchiveError, BackupCutShort, ProgramMissing
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
@@ -24,8 +24,8 @@ from flightmode.model.backup_archive import (
     RepositoryContents,
     WalReport,
 )
-from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.second_storage import SECOND_DUTY, SecondStorageReport
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.process.progress import STALL_S
 from flightmode.repository.port import BackupArchive

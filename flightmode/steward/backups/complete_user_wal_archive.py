@@ -10,8 +10,8 @@ from typing import Final, Protocol
 
 import structlog
 
-from flightmode.model.backup_archive import UserArchiveReport
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import UserArchiveReport
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.user_archive_command import WalPosition
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys

@@ -15,7 +15,7 @@ from flightmode.backup.schedule import BackupSchedule
 from flightmode.backup.stanza_naming import list_earlier_stanzas
 from flightmode.backup.verification_schedule import list_unreadable_backups, list_unreadable_in_second, mark_unreadable
 from flightmode.errors import ArchiveError, ArchiveTaken, FlightmodeError, StoredFileDamaged
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
@@ -28,9 +28,9 @@ from flightmode.model.backup_archive import (
     StoredFile,
     WalReport,
 )
-from flightmode.model.old_sentences import COPY_STOPPED
-from flightmode.model.stanza import Ancestry
-from flightmode.model.stored_files import ExtendedFiles
+from flightmode.model.backups.stanza import Ancestry
+from flightmode.model.backups.stored_files import ExtendedFiles
+from flightmode.model.cluster.old_sentences import COPY_STOPPED
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups.archive_pre_upgrade_wal import RetiredStanza
 from flightmode.steward.backups.expire import BackupExpiry, mark_missing_segments

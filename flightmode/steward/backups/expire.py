@@ -11,7 +11,7 @@ from flightmode.backup.restorable_periods import usable_backups
 from flightmode.backup.retention import expirable_backup_labels
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.backup.verification_schedule import mark_unreadable
-from flightmode.model.backup_archive import ArchiveGap, LineageBranch, RepositoryContents
+from flightmode.model.backups.backup_archive import ArchiveGap, LineageBranch, RepositoryContents
 from flightmode.repository.port import BackupArchive
 
 _log = structlog.get_logger("steward.expiry")

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from flightmode.errors import StoreError
-from flightmode.model.term_cause import TermKind
+from flightmode.model.cluster.term_cause import TermKind
 from flightmode.store.leader_changes import read_leader_changes
 from flightmode.store.port import Store
 

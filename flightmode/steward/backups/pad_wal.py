@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from flightmode.model.latency_timing_rules import NEAR_S, longest_round_trip_s
+from flightmode.model.cluster.latency_timing_rules import NEAR_S, longest_round_trip_s
 from flightmode.postgres.wal.gradual_segment_padding import SegmentDeadline
 from flightmode.steward.duty import DutyContext
 

@@ -6,9 +6,9 @@ from typing import Final
 
 from flightmode.backup.deletion_protection_verdict import TRIAL_EVERY_S
 from flightmode.errors import FlightmodeError
-from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport
-from flightmode.model.deletion_protection_report import ProtectionReport, StorageProtection
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.backups.backup_archive import BACKUP_DUTY, BackupReport
+from flightmode.model.backups.deletion_protection_report import ProtectionReport, StorageProtection
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.steward.duty import DutyContext
 
 EVERY_S: Final = 15.0

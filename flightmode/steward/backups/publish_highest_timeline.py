@@ -6,8 +6,8 @@ outside the keys that they read before each decision.
 
 from typing import Final
 
-from flightmode.model.backup_archive import ARCHIVE_DUTY, WalReport
-from flightmode.model.timeline import StoredTimeline
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, WalReport
+from flightmode.model.wal.timeline import StoredTimeline
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store

@@ -8,10 +8,10 @@ from typing import Final
 
 from flightmode.backup.restorable_periods import list_restorable_copies
 from flightmode.backup.second_storage_plan import is_first_storage_failing
-from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupReport, WalReport
-from flightmode.model.longest_history import Copy
-from flightmode.model.restorable_wal import RestorableWal
-from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupReport, WalReport
+from flightmode.model.backups.second_storage import SECOND_DUTY, SecondStorageReport
+from flightmode.model.wal.longest_history import Copy
+from flightmode.model.wal.restorable_wal import RestorableWal
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store

@@ -18,8 +18,8 @@ from flightmode.backup.restore_plan import RestorePlan, has_stopped_early, is_af
 from flightmode.backup.timeline_lineage import keeps_commits
 from flightmode.errors import ArchiveError, ArchiveUnreachable, MomentUnreachable, RequestRefused
 from flightmode.errors.node_reports import StandbyWasAhead
-from flightmode.model.backup_archive import UNSTORED, BaseBackup, RecoveryOutcome, RecoveryTarget, WalCommit
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import UNSTORED, BaseBackup, RecoveryOutcome, RecoveryTarget, WalCommit
+from flightmode.model.wal.lsn import Lsn
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups.wal_prefetch import Pause, WalFeed, WitnessSegments
 

@@ -23,7 +23,7 @@ from flightmode.backup.verification_schedule import (
 )
 from flightmode.backup.wal_gaps import describe_wal_damage, gap_cause_by_segment
 from flightmode.errors import ArchiveError, PostgresError, ProgramMissing
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,

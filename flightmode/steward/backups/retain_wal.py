@@ -5,8 +5,8 @@ The next leader archives what this one has not, so it must still have that WAL.
 
 from typing import Final, Protocol
 
-from flightmode.model.backup_archive import ARCHIVE_DUTY, WalReport
-from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, WalReport
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.steward.duty import DutyContext
 
 NAME: Final = "hold"

@@ -11,8 +11,8 @@ from typing import Final
 
 from flightmode.backup.verification_schedule import is_second_rehearsal_due
 from flightmode.errors import StoreError
-from flightmode.model.backup_archive import REHEARSAL_DUTY, RehearsalReport, RehearsalRequest, SecondRehearsal
-from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
+from flightmode.model.backups.backup_archive import REHEARSAL_DUTY, RehearsalReport, RehearsalRequest, SecondRehearsal
+from flightmode.model.backups.second_storage import SECOND_DUTY, SecondStorageReport
 from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
 from flightmode.steward.duty import DutyContext
 

@@ -24,7 +24,7 @@ from flightmode.backup.timeline_lineage import (
     resumes_branch,
 )
 from flightmode.errors import ArchiveError, ArchiveTaken, PostgresError, StoredFileDiffers
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     AT_ONCE,
     ArchiveGap,
     ArchiveGapCause,
@@ -36,8 +36,8 @@ from flightmode.model.backup_archive import (
     WalSegment,
     expected_segments,
 )
-from flightmode.model.lsn import Lsn
-from flightmode.model.stored_files import ExtendedFiles
+from flightmode.model.backups.stored_files import ExtendedFiles
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.port import BackupArchive

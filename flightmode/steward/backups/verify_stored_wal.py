@@ -14,7 +14,7 @@ import structlog
 from flightmode.backup import wal_gaps
 from flightmode.backup.restorable_periods import backups_on_timeline
 from flightmode.errors import ArchiveError
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     AT_ONCE,
     ArchiveGap,
     ArchiveGapCause,
@@ -26,7 +26,7 @@ from flightmode.model.backup_archive import (
     expected_segments,
     segment_in_history,
 )
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.repository.port import BackupArchive
 
 _log = structlog.get_logger("steward.audit")

@@ -7,8 +7,8 @@ from typing import Final, Protocol
 
 from flightmode.backup.restore_plan import RestorePlan
 from flightmode.errors import ArchiveError
-from flightmode.model.backup_archive import AT_ONCE, WalSegment
-from flightmode.model.timeline import render_history_file
+from flightmode.model.backups.backup_archive import AT_ONCE, WalSegment
+from flightmode.model.wal.timeline import render_history_file
 from flightmode.repository.port import BackupArchive
 
 Pause = Callable[[float], Awaitable[None]]

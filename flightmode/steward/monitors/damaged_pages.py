@@ -13,8 +13,8 @@ import structlog
 
 from flightmode.backup.describe_page_damage import current_page_reports
 from flightmode.errors import ArchiveError, ProgramMissing
-from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport
-from flightmode.model.damaged_pages import DamagedFile, PageReport, page_report_name
+from flightmode.model.backups.backup_archive import BACKUP_DUTY, BackupReport
+from flightmode.model.postgres.damaged_pages import DamagedFile, PageReport, page_report_name
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store

@@ -7,7 +7,7 @@ from typing import Final
 import aiohttp
 
 from flightmode.health.reported_facts import DATES_DUTY, DatesReport, ExpiringToken
-from flightmode.model.time_units import HOUR_S
+from flightmode.model.text.time_units import HOUR_S
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.monitors.domain_expiry import DomainExpiry, DomainExpiryCache, host_with_domain
 

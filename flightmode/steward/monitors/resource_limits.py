@@ -9,8 +9,8 @@ from typing import Final, Protocol
 from flightmode.errors import PostgresError
 from flightmode.health.resource_shortages import find_shortages
 from flightmode.health.resource_trends import DAY_S, filter_by_databases, merge_with_history
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.resource_limits import LIMITS_DUTY, LimitMeasurements, LimitsReport, files_report_name
+from flightmode.model.monitoring.resource_limits import LIMITS_DUTY, LimitMeasurements, LimitsReport, files_report_name
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store

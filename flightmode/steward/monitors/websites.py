@@ -11,7 +11,7 @@ from typing import Any, Final
 import aiohttp
 
 from flightmode.health.website_failures import SiteFailureStreak, update_failure_streak
-from flightmode.model.customer_verdict import SITES_PATH, WebsiteCheck, WebsiteChecks
+from flightmode.model.traffic.customer_verdict import SITES_PATH, WebsiteCheck, WebsiteChecks
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.website_probe import MonitoredPage, probe_page
 from flightmode.store import codec

@@ -10,7 +10,7 @@ from typing import Any
 from ports import free_port
 
 from flightmode import _native
-from flightmode.model.proxy_traffic import PoolCounts, ProxySample
+from flightmode.model.traffic.proxy_traffic import PoolCounts, ProxySample
 from flightmode.proxy.traffic_report_encoding import sample_from_stats
 from tests.integration.proxy.frames import HOST
 from tests.integration.proxy.stage import PATIENT_LOGINS

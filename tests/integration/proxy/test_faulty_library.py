@@ -15,7 +15,7 @@ import psycopg
 import pytest
 from postgres_servers import HOST, Server
 
-from flightmode.model.proxy_traffic import ServerLibraryUse
+from flightmode.model.traffic.proxy_traffic import ServerLibraryUse
 from flightmode.proxy.traffic_report_encoding import library_use_from_stats
 from tests.integration.faulty_library import FAULTS, break_library, own_postgres, repair_library
 from tests.integration.proxy.in_process import InProcess, in_process

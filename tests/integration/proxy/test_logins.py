@@ -18,7 +18,7 @@ from postgres_servers import HOST, give
 from proxy_peers import Flightmode, Front
 
 from flightmode.config import parse_config
-from flightmode.provision.service_health_scripts import render_proxy_probe
+from flightmode.provision.service_probes.service_health_scripts import render_proxy_probe
 from tests.integration.proxy.frames import READY_IDLE, Script, Sham, Wire, fields, frame, sham, startup
 from tests.integration.server_dirs import room
 from tests.unit.provision.test_plan import TEXT

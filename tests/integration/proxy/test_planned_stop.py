@@ -8,14 +8,14 @@ from functools import partial
 import pytest
 
 from flightmode.agent.clock import SystemClock
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derived_values import api_url
 from flightmode.demo.cluster.api_client import request_switchover, wait_until_healthy
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
 from flightmode.demo.failure_scenarios import FailureScenario, ScenarioStage, run_scenario
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.load.proxied_workload import ClientErrorSummary, ProxiedWorkload
-from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.pki import client_context
 from tests.contract.test_api_over_https import ask
 from tests.integration.live_cluster import BIN

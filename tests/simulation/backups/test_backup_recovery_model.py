@@ -2,9 +2,9 @@
 
 from pathlib import Path
 
-from flightmode.model.backup_archive import RecoveryTarget, WalSegment
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import RecoveryTarget, WalSegment
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from simulator.backups import wal
 from simulator.backups.recovery import LABEL, Copy, Image
 from simulator.backups.wal import SIZE, STEP, Data

@@ -13,9 +13,9 @@ import pytest
 
 from flightmode.backup import choose_storage
 from flightmode.errors import ArchiveError, ArchiveUnreachable
-from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, BackupCatalog, Lineage, LineageBranch
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import ArchiveGap, ArchiveGapCause, BackupCatalog, Lineage, LineageBranch
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.backups import restore_from_either_storage
 from flightmode.operations.backups.choose_stanza import ChosenBackups
 from flightmode.operations.backups.restore_from_either_storage import PairedRestore

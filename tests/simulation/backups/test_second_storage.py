@@ -14,7 +14,7 @@ from flightmode.backup import second_storage_plan
 from flightmode.backup.retention import expirable_backup_labels
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.errors import ArchiveError, ArchiveUnreachable, StoredFileDamaged
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ArchiveGap,
     ArchiveGapCause,
     BackupCatalog,
@@ -26,9 +26,9 @@ from flightmode.model.backup_archive import (
     StoredFile,
     WalSegment,
 )
-from flightmode.model.lsn import Lsn
-from flightmode.model.stanza import ClusterOrigin
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.stanza import ClusterOrigin
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.steward.backups import copy_to_second_storage
 
 SIZE, HOUR_S = 1 << 24, 3600.0

@@ -15,14 +15,14 @@ from flightmode.agent.other_copies import WitnessAndStorages
 from flightmode.cli.commands import failover
 from flightmode.errors import RequestRefused, StandbyIncomplete, WitnessWalUnavailable
 from flightmode.errors.base import ErrorCase, LossPreview
-from flightmode.model.action import CompleteStandby
-from flightmode.model.backup_archive import WalSegment
-from flightmode.model.cluster_state import StandbyCompletion
-from flightmode.model.copy_survey import CopySurvey
-from flightmode.model.longest_history import Copy, Piece, SilentCopy, WalRange
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.witness_wal import FetchedWal, FetchedWalEnd, ListedLog, StandbyWal
+from flightmode.model.backups.backup_archive import WalSegment
+from flightmode.model.backups.witness_wal import FetchedWal, FetchedWalEnd, ListedLog, StandbyWal
+from flightmode.model.cluster.action import CompleteStandby
+from flightmode.model.cluster.cluster_state import StandbyCompletion
+from flightmode.model.wal.copy_survey import CopySurvey
+from flightmode.model.wal.longest_history import Copy, Piece, SilentCopy, WalRange
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 from flightmode.postgres.wal import add_to_standby
 

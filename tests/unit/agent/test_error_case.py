@@ -9,7 +9,7 @@ from flightmode.agent.job_runner import JobRunner
 from flightmode.api.routes.bodies import build_outcome_body
 from flightmode.errors import FlightmodeError, RequestRefused
 from flightmode.errors.base import ErrorCase
-from flightmode.model.cluster_state import RequestKind, RequestOutcome
+from flightmode.model.cluster.cluster_state import RequestKind, RequestOutcome
 from flightmode.operations.clients import submit_and_await_request as requests
 
 

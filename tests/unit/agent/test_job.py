@@ -7,7 +7,7 @@ from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.job_runner import JobRunner
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.decide.builders import make_decision
-from flightmode.model.action import Clone
+from flightmode.model.cluster.action import Clone
 from tests.unit.agent.test_lease import CLUSTER, Node
 from tests.unit.decide.views import follower
 from tests.wait import WAIT_S

@@ -9,8 +9,8 @@ import pytest
 from flightmode.agent.journal import FileJournal, JournalRecord
 from flightmode.agent.journal_replay import read_journal_records
 from flightmode.decide import decide
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.store import codec
 from tests.unit.views import view
 from tests.wait import until_blocking

@@ -12,11 +12,11 @@ from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.decide.builders import make_decision
 from flightmode.errors import StoreUnknown
-from flightmode.model.action import LiftFence, SwapState
-from flightmode.model.cluster_state import ClusterState, CommitMode, Handover
-from flightmode.model.lease import PeerLease
-from flightmode.model.postgres_state import FenceView
-from flightmode.model.view import LastRenewal
+from flightmode.model.cluster.action import LiftFence, SwapState
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode, Handover
+from flightmode.model.cluster.lease import PeerLease
+from flightmode.model.cluster.view import LastRenewal
+from flightmode.model.postgres.postgres_state import FenceView
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Op, Put, Txn
 from flightmode.store.read_freshness_tracker import StoreViewTracker

@@ -10,10 +10,10 @@ from flightmode.agent.stop_notice_tracker import StopNotice
 from flightmode.agent.stop_postgres_gracefully import stop_postgres
 from flightmode.errors import ServerSilent
 from flightmode.fence.port import FenceStartRequest
-from flightmode.model.action import StopPostgres
-from flightmode.model.lsn import NOWHERE
-from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.proxy_stop_confirmations import ProxyRoster, StopAnnouncement, StopConfirmation
+from flightmode.model.cluster.action import StopPostgres
+from flightmode.model.postgres.postgres_state import PostgresRole
+from flightmode.model.traffic.proxy_stop_confirmations import ProxyRoster, StopAnnouncement, StopConfirmation
+from flightmode.model.wal.lsn import NOWHERE
 from simulator.memory.fence import MemoryFence
 from tests.unit.agent.test_stop_notice import is_waiting
 from tests.wait import NEVER_S, WAIT_S

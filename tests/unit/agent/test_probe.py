@@ -7,7 +7,7 @@ import pytest
 from flightmode.agent.primary_probe import PrimaryProber, record_probe_failure
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.errors import ServerConnectTimeout, ServerRefusedConnection, ServerSilent
-from flightmode.model.postgres_state import NOT_PROBED, PrimaryProbe
+from flightmode.model.postgres.postgres_state import NOT_PROBED, PrimaryProbe
 from flightmode.postgres.port import PROBE_S
 
 DEAF, STALLED = ServerConnectTimeout("no new connection"), ServerSilent("a small write")

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.agent import stop_notice_tracker
 from flightmode.agent.stop_notice_tracker import StopNotice
-from flightmode.model.proxy_stop_confirmations import ProxyRoster, StopAnnouncement, StopConfirmation
+from flightmode.model.traffic.proxy_stop_confirmations import ProxyRoster, StopAnnouncement, StopConfirmation
 from tests.wait import NEVER_S, WAIT_S
 
 

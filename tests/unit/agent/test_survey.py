@@ -10,8 +10,8 @@ from flightmode.agent import failover_readiness_survey
 from flightmode.agent.clock import SystemClock
 from flightmode.decide import decide
 from flightmode.errors import FileMissing
-from flightmode.model.action import Publish
-from flightmode.model.failover_readiness_results import NodeReadiness, SecretsProgress
+from flightmode.model.cluster.action import Publish
+from flightmode.model.cluster.failover_readiness_results import NodeReadiness, SecretsProgress
 from tests.unit.decide.views import POLICY, follower
 from tests.unit.views import view as healthy_view
 from tests.wait import until

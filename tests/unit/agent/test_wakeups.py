@@ -10,7 +10,7 @@ from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.journal import FileJournal
 from flightmode.agent.loop import Agent
 from flightmode.agent.observe import NodeIdentity
-from flightmode.model.view import JobKind
+from flightmode.model.cluster.view import JobKind
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, StoreChange
 from simulator.memory.store import MemoryCluster, MemoryStore

@@ -10,11 +10,11 @@ from flightmode.agent.failover_readiness_survey import ReadinessSurveyor
 from flightmode.agent.witness_logs_ahead import WitnessTailReader
 from flightmode.decide.older_witness_logs import list_log_tails
 from flightmode.errors import WitnessWalUnavailable
-from flightmode.model.cluster_state import TimelineSkip
-from flightmode.model.failover_readiness_results import NodeReadiness
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.witness_wal import ListedLog, WalSendReport
+from flightmode.model.backups.witness_wal import ListedLog, WalSendReport
+from flightmode.model.cluster.cluster_state import TimelineSkip
+from flightmode.model.cluster.failover_readiness_results import NodeReadiness
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.decide import views as v
 from tests.unit.health.test_witness_wal import NEAR, cluster, leader, status_of
 

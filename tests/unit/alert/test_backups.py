@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from flightmode.errors import BackupsLate, BackupsUnsound
-from flightmode.model.backup_archive import BackupKind, BackupReport, BaseBackup, RehearsalReport, WalReport
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import BackupKind, BackupReport, BaseBackup, RehearsalReport, WalReport
+from flightmode.model.wal.lsn import Lsn
 from tests.unit.health.judged import backup_signals
 
 NOW = 1.0e9

@@ -6,7 +6,7 @@ from flightmode.alert.alert_book import AlertBook
 from flightmode.alert.due_messages import EscalationPlan, repeat_after_s
 from flightmode.alert.merge_offline_alerts import OfflineBook, merge_offline_book
 from flightmode.alert.ntfy_message_budget import MessageUrgency, MessageUsage, charge_message, is_within_budget
-from flightmode.model.time_units import DAY_S
+from flightmode.model.text.time_units import DAY_S
 from flightmode.store import codec
 
 NOON_S = 100.5 * DAY_S

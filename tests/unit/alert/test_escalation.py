@@ -23,8 +23,8 @@ from flightmode.alert.message_texts import render_message
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.alert.status_signals import no_agent_answers_signal
 from flightmode.alert.unreachable_people import DeliveryFailure
-from flightmode.model.finding import Finding, Level
-from flightmode.model.time_units import HOUR_S
+from flightmode.model.monitoring.finding import Finding, Level
+from flightmode.model.text.time_units import HOUR_S
 from flightmode.store import codec
 
 ZONE = ZoneInfo("Asia/Tokyo")

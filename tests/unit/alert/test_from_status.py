@@ -14,8 +14,8 @@ from flightmode.alert.status_signals import (
 )
 from flightmode.health import finding_codes as lacks
 from flightmode.health.finding import Finding
-from flightmode.model.old_sentences import DISK_FULL
-from flightmode.model.status import Status, StatusNode, StatusTerm
+from flightmode.model.cluster.old_sentences import DISK_FULL
+from flightmode.model.monitoring.status import Status, StatusNode, StatusTerm
 
 PLAN = EscalationPlan(("jo",))
 

@@ -3,7 +3,7 @@
 from flightmode.alert.status_signals import PERHAPS, signals_from_status
 from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.config import parse_config
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.store import codec
 from tests.unit.decide.views import ABSENT, NOW_S, WIT, store, view

@@ -12,8 +12,8 @@ from flightmode.alert.signal import ATTENTION, AlertLevel, AlertSignal
 from flightmode.alert.status_signals import failover_signal
 from flightmode.health.finding import Finding
 from flightmode.health.resource_shortages import build_shortage
-from flightmode.model.old_sentences import says_customers_are_fine
-from flightmode.model.status import StatusTerm
+from flightmode.model.cluster.old_sentences import says_customers_are_fine
+from flightmode.model.monitoring.status import StatusTerm
 from tests.unit.alert.watch import ALONE, DOWN, ERRORS, LOST, NO_ETCD, Watch
 
 FINE = "Your customers notice nothing."

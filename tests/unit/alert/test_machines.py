@@ -8,7 +8,7 @@ from flightmode.errors import DiskFillsSoon, ServiceSilent, StewardSilent
 from flightmode.health.judge_reports import judge_reports
 from flightmode.health.machine_load_history import HourlyPeak, MachineReadings, add_load_sample
 from flightmode.health.reported_facts import SILENT_S, DependenciesReport, DependencyState, ReportedFacts
-from flightmode.model.time_units import DAY_S, HOUR_S
+from flightmode.model.text.time_units import DAY_S, HOUR_S
 
 NOW = 100 * DAY_S
 

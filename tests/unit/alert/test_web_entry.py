@@ -4,7 +4,7 @@ from flightmode.alert.availability_periods import ServiceLevel
 from flightmode.alert.message_texts import AlertText
 from flightmode.alert.status_signals import service_level_from_status
 from flightmode.health.outside_heartbeat_rules import HURT, reason_to_withhold_ping
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.store import codec
 from tests.unit.alert.watch import Watch
 from tests.unit.health.sites import A2, DAY_S, SHOP, Shop

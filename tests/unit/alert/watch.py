@@ -10,7 +10,7 @@ from flightmode.alert.message_texts import AlertText, render_message
 from flightmode.alert.signal import AlertSignal
 from flightmode.alert.status_signals import shorten_delays_for_flight
 from flightmode.health.finding import Finding
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 
 LOST = Finding("FM653", "alarm", "ams and fra are silent", hurts=True)
 STARTING = Finding("FM652", "alarm", "its PostgreSQL is starting", hurts=True)

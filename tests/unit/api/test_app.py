@@ -13,14 +13,20 @@ from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.api.routes.record_operator_request import PATIENCE_S
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.agent_state_interface import DecisionSummary, summarize_decision
-from flightmode.model.action import Admit, Promote
-from flightmode.model.backup_archive import BackupRequest
-from flightmode.model.cluster_state import ClusterPause, ClusterRequest, LeaderChange, RequestKind, RequestOutcome
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRunState, PostgresView
-from flightmode.model.view import View
+from flightmode.model.backups.backup_archive import BackupRequest
+from flightmode.model.cluster.action import Admit, Promote
+from flightmode.model.cluster.cluster_state import (
+    ClusterPause,
+    ClusterRequest,
+    LeaderChange,
+    RequestKind,
+    RequestOutcome,
+)
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
+from flightmode.model.wal.lsn import Lsn
 from flightmode.store import codec, keys
 from flightmode.store.port import Delete, Put
 from simulator.memory.store import MemoryCluster, MemoryStore

@@ -5,8 +5,8 @@ from unittest.mock import AsyncMock, Mock
 
 from flightmode.api.routes.backups import build_backups_answer
 from flightmode.cli.output import render_backup_status
-from flightmode.model.backup_archive import REHEARSAL_DUTY, RehearsalReport, SecondRehearsal
-from flightmode.model.second_storage import SECOND_DUTY, SecondStorageReport
+from flightmode.model.backups.backup_archive import REHEARSAL_DUTY, RehearsalReport, SecondRehearsal
+from flightmode.model.backups.second_storage import SECOND_DUTY, SecondStorageReport
 from flightmode.store import codec, keys
 from tests.unit.health.judged import concerns_of
 

@@ -7,10 +7,10 @@ import pytest
 from flightmode.backup.choose_storage import StorageRole, choose_storage, merge_stored_clusters
 from flightmode.backup.storage_copy import build_storage_copy
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
-from flightmode.model.backup_archive import BackupCatalog, LineageBranch
-from flightmode.model.lsn import Lsn
-from flightmode.model.stanza import ClusterOrigin, StoredCluster
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import BackupCatalog, LineageBranch
+from flightmode.model.backups.stanza import ClusterOrigin, StoredCluster
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.steward.backups.fake_restore import SIZE, Storage, backup, name_of
 
 FIRST, SECOND = StorageRole

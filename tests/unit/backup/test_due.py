@@ -16,7 +16,7 @@ from flightmode.backup.restore_plan import plan_restore
 from flightmode.backup.schedule import BackupSchedule, due_backup_kind
 from flightmode.backup.timeline_lineage import new_branch_start_time, resumes_branch
 from flightmode.errors import MomentUnreachable
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ArchiveGap,
     ArchiveGapCause,
     BackupCatalog,
@@ -28,8 +28,8 @@ from flightmode.model.backup_archive import (
     StoredFile,
     WalSegment,
 )
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 
 HOUR = 3600.0
 PLAN = BackupSchedule(7 * 24 * HOUR, 24 * HOUR, 4)

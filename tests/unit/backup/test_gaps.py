@@ -6,9 +6,9 @@ from flightmode.backup.wal_gaps import (
     history_file_names,
     merge_into_ranges,
 )
-from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, WalSegment, expected_segments
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import ArchiveGap, ArchiveGapCause, WalSegment, expected_segments
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 
 SIZE = 4 << 20
 # Two promotions: in the middle of segment 5, and exactly at the end of segment 8.

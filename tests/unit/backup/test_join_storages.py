@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.backup.choose_storage import StorageRole
 from flightmode.backup.join_storages import plan_storage_join
-from flightmode.model.backup_archive import BackupCatalog, StoredFile
+from flightmode.model.backups.backup_archive import BackupCatalog, StoredFile
 from tests.unit.steward.backups.fake_restore import Storage, name_of
 
 FIRST, SECOND = StorageRole

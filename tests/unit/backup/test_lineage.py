@@ -15,7 +15,7 @@ from flightmode.backup.timeline_lineage import (
     new_branch_start_time,
     newest_lineage,
 )
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ArchiveGap,
     BackupKind,
     BaseBackup,
@@ -25,8 +25,8 @@ from flightmode.model.backup_archive import (
     StoredFile,
     WalSegment,
 )
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch, history_file_name
 
 SIZE = 1 << 20
 

@@ -10,12 +10,12 @@ from flightmode.backup.lost_commits import list_losses
 from flightmode.backup.restore_plan import plan_restore
 from flightmode.backup.timeline_lineage import add_losses, advance_lineage, lineage_fingerprint, newest_lineage
 from flightmode.errors import RequestRefused
-from flightmode.model.backup_archive import Lineage, LineageBranch, LostCommits
-from flightmode.model.cluster_state import TimelineSkip
-from flightmode.model.failover_readiness_results import NodeReadiness
-from flightmode.model.lsn import Lsn
-from flightmode.model.old_data import build_ahead_suffix
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import Lineage, LineageBranch, LostCommits
+from flightmode.model.cluster.cluster_state import TimelineSkip
+from flightmode.model.cluster.failover_readiness_results import NodeReadiness
+from flightmode.model.postgres.old_data import build_ahead_suffix
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.backups.restore_in_place import build_restored_state
 from flightmode.repository import timeline_lineage_file
 from flightmode.steward.backups.restore_and_replay import Recoverer

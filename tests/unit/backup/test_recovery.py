@@ -6,9 +6,9 @@ import pytest
 
 from flightmode.backup.restore_plan import plan_restore, required_end_lsn
 from flightmode.errors import MomentUnreachable
-from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, LineageBranch, RecoveryTarget
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import ArchiveGap, ArchiveGapCause, LineageBranch, RecoveryTarget
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.steward.backups.fake_restore import SIZE, Storage, backup, name_of
 
 MORNING = TimelineHistory(3, (TimelineSwitch(1, Lsn(2 * SIZE + 50)),))

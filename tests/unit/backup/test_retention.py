@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from flightmode.backup.retention import expirable_backup_labels
 from flightmode.backup.schedule import BackupSchedule
-from flightmode.model.backup_archive import BackupKind, BaseBackup, LineageBranch
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import BackupKind, BaseBackup, LineageBranch
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 
 LIVE = LineageBranch(TimelineHistory(3, (TimelineSwitch(1, Lsn(10)),)), until=Lsn(100))
 

@@ -4,7 +4,7 @@ import math
 from dataclasses import replace
 
 from flightmode.backup.second_storage_plan import drop_storage_claims, list_stanzas_to_copy, merge_lineages
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ArchiveGap,
     ArchiveGapCause,
     BackupCatalog,
@@ -14,10 +14,10 @@ from flightmode.model.backup_archive import (
     StoredFile,
     WalSegment,
 )
-from flightmode.model.lsn import Lsn
-from flightmode.model.second_storage import SecondStorageReport
-from flightmode.model.stanza import ClusterOrigin
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.second_storage import SecondStorageReport
+from flightmode.model.backups.stanza import ClusterOrigin
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from tests.unit.health.judged import second_storage_signals
 
 SIZE = 1 << 24

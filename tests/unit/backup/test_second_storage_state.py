@@ -15,9 +15,9 @@ from flightmode.errors import RequestWrong
 from flightmode.health.backup_checks import check_rehearsals, check_second_storage
 from flightmode.health.preflight import show_finding
 from flightmode.health.reported_facts import ReportedFacts
-from flightmode.model.old_sentences import COPY_STOPPED
+from flightmode.model.cluster.old_sentences import COPY_STOPPED
 from flightmode.operations.checks.storage_change import check_keys_exchanged
-from flightmode.provision.desired_state import ETC, DesiredFile, Ownership
+from flightmode.provision.desired.desired_state import ETC, DesiredFile, Ownership
 from flightmode.provision.step import HostPlan, ProvisionStep
 
 NOW = 100_000.0

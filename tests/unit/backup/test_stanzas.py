@@ -15,7 +15,7 @@ from flightmode.backup.stanza_naming import (
     stanza_at_time,
 )
 from flightmode.errors import MomentUnreachable
-from flightmode.model.stanza import ClusterOrigin, StoredCluster
+from flightmode.model.backups.stanza import ClusterOrigin, StoredCluster
 
 HOUR, DAY, YEAR = 3600.0, 86400.0, 365 * 86400.0
 NOW = 1_800_000_000.0

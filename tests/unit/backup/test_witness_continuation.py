@@ -14,10 +14,10 @@ from flightmode.backup.witness_continuation import (
     follow_witness_history,
 )
 from flightmode.errors import NoRoomForCopy, RequestRefused, WitnessWalUnavailable
-from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, BackupCatalog, LineageBranch
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.witness_wal import WitnessLog
+from flightmode.model.backups.backup_archive import ArchiveGap, ArchiveGapCause, BackupCatalog, LineageBranch
+from flightmode.model.backups.witness_wal import WitnessLog
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.backups.continue_with_witness import WitnessInquiry
 from tests.unit.steward.backups.fake_restore import SIZE, Storage, name_of
 

@@ -10,8 +10,8 @@ import pytest
 from flightmode.cli.commands.changes import print_changes
 from flightmode.cli.commands.undo import _ask_confirmation
 from flightmode.errors import ChangesIncomplete
-from flightmode.model.lsn import Lsn
-from flightmode.model.wal_transaction_summary import ObjectChange, ObjectLoss, TransactionId, TransactionSummary
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.wal_transaction_summary import ObjectChange, ObjectLoss, TransactionId, TransactionSummary
 from flightmode.parts.undo.changes.ranking import ChangesQuery
 from flightmode.parts.undo.operations.find_wal_transactions import ChangesResult, UnreadWalPeriod
 

@@ -26,9 +26,9 @@ from flightmode.cli.terminal import FoldedRenderable
 from flightmode.errors import RequestWrong
 from flightmode.health.finding import advise
 from flightmode.health.preflight import FlightCheck
-from flightmode.model.lsn import Lsn
-from flightmode.model.provision_progress import ProvisionProgress
-from flightmode.model.wal_transaction_summary import ObjectChange, TransactionId, TransactionSummary
+from flightmode.model.hosts.provision_progress import ProvisionProgress
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.wal_transaction_summary import ObjectChange, TransactionId, TransactionSummary
 from flightmode.operations.runbook_lookup import read_runbook_page
 from flightmode.parts.undo.changes.ranking import ChangesQuery
 from flightmode.parts.undo.operations.find_wal_transactions import ChangesResult

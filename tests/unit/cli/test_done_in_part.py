@@ -7,8 +7,8 @@ import pytest
 import typer
 
 from flightmode.cli.commands import restore, undo
-from flightmode.model.undo_row_states import TableRepair
-from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.model.backups.undo_row_states import TableRepair
+from flightmode.model.wal.wal_transaction_summary import TransactionId
 from flightmode.operations.backups.restore_beside_cluster import RestoreTarget
 from flightmode.parts.undo.operations.undo import UndoResult
 from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome, UnrestoredObject

@@ -15,7 +15,7 @@ from flightmode.cli.commands import drill as command
 from flightmode.cli.main import run
 from flightmode.config import parse_config
 from flightmode.errors import AgentUnavailable, DrillInProgress, DrillOutcomeUnknown, NodeUnreachable
-from flightmode.model.drill import (
+from flightmode.model.drills.drill import (
     DrillKind,
     DrillMeasurements,
     DrillPlan,

@@ -25,10 +25,10 @@ from flightmode.errors import (
     StepFailed,
 )
 from flightmode.errors.base import ErrorCase
-from flightmode.model.drill import DrillKind, DrillResultRecord, DrillVerdict
-from flightmode.model.provision_progress import ProvisionProgress
-from flightmode.model.stanza import ClusterOrigin
-from flightmode.model.status import Status
+from flightmode.model.backups.stanza import ClusterOrigin
+from flightmode.model.drills.drill import DrillKind, DrillResultRecord, DrillVerdict
+from flightmode.model.hosts.provision_progress import ProvisionProgress
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.rollout.provision import Amend
@@ -36,7 +36,7 @@ from flightmode.parts.drills.disaster import copy_dir, machine_access_interface
 from flightmode.parts.drills.disaster.provision_steps import RESTORE
 from flightmode.parts.drills.disaster.spare_checks import MARK
 from flightmode.pki import CertificateAuthority
-from flightmode.provision.desired_state import AUTHORITY, FENCE, DesiredHost
+from flightmode.provision.desired.desired_state import AUTHORITY, FENCE, DesiredHost
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.repository import stanza_ancestry_file

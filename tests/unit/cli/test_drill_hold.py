@@ -9,7 +9,7 @@ import pytest
 
 from flightmode.cli.verbs import HOLD_DRILLS, VERBS
 from flightmode.errors import DrillInProgress, RequestWrong
-from flightmode.model.drill import HOLD_PATH, DrillRequest, DrillsAnswer, DrillsRecord
+from flightmode.model.drills.drill import HOLD_PATH, DrillRequest, DrillsAnswer, DrillsRecord
 from flightmode.operations.clients.https import HttpsConnection
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.drills.operations import hold_off_drills

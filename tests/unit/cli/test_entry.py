@@ -14,8 +14,15 @@ from flightmode.cli.entry_report import render_entry_status
 from flightmode.cli.output import out
 from flightmode.errors import NodeUnreachable
 from flightmode.health.customer_evidence import ExpectedReporters
-from flightmode.model.entry import AppState, DnsDutyState, DnsProviderTrial, EntryRequests, FailoverTrial, MachineDrain
-from flightmode.model.entry_overview import EntryOverview
+from flightmode.model.web.entry import (
+    AppState,
+    DnsDutyState,
+    DnsProviderTrial,
+    EntryRequests,
+    FailoverTrial,
+    MachineDrain,
+)
+from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.hooks.health import HOOKS

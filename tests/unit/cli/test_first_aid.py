@@ -16,8 +16,8 @@ from structlog.testing import capture_logs
 
 from flightmode.cli.commands import first_aid as command
 from flightmode.errors import FirstAidFailed, FirstAidUnknown, NotConfirmed
-from flightmode.model.first_aid import RemedyOutcome
-from flightmode.model.postgres_activity import VacuumHorizon
+from flightmode.model.monitoring.first_aid import RemedyOutcome
+from flightmode.model.postgres.postgres_activity import VacuumHorizon
 from tests.unit.steward.test_first_aid import OLD, World
 
 

@@ -10,8 +10,8 @@ from flightmode.cli.commands.deploy import list_steps_to_flight
 from flightmode.cli.preflight_report import show_checks
 from flightmode.health.finding import Finding, Level
 from flightmode.health.preflight import show_findings
-from flightmode.model.app_report import AppReport
-from flightmode.model.proxy_traffic import ProxyTraffic
+from flightmode.model.app.app_report import AppReport
+from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 from flightmode.parts.entry.operations.node_requests import describe_wait
 from flightmode.parts.entry.rules.drain_progress import list_undrain_waits
 from tests.unit.health.sites import SHOP

@@ -11,8 +11,8 @@ from flightmode.config import parse_config
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.app.provision.environment import build_app_environment
 from flightmode.pki import write_private
+from flightmode.provision.credentials.read_config_referenced_files import read_named_files
 from flightmode.provision.host_file_bundle import load_host_bundle
-from flightmode.provision.read_config_referenced_files import read_named_files
 from tests.unit.commands import flightmode
 from tests.unit.operations.app.projects import commit
 from tests.unit.parts.app.project.describe.shapes import DJANGO, FLASK

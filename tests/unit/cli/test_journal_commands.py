@@ -17,10 +17,10 @@ from flightmode.agent.journal_replay import ReplayedDecision
 from flightmode.cli.output import render_decision
 from flightmode.decide import decide
 from flightmode.decide.describe_actions import PUBLISHED
-from flightmode.model.action import Admit, FencePostgres, Publish
-from flightmode.model.lsn import NOWHERE
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, RunningAgentJob
+from flightmode.model.cluster.action import Admit, FencePostgres, Publish
+from flightmode.model.cluster.view import JobKind, RunningAgentJob
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.lsn import NOWHERE
 from flightmode.operations.decision_history import filter_notable_decisions
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.logs.local import find_log_file

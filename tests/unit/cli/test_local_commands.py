@@ -17,7 +17,7 @@ from flightmode.cli.output import format_size, render_status
 from flightmode.config import parse_config
 from flightmode.daemon.fence_launcher import fence_argv
 from flightmode.errors import NodeUnnamed, RequestWrong
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.pki import CertificateAuthority, check_certificate
 from tests.unit.commands import flightmode, local

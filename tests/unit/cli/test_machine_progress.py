@@ -7,7 +7,7 @@ import pytest
 from rich.console import Console
 
 from flightmode.cli.provision_progress import compact_progress
-from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.hosts.provision_progress import ProvisionProgress
 from flightmode.operations.local.progress_events import Caution, News
 
 TITLES = ["install postgresql", *(f"write /etc/{n}" for n in range(97)), "start a", "start b"]

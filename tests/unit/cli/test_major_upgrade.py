@@ -24,17 +24,17 @@ from flightmode.errors import (
     RequestWrong,
     WrongAnswer,
 )
-from flightmode.model.major_upgrade import SWAPPED, MajorUpgradeRecord, UpgradePhase
-from flightmode.model.old_sentences import LEFT
-from flightmode.model.status import Status
+from flightmode.model.cluster.old_sentences import LEFT
+from flightmode.model.monitoring.status import Status
+from flightmode.model.postgres.major_upgrade import SWAPPED, MajorUpgradeRecord, UpgradePhase
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.major_upgrade import remote_node_calls
 from flightmode.operations.major_upgrade import upgrade as command
 from flightmode.operations.major_upgrade.downtime_and_rollback_messages import DowntimeForecast
-from flightmode.provision.desired_state import PUBLIC, TOML, DesiredFile
-from flightmode.provision.forbidden_config_edits import find_forbidden_edits
+from flightmode.provision.checks.forbidden_config_edits import find_forbidden_edits
+from flightmode.provision.desired.desired_state import PUBLIC, TOML, DesiredFile
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.store import codec

@@ -6,7 +6,7 @@ from rich.console import Console
 
 from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.cli.output import render_backup_status, render_status
-from flightmode.model.failover_readiness_results import EtcdMemberHealth, ReadinessSurvey
+from flightmode.model.cluster.failover_readiness_results import EtcdMemberHealth, ReadinessSurvey
 from flightmode.operations.checks.not_green_reasons import list_concerns
 from flightmode.operations.local.formatting import describe_backup_cost, format_time
 from tests.unit.health.sites import A2, SHOP

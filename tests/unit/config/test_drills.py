@@ -7,8 +7,8 @@ import pytest
 
 from flightmode.config import Config
 from flightmode.config.drills import DrillSettings
-from flightmode.config.job_and_drill_rules import drill_problems
-from flightmode.model.drill import DrillKind
+from flightmode.config.rules.job_and_drill_rules import drill_problems
+from flightmode.model.drills.drill import DrillKind
 from flightmode.parts.drills.read_schedule import read_drill_schedule
 from flightmode.parts.drills.rules.schedule import DrillSchedule
 

@@ -3,9 +3,9 @@
 import pytest
 
 from flightmode.config import Config, parse_config
-from flightmode.config.derived_values import postgres_parameters
+from flightmode.config.derived.derived_values import postgres_parameters
 from flightmode.errors import ConfigInvalid
-from flightmode.model.extension_catalog import extension_packages, installed_extensions
+from flightmode.model.postgres.extension_catalog import extension_packages, installed_extensions
 from tests.unit.provision.test_plan import TEXT
 
 

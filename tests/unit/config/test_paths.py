@@ -6,7 +6,7 @@ from typing import Any, get_args, get_origin
 
 from pydantic import BaseModel
 
-from flightmode.config.file_path_settings import COPIED_TO_THE_HOSTS, ON_THE_HOSTS, ON_THE_OPERATOR_S_MACHINE
+from flightmode.config.derived.file_path_settings import COPIED_TO_THE_HOSTS, ON_THE_HOSTS, ON_THE_OPERATOR_S_MACHINE
 from flightmode.config.schema import Config
 
 

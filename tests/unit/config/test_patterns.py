@@ -11,13 +11,13 @@ from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 
 from flightmode.config import parse_config
-from flightmode.config.derived_values import client_hba_lines
-from flightmode.config.describe_fields import unwrap_annotation
+from flightmode.config.derived.derived_values import client_hba_lines
 from flightmode.config.schema import Config
+from flightmode.config.text.describe_fields import unwrap_annotation
 from flightmode.errors import ConfigInvalid, FileUnsafe
 from flightmode.pki import read_private_text
-from flightmode.provision.logrotate import render_logrotate_config
-from flightmode.provision.systemd_units import proxy_socket_unit, quote_argument
+from flightmode.provision.desired.logrotate import render_logrotate_config
+from flightmode.provision.desired.systemd_units import proxy_socket_unit, quote_argument
 from tests.unit.config.test_parsing import GOOD, changed, problems
 
 BY_A_RULE = {

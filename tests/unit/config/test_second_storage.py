@@ -3,8 +3,8 @@
 import pytest
 
 from flightmode.config.backup import Backup, BackupStorage, find_backup_mistakes
-from flightmode.config.backup_places import with_second_storage
 from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.derived.backup_places import with_second_storage
 from flightmode.repository.pgbackrest_settings import second_secret_names
 
 FIRST = Backup(kind=BackupStorageKind.S3, bucket="one", endpoint="s3.example", path="/a/b", region="here", keep_full=2)

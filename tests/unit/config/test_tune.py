@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config.derived_values import postgres_parameters
+from flightmode.config.derived.derived_values import postgres_parameters
 from flightmode.machine.total_memory import memory_mb, unshared_memory_mb
 from flightmode.postgres.health.promotion_readiness import setting_digests
 from flightmode.postgres.memory_settings import fit_buffers_mb
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings, parse_user_parameters, render_conf
-from flightmode.provision.postgres_settings_check import build_dry_run
+from flightmode.provision.checks.postgres_settings_check import build_dry_run
 from tests.unit.config.test_extensions import config
 from tests.unit.postgres.sample_node import CONFIG
 from tests.unit.postgres.test_memory_settings import rendered

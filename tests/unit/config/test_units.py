@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.config.parameter_units import unit_value_problem
+from flightmode.config.rules.parameter_units import unit_value_problem
 
 
 @pytest.mark.parametrize(

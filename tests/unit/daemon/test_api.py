@@ -5,7 +5,7 @@ from pathlib import Path
 from flightmode.api.server.auth import CallerKind
 from flightmode.config import parse_config
 from flightmode.daemon.api import build_access_control, expected_reporters
-from tests.unit.config.test_entry_rules import ENTRY
+from tests.unit.config.rules.test_entry_rules import ENTRY
 from tests.unit.config.test_parsing import GOOD, changed
 
 SITES = {

@@ -8,8 +8,8 @@ import pytest
 from flightmode.alert.ack_links import PATH, verify_link
 from flightmode.api.server.auth import CallerKind
 from flightmode.config import parse_config
-from flightmode.daemon.alert_duties import build_ack_link_maker
 from flightmode.daemon.api import build_access_control
+from flightmode.daemon.duties.alert_duties import build_ack_link_maker
 from flightmode.health.flight_advice import advise_on_api_exposure
 from flightmode.health.preflight import show_findings
 from flightmode.operations.local.cluster_dir import load_cluster_dir

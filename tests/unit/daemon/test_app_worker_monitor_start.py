@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from flightmode.daemon.app_worker_monitor import LocalWorkers
+from flightmode.daemon.proxy_process.app_worker_monitor import LocalWorkers
 
 
 async def test_a_stop_in_the_moment_in_which_the_first_look_ends_is_not_lost(monkeypatch: pytest.MonkeyPatch) -> None:

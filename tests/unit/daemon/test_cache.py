@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from flightmode.daemon import cache
-from flightmode.model.cache import SERVER, CacheObservation, CacheServerState, CacheSettings
+from flightmode.model.app.cache import SERVER, CacheObservation, CacheServerState, CacheSettings
 from flightmode.parts.cache import hand_over, local_node
 from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.pki import CertificateAuthority

@@ -4,8 +4,8 @@ import pytest
 
 from flightmode.cli.commands.check import _dump_finding
 from flightmode.daemon.check_command_checks import check_storage_key_rights
-from flightmode.model.backup_archive import StorageTrial
-from flightmode.model.deletion_protection_report import StorageProtection
+from flightmode.model.backups.backup_archive import StorageTrial
+from flightmode.model.backups.deletion_protection_report import StorageProtection
 
 SAFE = StorageProtection(
     keeps_versions=True,

@@ -10,10 +10,10 @@ import pytest
 
 from flightmode.config import Config, parse_config
 from flightmode.daemon import factories
-from flightmode.daemon.adapters_by_major_version import CurrentMajor
+from flightmode.daemon.agent_process.adapters_by_major_version import CurrentMajor
 from flightmode.daemon.factories import ConfigReloader, postgres_config
-from flightmode.model.major_upgrade import MajorUpgradeRecord, UpgradePhase
-from flightmode.model.postgres_state import FenceView
+from flightmode.model.postgres.major_upgrade import MajorUpgradeRecord, UpgradePhase
+from flightmode.model.postgres.postgres_state import FenceView
 from flightmode.postgres.datadir import initdb_clone_rewind
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import password_files

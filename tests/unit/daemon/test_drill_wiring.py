@@ -6,9 +6,10 @@ from unittest.mock import Mock
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.daemon import alert_duties, drill_writer_factory
-from flightmode.model.app_role import APP
-from flightmode.model.drill import DRILL_DUTY, DrillKind, DrillsRecord
+from flightmode.daemon.duties import alert_duties
+from flightmode.daemon.proxy_process import drill_writer_factory
+from flightmode.model.app.app_role import APP
+from flightmode.model.drills.drill import DRILL_DUTY, DrillKind, DrillsRecord
 from flightmode.parts.drills.hooks import steward as drill_duty
 from flightmode.pki import write_private
 from flightmode.steward.duty import DutyPlacement

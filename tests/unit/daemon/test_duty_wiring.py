@@ -9,11 +9,11 @@ import pytest
 
 from flightmode.alert.ack_and_flight_records import FLIGHT, OwnerFlight
 from flightmode.config import parse_config
-from flightmode.config.derive_entry_site import CA_SECRET
+from flightmode.config.derived.derive_entry_site import CA_SECRET
 from flightmode.config.plain_objects import to_plain_config
-from flightmode.daemon import alert_duties, database_duties, rehearsal_duty
 from flightmode.daemon.api import expected_reporters
-from flightmode.daemon.service_proof_duty import list_required_services
+from flightmode.daemon.duties import alert_duties, database_duties, rehearsal_duty
+from flightmode.daemon.duties.service_proof_duty import list_required_services
 from flightmode.daemon.steward import build_duties
 from flightmode.errors import NoRoomForCopy
 from flightmode.notify.secret_names import HEARTBEAT_SECRET
@@ -24,7 +24,7 @@ from flightmode.steward.website_probe import MonitoredPage
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.daemon.test_alert_duties import JO, PLACES
+from tests.unit.daemon.duties.test_alert_duties import JO, PLACES
 from tests.unit.operations.test_people import TOML
 from tests.wait import until
 

@@ -10,7 +10,7 @@ import pytest
 
 from flightmode.daemon import major_trial
 from flightmode.errors import UpgradeFailed
-from flightmode.model.upgrade_disk_state import UpgradeObstacle, UpgradeWarning
+from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle, UpgradeWarning
 from tests.unit.provision.test_plan import TEXT
 
 

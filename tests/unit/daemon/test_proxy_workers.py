@@ -8,10 +8,10 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.daemon.app_worker_monitor import LocalWorkers
+from flightmode.daemon.proxy_process.app_worker_monitor import LocalWorkers
 from flightmode.errors import ConfigError
-from flightmode.model import app_paths
-from flightmode.model.worker_lease import STOP_S, WATCHDOG_S
+from flightmode.model.app import app_paths
+from flightmode.model.app.worker_lease import STOP_S, WATCHDOG_S
 from flightmode.parts.app.project.detect.procfile import ProjectDescription, add_worker
 from flightmode.parts.app.provision.units import render_app_units
 from flightmode.proxy.traffic_reporter import TrafficReporter

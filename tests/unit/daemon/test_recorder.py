@@ -10,8 +10,8 @@ from flightmode.config import locations_of, parse_config
 from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon.factories import postgres_config
 from flightmode.errors import RecordUnavailable
-from flightmode.model.audit_log import AuditEntry, AuditLogRecord
-from flightmode.model.history_record import FILE, HistoryEvent, HistoryEventKind
+from flightmode.model.cluster.audit_log import AuditEntry, AuditLogRecord
+from flightmode.model.monitoring.history_record import FILE, HistoryEvent, HistoryEventKind
 from flightmode.parts.history.hooks import steward as history_recorder
 from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.pki import CertificateAuthority
@@ -20,7 +20,7 @@ from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.daemon.test_alert_duties import PLACES
+from tests.unit.daemon.duties.test_alert_duties import PLACES
 from tests.unit.operations.test_people import TOML
 from tests.unit.views import WALL_S
 from tests.wait import until

@@ -5,7 +5,7 @@ from datetime import datetime
 from pathlib import Path
 
 from flightmode.daemon.staging_job import run_when_due
-from flightmode.model.jobs import ScheduledJob
+from flightmode.model.app.jobs import ScheduledJob
 
 
 def test_a_run_waits_for_its_time_and_ends_at_its_limit(tmp_path: Path) -> None:

@@ -11,11 +11,11 @@ from ports import free_port
 from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.clock import SystemClock
 from flightmode.api.server.socket import bind
-from flightmode.daemon.agent_lock import AgentLock
-from flightmode.daemon.stand_in_handover import take_over_as_agent, take_over_as_stand_in
+from flightmode.daemon.agent_process.agent_lock import AgentLock
+from flightmode.daemon.agent_process.stand_in_handover import take_over_as_agent, take_over_as_stand_in
 from flightmode.errors import PortTaken
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.daemon.test_agent_lock import another
+from tests.unit.daemon.agent_process.test_agent_lock import another
 from tests.unit.decide.views import POLICY
 from tests.wait import WAIT_S
 

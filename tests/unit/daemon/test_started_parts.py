@@ -7,17 +7,17 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derived_values import api_url
 from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon import entry, proxy, steward
-from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
-from flightmode.model.entry import EntryOrders, EntryReport, EntryRequests
+from flightmode.model.drills.drill_fault import DrillFaultKind, FaultOrder
+from flightmode.model.web.entry import EntryOrders, EntryReport, EntryRequests
 from flightmode.node_client import NodeApiClient, NodeReply
 from flightmode.parts.history.hooks import steward as history
 from flightmode.parts.history.steward import status_page_duty_factory as status_page_duty
 from flightmode.pki import CertificateAuthority
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
-from tests.unit.daemon.test_alert_duties import PLACES
+from tests.unit.daemon.duties.test_alert_duties import PLACES
 from tests.unit.operations.test_people import TOML
 from tests.unit.steward.test_status_page import SECTION
 from tests.wait import until

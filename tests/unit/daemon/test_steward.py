@@ -11,10 +11,10 @@ import pytest
 
 from flightmode.config import Config, etcd_endpoints, locations_of, parse_config
 from flightmode.config.backup_storage_kinds import BackupStorageKind
-from flightmode.config.derived_values import api_url, client_hba_lines, postgres_parameters
+from flightmode.config.derived.derived_values import api_url, client_hba_lines, postgres_parameters
 from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon.steward import build_duties
-from flightmode.model.deletion_protection_report import PROTECTION_DUTY
+from flightmode.model.backups.deletion_protection_report import PROTECTION_DUTY
 from flightmode.notify.secret_names import addresses_secret_name
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.repository import pgbackrest_settings as of_archive
@@ -63,7 +63,7 @@ import json, os, pickle, sys
 from flightmode.daemon.skip_rich_import import hide_rich_module
 config, node = pickle.load(sys.stdin.buffer)
 with hide_rich_module():
-    from flightmode.daemon.json_logging import configure_json_logging
+    from flightmode.daemon.startup.json_logging import configure_json_logging
     from flightmode.daemon.steward import build_duties
 configure_json_logging()
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -93,7 +93,7 @@ def test_it_begins_with_all_duties_and_little_memory(config: Config) -> None:
     heavy = {"apprise", "cryptography", "psycopg", "pydantic", "rich", "typer"}
     assert heavy & set(found["modules"]) == set(), "which nobody needs for months"
     assert "flightmode.postgres.restore" not in found["modules"], "a witness restores nothing"
-    assert "flightmode.daemon.database_duties" not in found["modules"]
+    assert "flightmode.daemon.duties.database_duties" not in found["modules"]
     assert found["mb"] < MOST_MB
 
 

@@ -3,10 +3,10 @@
 from dataclasses import replace
 
 from flightmode.decide import decide
-from flightmode.model.cluster_state import ClusterPause, CommitMode
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.backups.restore_in_place import build_restored_state
 from tests.unit.decide.views import (
     ALL_WELL,

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.model.action import ExtendRequest, FinishRequest
-from flightmode.model.cluster_state import ClusterRequest, RequestKind
-from flightmode.model.view import JobKind, RunningAgentJob, View
+from flightmode.model.cluster.action import ExtendRequest, FinishRequest
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.cluster.view import JobKind, RunningAgentJob, View
 from tests.unit.decide import views as v
 from tests.unit.decide.test_compare_at_start import FAILED, MORE, answered, booted, fra, stored_on_5
 

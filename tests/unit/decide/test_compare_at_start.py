@@ -11,19 +11,32 @@ from flightmode.agent.list_copies import list_copies
 from flightmode.decide import decide
 from flightmode.decide.plan_completion import plan_completion
 from flightmode.errors.base import LossPreview
-from flightmode.model.action import CompleteStandby, FinishRequest, ListCopies, Promote, StartPostgres, SwapState
-from flightmode.model.cluster_state import ClusterState, CommitMode, RequestKind, StandbyCompletion, TimelineSkip
-from flightmode.model.copy_survey import CopySurvey
-from flightmode.model.longest_history import Copy, LongestHistory, SilentCopy, WalRange, build_node_copy
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import ObservedMember
-from flightmode.model.old_sentences import FORCED, LONGEST
-from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.term_cause import TermCause, TermKind
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.view import JobKind, JobResult, View
-from flightmode.model.wal_samples import WalMatch
-from flightmode.model.witness_wal import StandbyWal
+from flightmode.model.backups.witness_wal import StandbyWal
+from flightmode.model.cluster.action import (
+    CompleteStandby,
+    FinishRequest,
+    ListCopies,
+    Promote,
+    StartPostgres,
+    SwapState,
+)
+from flightmode.model.cluster.cluster_state import (
+    ClusterState,
+    CommitMode,
+    RequestKind,
+    StandbyCompletion,
+    TimelineSkip,
+)
+from flightmode.model.cluster.member import ObservedMember
+from flightmode.model.cluster.old_sentences import FORCED, LONGEST
+from flightmode.model.cluster.term_cause import TermCause, TermKind
+from flightmode.model.cluster.view import JobKind, JobResult, View
+from flightmode.model.postgres.postgres_state import PostgresRole
+from flightmode.model.wal.copy_survey import CopySurvey
+from flightmode.model.wal.longest_history import Copy, LongestHistory, SilentCopy, WalRange, build_node_copy
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.wal.wal_samples import WalMatch
 from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.store import codec
 from tests.unit.decide.views import (

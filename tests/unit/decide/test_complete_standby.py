@@ -7,11 +7,11 @@ import pytest
 from flightmode.decide import decide
 from flightmode.decide.election import is_completion_unwanted
 from flightmode.errors.base import ErrorCase, LossPreview
-from flightmode.model.action import CompleteStandby, ExtendRequest, FinishRequest
-from flightmode.model.cluster_state import ClusterPause, RequestKind, StandbyCompletion
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import ClusterNode, NodeKind
-from flightmode.model.view import JobKind, LastRenewal, RunningAgentJob, View
+from flightmode.model.cluster.action import CompleteStandby, ExtendRequest, FinishRequest
+from flightmode.model.cluster.cluster_state import ClusterPause, RequestKind, StandbyCompletion
+from flightmode.model.cluster.member import ClusterNode, NodeKind
+from flightmode.model.cluster.view import JobKind, LastRenewal, RunningAgentJob, View
+from flightmode.model.wal.lsn import Lsn
 from tests.unit.decide import views
 from tests.unit.decide.views import DETACHED, HERE, NOW_S, POLICY, SOLO, SYNC, WALL_S, verbs
 

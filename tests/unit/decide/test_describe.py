@@ -9,8 +9,8 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from flightmode.decide.describe_actions import describe_action
-from flightmode.model.action import Action
-from flightmode.model.lsn import Lsn
+from flightmode.model.cluster.action import Action
+from flightmode.model.wal.lsn import Lsn
 
 st.register_type_strategy(Lsn, st.integers(0, 2**64 - 1).map(Lsn))
 

@@ -6,10 +6,10 @@ import pytest
 
 from flightmode.decide.member_record import add_publish_if_due
 from flightmode.decide.operator_requests import build_planned_stop
-from flightmode.model.action import Detach, Publish
-from flightmode.model.decision import Decision
-from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
-from flightmode.model.view import View
+from flightmode.model.cluster.action import Detach, Publish
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.heartbeat import ReceivedHeartbeats, RoundTrip
+from flightmode.model.cluster.view import View
 from tests.unit.views import NOW_S, POLICY, view
 
 

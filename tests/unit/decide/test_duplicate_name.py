@@ -6,12 +6,12 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.decide.invariants import check_invariants
-from flightmode.model.action import FencePostgres, FinishRequest, Promote, Publish, StartPostgres
-from flightmode.model.cluster_state import Handover, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.member import ObservedMember
-from flightmode.model.postgres_state import PostgresRole
-from flightmode.model.view import View
+from flightmode.model.cluster.action import FencePostgres, FinishRequest, Promote, Publish, StartPostgres
+from flightmode.model.cluster.cluster_state import Handover, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import ObservedMember
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.postgres_state import PostgresRole
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,

@@ -5,11 +5,11 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.model.action import SwapState
-from flightmode.model.cluster_state import ClusterPause, CommitMode, Handover, RequestKind
-from flightmode.model.member import ClusterNode, NodeKind
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, RunningAgentJob
+from flightmode.model.cluster.action import SwapState
+from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode, Handover, RequestKind
+from flightmode.model.cluster.member import ClusterNode, NodeKind
+from flightmode.model.cluster.view import JobKind, RunningAgentJob
+from flightmode.model.postgres.postgres_state import PostgresRunState
 from tests.unit.decide.test_complete_standby import after_job
 from tests.unit.decide.views import (
     ALL_WELL,

@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide.etcd_leader_placement import better_etcd_leader
-from flightmode.model.cluster_state import ClusterPause, Handover, RequestKind
-from flightmode.model.etcd_leader_location import EtcdLeaderLocation
-from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
-from flightmode.model.view import JobKind, RunningAgentJob, View
+from flightmode.model.cluster.cluster_state import ClusterPause, Handover, RequestKind
+from flightmode.model.cluster.etcd_leader_location import EtcdLeaderLocation
+from flightmode.model.cluster.heartbeat import ReceivedHeartbeats, RoundTrip
+from flightmode.model.cluster.view import JobKind, RunningAgentJob, View
 from tests.unit.decide.views import (
     ABSENT,
     NOW_S,

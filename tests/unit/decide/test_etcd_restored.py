@@ -5,11 +5,11 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.model.action import SwapState
-from flightmode.model.cluster_state import RequestKind
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import FenceView, PostgresRole
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.cluster.action import SwapState
+from flightmode.model.cluster.cluster_state import RequestKind
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide.etcd_upkeep import EtcdChore, EtcdUpkeepTask, etcd_quota_warnings, next_upkeep_task
-from flightmode.model.etcd_space import EtcdMemberSpace, EtcdSpace
+from flightmode.model.cluster.etcd_space import EtcdMemberSpace, EtcdSpace
 from tests.unit.decide.views import ABSENT, WIT, follower, leader, member, seen, store
 
 MB = 1 << 20

@@ -7,10 +7,10 @@ import pytest
 from flightmode.agent.journal_replay import _strip_messages
 from flightmode.api.state.health_findings import findings_at
 from flightmode.decide import decide
-from flightmode.model.action import SwapState
-from flightmode.model.cluster_state import Handover
-from flightmode.model.failover_readiness_results import ReadinessSurvey
-from flightmode.model.postgres_state import FenceView
+from flightmode.model.cluster.action import SwapState
+from flightmode.model.cluster.cluster_state import Handover
+from flightmode.model.cluster.failover_readiness_results import ReadinessSurvey
+from flightmode.model.postgres.postgres_state import FenceView
 from tests.unit.decide.views import CRASHED, IDLE, NOW_S, memory, view
 
 EXPIRED = replace(IDLE, expired=True, ended_by="deadline")

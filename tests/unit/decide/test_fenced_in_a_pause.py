@@ -4,10 +4,10 @@ from dataclasses import replace
 
 from flightmode.decide import decide
 from flightmode.decide.update_memory import refresh_memory
-from flightmode.model.action import StartPostgres
-from flightmode.model.cluster_state import ClusterPause, Handover
-from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView
-from flightmode.model.view import JobKind, RunningAgentJob, View
+from flightmode.model.cluster.action import StartPostgres
+from flightmode.model.cluster.cluster_state import ClusterPause, Handover
+from flightmode.model.cluster.view import JobKind, RunningAgentJob, View
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView
 from tests.unit.decide.views import CRASHED, IDLE, NOW_S, SYNC, WALL_S, done, leader, memory, store, verbs
 
 PAUSED = store(replace(SYNC, pause=ClusterPause(WALL_S + 600, "ada")))

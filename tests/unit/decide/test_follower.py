@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.model.action import (
+from flightmode.model.cluster.action import (
     Clone,
     FencePostgres,
     FinishRequest,
@@ -15,11 +15,11 @@ from flightmode.model.action import (
     StartPostgres,
     StopPostgres,
 )
-from flightmode.model.cluster_state import ClusterPause, RequestKind
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import FenceView, PhysicalSlot, PostgresRole, PostgresRunState
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.view import JobKind, RunningAgentJob
+from flightmode.model.cluster.cluster_state import ClusterPause, RequestKind
+from flightmode.model.cluster.view import JobKind, RunningAgentJob
+from flightmode.model.postgres.postgres_state import FenceView, PhysicalSlot, PostgresRole, PostgresRunState
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.model.cluster_state import ClusterPause, RequestKind
-from flightmode.model.postgres_state import PostgresRunState, PostgresView
-from flightmode.model.view import JobKind, LastRenewal, RunningAgentJob
+from flightmode.model.cluster.cluster_state import ClusterPause, RequestKind
+from flightmode.model.cluster.view import JobKind, LastRenewal, RunningAgentJob
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,

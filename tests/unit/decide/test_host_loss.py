@@ -6,13 +6,13 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.decide.detect_leader_host_loss import required_silence_s, term_if_leader_lost
-from flightmode.model.action import Publish, SwapState
-from flightmode.model.cluster_state import ClusterPause, CommitMode
-from flightmode.model.decision import Decision
-from flightmode.model.heartbeat import HeartbeatTimes, HostStall, ReceivedHeartbeats
-from flightmode.model.member import MemberRecord
-from flightmode.model.old_sentences import WAITED_LONGER
-from flightmode.model.view import View
+from flightmode.model.cluster.action import Publish, SwapState
+from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.heartbeat import HeartbeatTimes, HostStall, ReceivedHeartbeats
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.old_sentences import WAITED_LONGER
+from flightmode.model.cluster.view import View
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,

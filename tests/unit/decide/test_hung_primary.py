@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.model.action import SwapState
-from flightmode.model.cluster_state import ClusterPause, Handover
-from flightmode.model.postgres_state import PostgresRunState, PostgresView, PrimaryProbe
-from flightmode.model.view import JobKind, RunningAgentJob, View
+from flightmode.model.cluster.action import SwapState
+from flightmode.model.cluster.cluster_state import ClusterPause, Handover
+from flightmode.model.cluster.view import JobKind, RunningAgentJob, View
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView, PrimaryProbe
 from tests.unit.decide.views import (
     ABSENT,
     CRASHED,

@@ -5,11 +5,11 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.model.action import ExtendFence, StartPostgres, StopPostgres, SwapState
-from flightmode.model.cluster_state import ClusterPause, CommitMode, Handover, RequestKind
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState
-from flightmode.model.view import JobKind, LastRenewal, RunningAgentJob
+from flightmode.model.cluster.action import ExtendFence, StartPostgres, StopPostgres, SwapState
+from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode, Handover, RequestKind
+from flightmode.model.cluster.view import JobKind, LastRenewal, RunningAgentJob
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole, PostgresRunState
+from flightmode.model.wal.lsn import Lsn
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,

@@ -6,10 +6,10 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.decide.lease import may_give_promise, nodes_to_ask_for_promise, promise_deadline_s
-from flightmode.model.action import ExtendFence
-from flightmode.model.cluster_state import ClusterState, CommitMode, Handover, RequestKind
-from flightmode.model.lease import PeerLease
-from flightmode.model.view import LastRenewal, StoreView
+from flightmode.model.cluster.action import ExtendFence
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode, Handover, RequestKind
+from flightmode.model.cluster.lease import PeerLease
+from flightmode.model.cluster.view import LastRenewal, StoreView
 from tests.unit.decide.views import (
     DETACHED,
     NOW_S,

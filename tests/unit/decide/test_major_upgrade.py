@@ -6,14 +6,14 @@ from typing import Any
 import pytest
 
 from flightmode.decide import decide
-from flightmode.model.action import SwapState
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.major_upgrade import MajorUpgradeRecord, UpgradePhase, UpgradeReport, UpgradeStepKind
-from flightmode.model.postgres_state import DataDirectory, FenceView, PostgresRunState, PostgresView
-from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeStage
-from flightmode.model.view import JobKind, JobResult, MajorView, View
+from flightmode.model.cluster.action import SwapState
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.view import JobKind, JobResult, MajorView, View
+from flightmode.model.postgres.major_upgrade import MajorUpgradeRecord, UpgradePhase, UpgradeReport, UpgradeStepKind
+from flightmode.model.postgres.postgres_state import DataDirectory, FenceView, PostgresRunState, PostgresView
+from flightmode.model.postgres.upgrade_disk_state import UpgradeDiskState, UpgradeStage
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from tests.unit.views import NOW_S, STATE, WALL_S, member, seen, store, view
 
 END = Lsn(0x5000000)

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from flightmode.decide.old_data_expiry import find_expiry_time
-from flightmode.model.lsn import Lsn
-from flightmode.model.old_data import CloneSource
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.postgres.old_data import CloneSource
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.decide.views import AMS, FRA, HERE, ON_3, PRIMARY, SOLO, STANDBY, WALL_S, member
 
 SOURCE = CloneSource(SOLO.system_identifier, 3, HERE, 100.0)

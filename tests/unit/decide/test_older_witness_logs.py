@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide.older_witness_logs import choose_older_logs, may_lack_older_wal
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.witness_wal import FetchedWal, ListedLog
+from flightmode.model.backups.witness_wal import FetchedWal, ListedLog
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 
 HISTORY = TimelineHistory(3, (TimelineSwitch(1, Lsn(50)),))
 

@@ -8,15 +8,15 @@ from flightmode.decide import decide
 from flightmode.decide.only_copy import describe_only_copy, judge_old_data
 from flightmode.decide.successor import can_take_over
 from flightmode.errors import RequestRefused
-from flightmode.model.action import Detach, StartPostgres
-from flightmode.model.cluster_state import TimelineSkip
-from flightmode.model.longest_history import build_node_copy
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import MemberRecord
-from flightmode.model.old_data import OldDataFate
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.status import Status, StatusNode, StatusWitnessWal
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.cluster.action import Detach, StartPostgres
+from flightmode.model.cluster.cluster_state import TimelineSkip
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.monitoring.status import Status, StatusNode, StatusWitnessWal
+from flightmode.model.postgres.old_data import OldDataFate
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.longest_history import build_node_copy
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.nodes.only_copy_check import check_data_dispensable
 from tests.unit.decide.views import (
     AMS,

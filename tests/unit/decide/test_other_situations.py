@@ -6,11 +6,11 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.decide.invariants import check_invariants
-from flightmode.model.action import ExtendFence, LiftFence, Promote, Publish, SetSyncNames, SwapState
-from flightmode.model.cluster_state import ClusterPause, CommitMode, Handover, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.failover_readiness_results import NodeReadiness, ReadinessSurvey
-from flightmode.model.postgres_state import PostgresRunState, PostgresView
+from flightmode.model.cluster.action import ExtendFence, LiftFence, Promote, Publish, SetSyncNames, SwapState
+from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode, Handover, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.failover_readiness_results import NodeReadiness, ReadinessSurvey
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,

@@ -3,10 +3,10 @@
 from dataclasses import replace
 
 from flightmode.decide import decide
-from flightmode.model.action import Publish
-from flightmode.model.decision import Decision
-from flightmode.model.postgres_state import PostgresRunState, PostgresView
-from flightmode.model.view import JobKind, JobResult
+from flightmode.model.cluster.action import Publish
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import JobKind, JobResult
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
 from flightmode.provision.rollout.postgres_restart_order import list_setting_errors
 from tests.unit.decide.views import CRASHED, FRA, IDLE, NOW_S, PRIMARY, memory, view
 from tests.unit.statuses import status_of

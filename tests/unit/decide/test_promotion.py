@@ -5,11 +5,11 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.model.action import LiftFence, StartPostgres, SwapState
-from flightmode.model.cluster_state import ClusterPause, ClusterState, CommitMode, RequestKind
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import FenceView, PostgresRole
-from flightmode.model.view import LastRenewal, View
+from flightmode.model.cluster.action import LiftFence, StartPostgres, SwapState
+from flightmode.model.cluster.cluster_state import ClusterPause, ClusterState, CommitMode, RequestKind
+from flightmode.model.cluster.view import LastRenewal, View
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRole
+from flightmode.model.wal.lsn import Lsn
 from flightmode.store import codec
 from tests.unit.decide.views import (
     ABSENT,

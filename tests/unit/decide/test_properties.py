@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from flightmode.decide import decide
-from flightmode.model.action import (
+from flightmode.model.cluster.action import (
     Clone,
     ExtendFence,
     FencePostgres,
@@ -21,10 +21,10 @@ from flightmode.model.action import (
     StartPostgres,
     SwapState,
 )
-from flightmode.model.cluster_state import ClusterPause, CommitMode, Handover, RequestKind
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PhysicalSlot, PostgresRole, PostgresRunState
-from flightmode.model.view import JobKind, LastRenewal, RunningAgentJob, View
+from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode, Handover, RequestKind
+from flightmode.model.cluster.view import JobKind, LastRenewal, RunningAgentJob, View
+from flightmode.model.postgres.postgres_state import PhysicalSlot, PostgresRole, PostgresRunState
+from flightmode.model.wal.lsn import Lsn
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,

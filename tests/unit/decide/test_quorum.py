@@ -7,14 +7,14 @@ import pytest
 from flightmode.agent.action_executor import ActionOutcome
 from flightmode.agent.loop import next_memory
 from flightmode.decide import decide
-from flightmode.model.action import ExtendFence, SetSyncNames, SwapState
-from flightmode.model.cluster_state import CommitMode
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.heartbeat import HeartbeatTimes, ReceivedHeartbeats
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import ClusterNode, NodeKind
-from flightmode.model.postgres_state import FenceView, PostgresRunState, PostgresView, ReplicationRow
-from flightmode.model.view import JobKind, LastRenewal, ObservedMember, RunningAgentJob, View
+from flightmode.model.cluster.action import ExtendFence, SetSyncNames, SwapState
+from flightmode.model.cluster.cluster_state import CommitMode
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.heartbeat import HeartbeatTimes, ReceivedHeartbeats
+from flightmode.model.cluster.member import ClusterNode, NodeKind
+from flightmode.model.cluster.view import JobKind, LastRenewal, ObservedMember, RunningAgentJob, View
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRunState, PostgresView, ReplicationRow
+from flightmode.model.wal.lsn import Lsn
 from tests.unit.decide.views import (
     ALL_WELL,
     AMS,

@@ -6,11 +6,11 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.decide.refused_logins import list_logins_to_compare, may_be_own_fault
-from flightmode.model.cluster_state import ClusterPause, ClusterState
-from flightmode.model.login_refusal import LoginChecks, LoginRefusal
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.cluster.cluster_state import ClusterPause, ClusterState
+from flightmode.model.cluster.view import View
+from flightmode.model.postgres.login_refusal import LoginChecks, LoginRefusal
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.lsn import Lsn
 from tests.unit.decide import views as v
 
 LOGIN = LoginRefusal("shop", "XX000", "invalid data", v.NOW_S - 20, v.STANDBY.replayed)

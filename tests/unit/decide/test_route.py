@@ -11,9 +11,9 @@ from flightmode.decide.client_routing import (
     is_writable_primary,
     unhealthy_reason,
 )
-from flightmode.model.cluster_state import ClusterPause, CommitMode, Handover
-from flightmode.model.postgres_state import PostgresRunState, PostgresView
-from flightmode.model.view import LastRenewal
+from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode, Handover
+from flightmode.model.cluster.view import LastRenewal
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
 from tests.unit.views import NOW_S, STATE, WALL_S, member, seen, store, view
 
 SOLO = replace(STATE, mode=CommitMode.SOLO, sync=())

@@ -8,11 +8,11 @@ from flightmode.agent.action_executor import ActionOutcome
 from flightmode.agent.loop import next_memory
 from flightmode.decide import decide
 from flightmode.decide.update_memory import refresh_memory
-from flightmode.model.action import FinishRequest, LiftFence, Promote, SwapState
-from flightmode.model.cluster_state import ClusterPause, CommitMode, RequestKind
-from flightmode.model.member import NO_FENCE
-from flightmode.model.postgres_state import FenceView
-from flightmode.model.view import LastRenewal, View
+from flightmode.model.cluster.action import FinishRequest, LiftFence, Promote, SwapState
+from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode, RequestKind
+from flightmode.model.cluster.member import NO_FENCE
+from flightmode.model.cluster.view import LastRenewal, View
+from flightmode.model.postgres.postgres_state import FenceView
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,

@@ -8,11 +8,11 @@ import pytest
 from flightmode.decide import decide
 from flightmode.decide.only_copy import describe_only_copy
 from flightmode.decide.primary_permission import build_renewal
-from flightmode.model.action import Detach, MarkAhead
-from flightmode.model.cluster_state import StandbyAhead
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRunState, WalRetention
-from flightmode.model.view import JobKind, View
+from flightmode.model.cluster.action import Detach, MarkAhead
+from flightmode.model.cluster.cluster_state import StandbyAhead
+from flightmode.model.cluster.view import JobKind, View
+from flightmode.model.postgres.postgres_state import PostgresRunState, WalRetention
+from flightmode.model.wal.lsn import Lsn
 from tests.unit.decide import views
 from tests.unit.decide.views import FRA, HERE, ON_3, PRIMARY, SOLO, STANDBY, member, seen, store, verbs
 

@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.model.action import FinishRequest, Publish, Sending, StopPostgres, SwapState
-from flightmode.model.cluster_state import ClusterPause, CommitMode, RequestKind
-from flightmode.model.decision_memory import CatchUpSpeed
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, RunningAgentJob
+from flightmode.model.cluster.action import FinishRequest, Publish, Sending, StopPostgres, SwapState
+from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode, RequestKind
+from flightmode.model.cluster.decision_memory import CatchUpSpeed
+from flightmode.model.cluster.view import JobKind, RunningAgentJob
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.lsn import Lsn
 from tests.unit.decide.views import (
     ALL_WELL,
     CRASHED,

@@ -7,11 +7,11 @@ import pytest
 from flightmode.backup.timeline_lineage import keeps_commits
 from flightmode.decide import decide
 from flightmode.decide.next_timeline import next_timeline
-from flightmode.model.action import Promote, SwapState
-from flightmode.model.cluster_state import ClusterState, RequestKind
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.timeline import StoredTimeline, TimelineHistory, TimelineSwitch
-from flightmode.model.view import LastRenewal, View
+from flightmode.model.cluster.action import Promote, SwapState
+from flightmode.model.cluster.cluster_state import ClusterState, RequestKind
+from flightmode.model.cluster.view import LastRenewal, View
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.timeline import StoredTimeline, TimelineHistory, TimelineSwitch
 from tests.unit.decide.views import (
     AMS,
     DETACHED,

@@ -5,14 +5,14 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.model.action import Clone, Refill
-from flightmode.model.cluster_state import RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import MemberRecord
-from flightmode.model.postgres_state import DataDirectory, PhysicalSlot
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.view import JobKind, JobResult, View
+from flightmode.model.cluster.action import Clone, Refill
+from flightmode.model.cluster.cluster_state import RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.view import JobKind, JobResult, View
+from flightmode.model.postgres.postgres_state import DataDirectory, PhysicalSlot
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,

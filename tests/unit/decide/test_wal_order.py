@@ -11,13 +11,13 @@ from flightmode.decide.wal_order import (
     is_wal_order_known,
     summarize_witness_wal,
 )
-from flightmode.model.longest_history import Base, Copy, WalRange
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.postgres_state import PostgresRunState, PostgresView, WalRetention
-from flightmode.model.restorable_wal import RestorableWal
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.view import JobKind, StoreView, View
-from flightmode.model.witness_wal import WalSendOrder, WalSendReport, WitnessWalProgress
+from flightmode.model.backups.witness_wal import WalSendOrder, WalSendReport, WitnessWalProgress
+from flightmode.model.cluster.view import JobKind, StoreView, View
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView, WalRetention
+from flightmode.model.wal.longest_history import Base, Copy, WalRange
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.restorable_wal import RestorableWal
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.decide import views
 from tests.unit.decide.views import HERE, POLICY, PRIMARY, STREAMING, leader, store
 

@@ -8,8 +8,8 @@ import pytest
 from flightmode.decide.wal_order import summarize_witness_wal
 from flightmode.decide.witness_pace import WATCH_S
 from flightmode.decide.witness_wait import track_witness
-from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
-from flightmode.model.lsn import Lsn
+from flightmode.model.cluster.heartbeat import ReceivedHeartbeats, RoundTrip
+from flightmode.model.wal.lsn import Lsn
 from tests.unit.decide.test_witness_wait import AWAITED, ROW, alone
 
 

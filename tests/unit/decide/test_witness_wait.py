@@ -11,14 +11,14 @@ from flightmode.decide.invariants import check_invariants
 from flightmode.decide.update_memory import refresh_memory
 from flightmode.decide.witness_wait import add_witness_step
 from flightmode.decide.witness_wal_record import add_witness_wal
-from flightmode.model.action import Action, FencePostgres, KillRemnants, StopWaitingForWitness, WaitForWitness
-from flightmode.model.cluster_state import CommitMode
-from flightmode.model.decision_memory import WatchedWitness, WitnessPace
-from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRunState, PostgresView, WalRetention
-from flightmode.model.view import JobKind, RunningAgentJob, View
-from flightmode.model.witness_wal import WalSendReport
+from flightmode.model.backups.witness_wal import WalSendReport
+from flightmode.model.cluster.action import Action, FencePostgres, KillRemnants, StopWaitingForWitness, WaitForWitness
+from flightmode.model.cluster.cluster_state import CommitMode
+from flightmode.model.cluster.decision_memory import WatchedWitness, WitnessPace
+from flightmode.model.cluster.heartbeat import ReceivedHeartbeats, RoundTrip
+from flightmode.model.cluster.view import JobKind, RunningAgentJob, View
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView, WalRetention
+from flightmode.model.wal.lsn import Lsn
 from tests.unit.decide import views
 from tests.unit.decide.views import HERE, NOW_S, POLICY, PRIMARY, SOLO, STREAMING, store, verbs
 

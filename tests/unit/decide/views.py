@@ -2,13 +2,13 @@
 
 from dataclasses import replace
 
-from flightmode.model.cluster_state import ClusterRequest, ClusterState, CommitMode, RequestKind
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory, WatchedStandby
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
-from flightmode.model.policy import Policy
-from flightmode.model.postgres_state import (
+from flightmode.model.cluster.cluster_state import ClusterRequest, ClusterState, CommitMode, RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory, WatchedStandby
+from flightmode.model.cluster.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.view import JobResult, LastRenewal, StoreView, View
+from flightmode.model.postgres.postgres_state import (
     DataDirectory,
     FenceView,
     PhysicalSlot,
@@ -18,8 +18,8 @@ from flightmode.model.postgres_state import (
     ReplicationRow,
     WalReceiver,
 )
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.view import JobResult, LastRenewal, StoreView, View
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 
 SYSTEM = "7000000000000000001"
 NOW_S = 1000.0

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 from flightmode.first_aid.choose_remedies import choose_remedies
 from flightmode.first_aid.diagnose_causes import diagnose_causes
-from flightmode.model.customer_verdict import HarmCause, HarmCauses
-from flightmode.model.postgres_activity import PostgresActivity, PostgresSession, VacuumHorizon
+from flightmode.model.postgres.postgres_activity import PostgresActivity, PostgresSession, VacuumHorizon
+from flightmode.model.traffic.customer_verdict import HarmCause, HarmCauses
 from tests.unit.activities import IDLE, JAM, REPORT, activity, alter, crowd
 
 AID, EXPLAIN = "flightmode first-aid", "flightmode explain first-aid"

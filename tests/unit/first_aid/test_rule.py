@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from flightmode.first_aid.choose_remedies import choose_remedies, is_first_aid_automatic, is_within_rate_limits
-from flightmode.model.first_aid import AUTOMATIC, AppliedRemedy, Remedy, RemedyKind, RemedyOutcome
-from flightmode.model.postgres_activity import PostgresActivity, PostgresSession, VacuumHorizon
+from flightmode.model.monitoring.first_aid import AUTOMATIC, AppliedRemedy, Remedy, RemedyKind, RemedyOutcome
+from flightmode.model.postgres.postgres_activity import PostgresActivity, PostgresSession, VacuumHorizon
 from tests.unit.activities import IDLE, JAM, REPORT, activity, alter, crowd, waiter
 
 ROW = {"kind": "transactionid", "mode": "ShareLock"}

@@ -7,8 +7,8 @@ from flightmode.alert.signal import AlertSignal
 from flightmode.backup.summarize_reports import summarize_backups
 from flightmode.health.judge_reports import judge_reports
 from flightmode.health.reported_facts import ReportedFacts
-from flightmode.model.backup_archive import BackupReport, RehearsalReport, WalReport
-from flightmode.model.second_storage import SecondStorageReport
+from flightmode.model.backups.backup_archive import BackupReport, RehearsalReport, WalReport
+from flightmode.model.backups.second_storage import SecondStorageReport
 
 
 def concerns_of(backups: dict[str, Any]) -> list[str]:

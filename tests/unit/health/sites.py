@@ -5,8 +5,10 @@ from typing import Any, Self
 
 from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
-from flightmode.model.customer_verdict import WebsiteCheck, WebsiteChecks
-from flightmode.model.entry import (
+from flightmode.model.cluster.view import StoreView
+from flightmode.model.traffic.customer_verdict import WebsiteCheck, WebsiteChecks
+from flightmode.model.traffic.proxy_traffic import ProxyTraffic
+from flightmode.model.web.entry import (
     AddressProbe,
     AppState,
     DnsDutyState,
@@ -19,9 +21,7 @@ from flightmode.model.entry import (
     MaintenanceMode,
     SiteCertificate,
 )
-from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
-from flightmode.model.proxy_traffic import ProxyTraffic
-from flightmode.model.view import StoreView
+from flightmode.model.web.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.parts.entry.api.status import entry_status
 from flightmode.parts.entry.hooks.health import HOOKS
 from flightmode.parts.entry.rules.site_facts import SiteFacts

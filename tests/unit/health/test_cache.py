@@ -15,8 +15,8 @@ from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.health.finding import Finding
-from flightmode.model.cache import CacheObservation, CacheReport, CacheServerState
-from flightmode.model.status import Status
+from flightmode.model.app.cache import CacheObservation, CacheReport, CacheServerState
+from flightmode.model.monitoring.status import Status
 from flightmode.parts.cache.hooks.api import poll_cache_report
 from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.pki import CertificateAuthority, write_private

@@ -9,8 +9,8 @@ from flightmode.health.client_findings import check_proxy_reports
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
 from flightmode.health.finding import Finding
 from flightmode.health.proxy_traffic_window import TrafficWindow, add_sample, build_traffic_report
-from flightmode.model.customer_verdict import HarmCause, HarmCauses
-from flightmode.model.proxy_traffic import (
+from flightmode.model.traffic.customer_verdict import HarmCause, HarmCauses
+from flightmode.model.traffic.proxy_traffic import (
     EVERY_S,
     GAVE_UP,
     STALLED_S,

@@ -7,11 +7,11 @@ import pytest
 from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
 from flightmode.decide.member_record import add_publish_if_due
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
-from flightmode.model.customer_verdict import WebsiteCheck, WebsiteChecks
-from flightmode.model.decision import Decision
-from flightmode.model.postgres_state import PostgresRunState, PrimaryProbe
-from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
-from flightmode.model.view import StoreView
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.view import StoreView
+from flightmode.model.postgres.postgres_state import PostgresRunState, PrimaryProbe
+from flightmode.model.traffic.customer_verdict import WebsiteCheck, WebsiteChecks
+from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from tests.unit.views import NOW_S, READY, member, seen, store, view
 
 WEB = ExpectedReporters(apps=(("web", "10.9.9.9"),))

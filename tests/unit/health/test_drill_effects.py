@@ -8,8 +8,8 @@ from flightmode.health import entry_finding_codes as entry_lacks
 from flightmode.health import finding_codes as lacks
 from flightmode.health.finding import Finding
 from flightmode.health.outside_heartbeat_rules import HURT, reason_to_withhold_ping
-from flightmode.model.drill import SETTLE_S, DrillKind, DrillPhase, DrillsRecord, DrillVerdict
-from flightmode.model.status import Status
+from flightmode.model.drills.drill import SETTLE_S, DrillKind, DrillPhase, DrillsRecord, DrillVerdict
+from flightmode.model.monitoring.status import Status
 from flightmode.parts.drills.rules.alert_suppression import REJOINS_S, REPORTED_S, drop_drill_findings
 from tests.unit.drill_values import FAULT_S, LIMIT_S, NOW, PHASE_S, result, running
 

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from flightmode.api.routes.build_status_response import redact_status
-from flightmode.model.entry import (
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.web.entry import (
     AddressProbe,
     DnsChange,
     DnsDutyState,
@@ -14,7 +15,6 @@ from flightmode.model.entry import (
     FailoverTrial,
     SiteCertificate,
 )
-from flightmode.model.postgres_state import PostgresRunState
 from tests.house.typable import is_a_command
 from tests.unit.health.sites import A1, A2, DAY_S, DOMAIN, SHOP, Shop
 from tests.unit.health.test_customers import WAITING, with_leader

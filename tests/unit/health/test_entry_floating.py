@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.entry import AddressProbe, DnsDutyState
-from flightmode.model.floating_address import FloatingAddressMove, FloatingRecord, FloatingSettings
+from flightmode.model.web.entry import AddressProbe, DnsDutyState
+from flightmode.model.web.floating_address import FloatingAddressMove, FloatingRecord, FloatingSettings
 from tests.unit.health.sites import SHOP, Shop
 from tests.unit.views import WALL_S
 

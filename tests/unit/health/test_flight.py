@@ -16,8 +16,8 @@ from flightmode.health.preflight import (
     show_findings,
 )
 from flightmode.health.reported_facts import DependencyState, ExpiringToken
-from flightmode.model.resource_limits import LimitsReport
-from flightmode.model.time_units import DAY_S, HOUR_S
+from flightmode.model.monitoring.resource_limits import LimitsReport
+from flightmode.model.text.time_units import DAY_S, HOUR_S
 
 NOW = 100 * DAY_S
 GIB = 1 << 30

@@ -6,7 +6,7 @@ from datetime import UTC
 from flightmode.health.preflight import FlightCheck, run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
 from flightmode.health.weekly_preflight_results import format_weekly_report
-from flightmode.model.drill import (
+from flightmode.model.drills.drill import (
     DrillKind,
     DrillRequest,
     DrillResultHistory,
@@ -15,7 +15,7 @@ from flightmode.model.drill import (
     DrillsRecord,
     DrillVerdict,
 )
-from flightmode.model.time_units import DAY_S
+from flightmode.model.text.time_units import DAY_S
 from flightmode.parts.drills.hooks.steward import HOOKS
 from flightmode.parts.drills.rules.preflight import OLD_S, DrillFacts, build_drill_readiness
 from flightmode.steward.alerts.hourly_preflight_checks import WeeklyReportDuty

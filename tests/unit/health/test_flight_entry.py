@@ -7,14 +7,14 @@ import pytest
 
 from flightmode.health.preflight import FlightCheck, run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
-from flightmode.model.entry import (
+from flightmode.model.monitoring.status import Status
+from flightmode.model.text.time_units import DAY_S
+from flightmode.model.web.entry import (
     DnsProviderTrial,
     FailoverTrial,
     SiteCertificate,
 )
-from flightmode.model.floating_address import FloatingRecord, FloatingSettings
-from flightmode.model.status import Status
-from flightmode.model.time_units import DAY_S
+from flightmode.model.web.floating_address import FloatingRecord, FloatingSettings
 from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, build_entry_readiness, run_entry_checks
 from flightmode.store import codec
 from tests.unit.health.sites import SHOP, Shop

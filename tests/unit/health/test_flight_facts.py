@@ -7,8 +7,8 @@ from flightmode.health.finding import Finding
 from flightmode.health.finding_codes import MachineDown
 from flightmode.health.preflight import run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
-from flightmode.model.old_sentences import DISK_FULL
-from flightmode.model.status import Status, StatusNode
+from flightmode.model.cluster.old_sentences import DISK_FULL
+from flightmode.model.monitoring.status import Status, StatusNode
 from flightmode.store.decode_api_reports import decode_readings
 
 NOW = 1.0e9

@@ -36,13 +36,19 @@ from flightmode.health.reported_facts import (
     ExpiringToken,
     ReportedFacts,
 )
-from flightmode.model.backup_archive import BackupKind, BackupReport, BaseBackup, RehearsalReport, WalReport
-from flightmode.model.lsn import Lsn
-from flightmode.model.old_data import REHEARSAL_LEAST_FREE
-from flightmode.model.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport, files_report_name
-from flightmode.model.second_storage import SecondStorageReport
-from flightmode.model.status import Status
-from flightmode.model.time_units import DAY_S, HOUR_S
+from flightmode.model.backups.backup_archive import BackupKind, BackupReport, BaseBackup, RehearsalReport, WalReport
+from flightmode.model.backups.second_storage import SecondStorageReport
+from flightmode.model.monitoring.resource_limits import (
+    LimitGauge,
+    LimitKind,
+    LimitMeasurements,
+    LimitsReport,
+    files_report_name,
+)
+from flightmode.model.monitoring.status import Status
+from flightmode.model.postgres.old_data import REHEARSAL_LEAST_FREE
+from flightmode.model.text.time_units import DAY_S, HOUR_S
+from flightmode.model.wal.lsn import Lsn
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.status import fetch_full_status
 from flightmode.parts.jobs.hooks.api import HOOKS

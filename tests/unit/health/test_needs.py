@@ -12,12 +12,12 @@ from flightmode.health.collect_findings import summarize_health
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters
 from flightmode.health.finding import Finding, Level
 from flightmode.health.hooks import CheckStage, HealthCheck, HealthHooks
-from flightmode.model.cluster_state import ClusterPause, CommitMode
-from flightmode.model.failover_readiness_results import NOT_SURVEYED, EtcdMemberHealth, ReadinessSurvey
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import NO_FENCE, MemberRecord, NodeKind
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import JobKind, StoreView, View
+from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode
+from flightmode.model.cluster.failover_readiness_results import NOT_SURVEYED, EtcdMemberHealth, ReadinessSurvey
+from flightmode.model.cluster.member import NO_FENCE, MemberRecord, NodeKind
+from flightmode.model.cluster.view import JobKind, StoreView, View
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.lsn import Lsn
 from flightmode.store import codec
 from tests.house.typable import is_a_command
 from tests.unit.views import NOW_S, POLICY, POSITION, READY, STATE, WALL_S, member, seen, store, view

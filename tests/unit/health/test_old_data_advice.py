@@ -1,8 +1,8 @@
 """`status` names old data with its size, and with a command unless it goes by itself or was ahead."""
 
 from flightmode.health.old_data_advice import advise_on_old_data
-from flightmode.model.replaced_dir import ReplacedDir
-from flightmode.model.status import Status, StatusNode
+from flightmode.model.monitoring.status import Status, StatusNode
+from flightmode.model.postgres.replaced_dir import ReplacedDir
 
 
 def test_only_a_directory_that_waits_for_a_person_gets_the_command() -> None:

@@ -13,8 +13,8 @@ from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
 from flightmode.errors import PostgresError
 from flightmode.health.customer_evidence import CustomerEvidence, Heard
-from flightmode.model.proxy_traffic import ProxyTraffic, ServerLibraryUse
-from flightmode.model.replication_origins import ORIGINS_DUTY, OriginCapacity, OriginsReport
+from flightmode.model.postgres.replication_origins import ORIGINS_DUTY, OriginCapacity, OriginsReport
+from flightmode.model.traffic.proxy_traffic import ProxyTraffic, ServerLibraryUse
 from flightmode.postgres.replication_origins import OriginInventory
 from flightmode.steward.create_replication_origins import OriginsDuty
 from flightmode.store import codec, keys

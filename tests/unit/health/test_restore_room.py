@@ -5,7 +5,7 @@ import pytest
 from flightmode.health.disk_checks import check_restore_room
 from flightmode.health.machine_load_history import HourlyPeak, MachineReadings
 from flightmode.health.reported_facts import BackupPace, ReportedFacts
-from flightmode.model.time_units import DAY_S, HOUR_S
+from flightmode.model.text.time_units import DAY_S, HOUR_S
 
 GB = 10**9
 

@@ -12,9 +12,9 @@ from flightmode.daemon.api import expected_reporters
 from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence, ExpectedReporters
 from flightmode.health.preflight import run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
-from flightmode.model.failover_readiness_results import SecretsProgress
-from flightmode.model.member import MemberRecord
-from flightmode.model.status import Status
+from flightmode.model.cluster.failover_readiness_results import SecretsProgress
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import decode_status
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import write_private

@@ -14,9 +14,9 @@ from flightmode.decide.client_routing import compute_route
 from flightmode.health.customer_evidence import CustomerEvidence, Heard
 from flightmode.health.facts import HealthFacts
 from flightmode.health.server_library_checks import check_server_library, explain_switchover_refusal
-from flightmode.model.proxy_traffic import LibraryLoadFailure, ProxyTraffic, ServerLibraryUse
-from flightmode.model.status import Status
-from flightmode.model.view import View
+from flightmode.model.cluster.view import View
+from flightmode.model.monitoring.status import Status
+from flightmode.model.traffic.proxy_traffic import LibraryLoadFailure, ProxyTraffic, ServerLibraryUse
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.clients.api import decode_status
 from flightmode.proxy.traffic_report_encoding import encode_report

@@ -12,9 +12,9 @@ from flightmode.health.finding_codes import CustomersUnseen, DiskNearlyFull, Pro
 from flightmode.health.hooks import CheckStage, HealthHooks
 from flightmode.health.silent_machines import fold_findings
 from flightmode.health.worker_finding_codes import WorkersUnseen
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport
-from flightmode.model.status import FullStatus, StatusProcess
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.monitoring.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport
+from flightmode.model.monitoring.status import FullStatus, StatusProcess
 from flightmode.operations.checks.not_green_reasons import describe_unexplained_processes
 from flightmode.parts.app.rules.worker_findings import check_workers
 from flightmode.parts.dashboard.api.live_view import DashboardFacts, ViewerRights, render_parts

@@ -11,15 +11,15 @@ from flightmode.decide.witness_wal_record import add_witness_wal
 from flightmode.health.customer_evidence import NO_EVIDENCE
 from flightmode.health.preflight import FlightCheck, run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.heartbeat import RoundTrip
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import MemberRecord, ObservedMember
-from flightmode.model.postgres_state import DataDirectory, PostgresRunState, ReplicationRow
-from flightmode.model.status import Status
-from flightmode.model.view import View
-from flightmode.model.witness_wal import WalSendReport, WitnessWalProgress
+from flightmode.model.backups.witness_wal import WalSendReport, WitnessWalProgress
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.heartbeat import RoundTrip
+from flightmode.model.cluster.member import MemberRecord, ObservedMember
+from flightmode.model.cluster.view import View
+from flightmode.model.monitoring.status import Status
+from flightmode.model.postgres.postgres_state import DataDirectory, PostgresRunState, ReplicationRow
+from flightmode.model.wal.lsn import Lsn
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.clients.api import decode_status
 from flightmode.parts.dashboard.api.diagram_machines import _describe_node

@@ -14,9 +14,9 @@ from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
 from flightmode.health.customer_evidence import CustomerEvidence, Heard
 from flightmode.health.finding import Finding
-from flightmode.model.app_report import AppReport, LocalFiles, WorkerReport
-from flightmode.model.proxy_traffic import ProxyTraffic
-from flightmode.model.status import Status
+from flightmode.model.app.app_report import AppReport, LocalFiles, WorkerReport
+from flightmode.model.monitoring.status import Status
+from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 from flightmode.parts.app.api.status import build_app_status
 from flightmode.parts.dashboard.api.render import render_template
 from flightmode.proxy.traffic_report_encoding import encode_report

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from flightmode.heartbeat.datagram import HeartbeatMessage, ReplayGuard, decode_heartbeat, encode_heartbeat
 from flightmode.heartbeat.last_heard import GAP_S, HeartbeatChannel, HeartbeatSerial, HeartbeatTracker
-from flightmode.model.heartbeat import HostStall
+from flightmode.model.cluster.heartbeat import HostStall
 
 KEY = b"0123456789abcdef"
 BEAT = HeartbeatMessage("ams", HeartbeatChannel.AGENT_UDP, 17.25, 3)

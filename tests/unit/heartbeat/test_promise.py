@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from flightmode.heartbeat.datagram import ReplayGuard, sign_message, verify_message
 from flightmode.heartbeat.promise_exchange import PromiseExchange
-from flightmode.model.lease import PeerLease
+from flightmode.model.cluster.lease import PeerLease
 
 KEY = b"0123456789abcdef"
 

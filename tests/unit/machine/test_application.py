@@ -9,8 +9,8 @@ from pathlib import Path
 
 from flightmode.config import parse_config
 from flightmode.machine import home_scan
-from flightmode.model import app_paths, app_report
-from flightmode.model.worker_lease import LeaseMemory, LeaseRow
+from flightmode.model.app import app_paths, app_report
+from flightmode.model.app.worker_lease import LeaseMemory, LeaseRow
 from flightmode.parts.app.provision.units import render_app_units
 from flightmode.parts.app.provision.worker_exit_lease_script import WORKER_SCRIPT
 from flightmode.parts.app.workers.lease_deadline_file import LeaseFile

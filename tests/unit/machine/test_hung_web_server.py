@@ -9,8 +9,8 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.machine.live_app_settings import AppSettingsFollower
-from flightmode.model import app_report
-from flightmode.model.proxy_traffic import IdleProbeResult, PoolCounts, PoolQueue, ProxySample
+from flightmode.model.app import app_report
+from flightmode.model.traffic.proxy_traffic import IdleProbeResult, PoolCounts, PoolQueue, ProxySample
 from flightmode.parts.app.rules.hung_web_server import (
     WebProbe,
     WebSilence,

@@ -11,7 +11,7 @@ import pytest
 
 from flightmode.machine.debian_load_and_updates import PATH, DebianMachine
 from flightmode.machine.update_turn import LEFT_BEHIND, TIMER_DROP_IN, count_waiting_updates
-from flightmode.provision.update_days import UPDATE_CONDITION
+from flightmode.provision.desired.update_days import UPDATE_CONDITION
 from tests.apt import Apt
 from tests.unit.provision.test_automatic_updates import content
 

@@ -10,7 +10,7 @@ import pytest
 from flightmode.machine.debian_load_and_updates import PATH, DebianMachine, _find_apt_list_problem
 from flightmode.machine.pending_update_queries import NEWER_KERNEL, REFRESHING, UPGRADE
 from flightmode.machine.port import PendingUpdates
-from flightmode.provision import block_automatic_restarts
+from flightmode.provision.packages import block_automatic_restarts
 from tests.apt import Apt
 
 OLD, NEW = "6.1.0-9-cloud-amd64", "6.1.0-28-cloud-amd64"

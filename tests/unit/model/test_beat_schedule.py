@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.model.app_report import remove_beat_schedule
+from flightmode.model.app.app_report import remove_beat_schedule
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.replication_origins import OriginCapacity, origin_creation_obstacles
+from flightmode.model.postgres.replication_origins import OriginCapacity, origin_creation_obstacles
 
 FIT = OriginCapacity(places=138, tracks_commits=True, others=0, strangers=())
 

@@ -4,14 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.logical_slot_copy_rules import (
+from flightmode.model.postgres.logical_slot_copy_rules import (
     has_all_unconfirmed_changes,
     may_keep_real_name,
     may_stay_pending,
     pending_slot_name,
 )
-from flightmode.model.logical_slots import LogicalSlot
-from flightmode.model.lsn import Lsn
+from flightmode.model.postgres.logical_slots import LogicalSlot
+from flightmode.model.wal.lsn import Lsn
 
 SOURCE = LogicalSlot("shop", "app", "pgoutput", True, Lsn(50), Lsn(100), 700)
 AHEAD = replace(SOURCE, confirmed=Lsn(101))

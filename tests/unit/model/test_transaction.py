@@ -3,9 +3,9 @@
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.wal.wal_transaction_summary import TransactionId
 
 
 def test_an_id_names_the_timeline_on_which_its_record_was_written() -> None:

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.undo_row_states import TableRepair, UserTrigger, describe_undo_caveats
+from flightmode.model.backups.undo_row_states import TableRepair, UserTrigger, describe_undo_caveats
 
 KEEP = UserTrigger("keep", is_after=True, is_new=False)
 ITEMS = TableRepair("items", ("id",), deleted=2, triggers=(KEEP,))

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from flightmode.errors import HostUnreachable, RequestRefused, RequestWrong, StepFailed
-from flightmode.model.member import NodeKind
-from flightmode.model.status import Status
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.checks.extensions_before_switchover import UNLOADABLE
 from flightmode.operations.checks.missing_locales import MISSING, SUPPORTED, USED
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
@@ -18,9 +18,9 @@ from flightmode.operations.local.progress_events import Report
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.operations.rollout.rolling_update import Planner, RollingUpdate
 from flightmode.provision.apply import run_plans
-from flightmode.provision.desired_state import AUTHORITY, DesiredFile, DesiredHost
-from flightmode.provision.detect_stale_local_passwords import LAST_CHANGE
-from flightmode.provision.postgres_package_check import DATABASES
+from flightmode.provision.checks.postgres_package_check import DATABASES
+from flightmode.provision.desired.desired_state import AUTHORITY, DesiredFile, DesiredHost
+from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.rollout.reconcile_etcd_members import (
     HELD,

@@ -16,8 +16,8 @@ from flightmode.cli.main import run
 from flightmode.config.schema import Database
 from flightmode.daemon.proxy import _render_user_list
 from flightmode.errors import DatabaseNotMade, ExtensionMissing, PasswordNotChanged, RequestWrong
-from flightmode.model.database_url import database_url
-from flightmode.model.status import Status
+from flightmode.model.app.database_url import database_url
+from flightmode.model.monitoring.status import Status
 from flightmode.operations import database_url_and_shell as ways_in
 from flightmode.operations.credentials.rotate_app_password import PasswordChange, check_changeable
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
@@ -25,8 +25,8 @@ from flightmode.operations.local.progress_events import Caution, News, ignore_pr
 from flightmode.operations.rollout import create_databases
 from flightmode.pki import read_secret, write_private
 from flightmode.postgres.sql import scram_verifier
-from flightmode.provision import database_sql
-from flightmode.provision.desired_state import PROXY, DesiredHost
+from flightmode.provision.databases import database_sql
+from flightmode.provision.desired.desired_state import PROXY, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.proxy.rust_proxy_settings import ProxyPaths

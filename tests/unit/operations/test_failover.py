@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.errors import NotNeeded
-from flightmode.model.cluster_state import CommitMode
+from flightmode.model.cluster.cluster_state import CommitMode
 from flightmode.operations.failover import refuse_if_leader_alive
 from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, STATE, member, seen, store, view

@@ -11,8 +11,8 @@ from flightmode.api.routes.alerts import FlyBody, end_flight, start_flight
 from flightmode.cli.commands import flight
 from flightmode.decide import decide
 from flightmode.health.finding_codes import Alone, NobodyServes
-from flightmode.model.action import SwapState
-from flightmode.model.term_cause import TermCause, TermKind
+from flightmode.model.cluster.action import SwapState
+from flightmode.model.cluster.term_cause import TermCause, TermKind
 from flightmode.operations.preflight_fly_land import FlightSummary, estimate_failover_outage_s
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.test_host_loss import DETACHED, lost

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.failover_readiness_results import CHOSEN_PER_MACHINE
+from flightmode.model.cluster.failover_readiness_results import CHOSEN_PER_MACHINE
 from flightmode.postgres.health.promotion_readiness import setting_digests
 from flightmode.postgres.memory_settings import settings_for_memory
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings, render_conf

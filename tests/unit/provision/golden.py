@@ -10,14 +10,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.config import Config, parse_config
-from flightmode.config.edit import replace_node
 from flightmode.config.schema import NodeSettings
-from flightmode.model.member import NodeKind
+from flightmode.config.text.edit import replace_node
+from flightmode.model.cluster.member import NodeKind
 from flightmode.parts.app.provision.removal import plan_app_removal
 from flightmode.parts.entry.provision.plan import plan_entry_removal
-from flightmode.provision.desired_state import ETC, DesiredFile, DesiredHost, HostBundle
+from flightmode.provision.desired.desired_state import ETC, DesiredFile, DesiredHost, HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.host_facts import DebianCluster, HostFacts, UnitState
+from flightmode.provision.facts.host_facts import DebianCluster, HostFacts, UnitState
 from flightmode.provision.plan import HostPlan, ProvisionStep, plan_host_steps, summarize_plans
 from flightmode.provision.rollout.host_restart_order import order_nodes, split_off_restarts
 from flightmode.provision.rollout.reconcile_etcd_members import build_join_drop_in

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.postgres.settings import OPEN
-from flightmode.provision.adopt_cutover_script import render_cutover_script
+from flightmode.provision.adopt.adopt_cutover_script import render_cutover_script
 from tests.unit.provision.test_plan import ADOPTING, DEBIAN_S, want
 
 OLD = "postgresql@15-main.service"

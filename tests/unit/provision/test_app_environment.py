@@ -9,8 +9,8 @@ import tomlkit
 
 from flightmode.config import parse_config
 from flightmode.errors import AppSecretsWrong, FileUnsafe
-from flightmode.model import app_paths
-from flightmode.model.database_url import strip_sqlalchemy_driver
+from flightmode.model.app import app_paths
+from flightmode.model.app.database_url import strip_sqlalchemy_driver
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.app.provision.environment import (
     build_app_environment,
@@ -19,7 +19,7 @@ from flightmode.parts.app.provision.environment import (
     render_environment_file,
 )
 from flightmode.pki import read_secret, write_private
-from flightmode.provision.desired_state import Ownership
+from flightmode.provision.desired.desired_state import Ownership
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.unit.commands import flightmode

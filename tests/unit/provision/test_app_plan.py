@@ -8,17 +8,17 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.model import app_paths
-from flightmode.model.optional_part_host_facts import AppFacts, EntryHostFacts, PortHolder
+from flightmode.model.app import app_paths
+from flightmode.model.hosts.optional_part_host_facts import AppFacts, EntryHostFacts, PortHolder
 from flightmode.parts.app.provision import facts as app_facts
 from flightmode.parts.app.provision import unit_change_commands
 from flightmode.parts.app.provision.plan import list_app_units
 from flightmode.parts.app.provision.units import RUN_SCRIPT, render_sandbox
 from flightmode.parts.entry.provision.plan import plan_entry_removal
-from flightmode.provision import host_facts
-from flightmode.provision.desired_state import PROXY, UNITS, DesiredHost
+from flightmode.provision.desired.desired_state import PROXY, UNITS, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.host_facts import HostFacts
+from flightmode.provision.facts import host_facts
+from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.plan import TAKEOVER, HostPlan, plan_host_steps
 from flightmode.provision.step import AppWork
 from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, TEXT, done

@@ -7,14 +7,14 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.errors import HostUnreachable, StepFailed
-from flightmode.model.durable_shell import render_flushed
-from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.hosts.durable_shell import render_flushed
+from flightmode.model.hosts.provision_progress import ProvisionProgress
 from flightmode.provision.apply import gather_facts, run_plans
-from flightmode.provision.desired_state import DesiredFile, Ownership
+from flightmode.provision.commands.restart_commands import NOT_YET
+from flightmode.provision.desired.desired_state import DesiredFile, Ownership
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.wheels import FlightmodeRelease
-from flightmode.provision.restart_commands import NOT_YET
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.provision.test_plan import BUNDLE, CONFIG
 from tests.wait import NEVER_S, WAIT_S

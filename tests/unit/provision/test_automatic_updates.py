@@ -10,7 +10,14 @@ import pytest
 
 from flightmode.machine.debian_load_and_updates import DebianMachine
 from flightmode.machine.pending_update_queries import STALE
-from flightmode.provision.block_automatic_restarts import AFTER_APT, APT, MAIN_APT, NEEDRESTART, REBOOT_SCRIPT, REBOOTS
+from flightmode.provision.packages.block_automatic_restarts import (
+    AFTER_APT,
+    APT,
+    MAIN_APT,
+    NEEDRESTART,
+    REBOOT_SCRIPT,
+    REBOOTS,
+)
 from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.provision.test_plan import BARE, done, planned, want
 

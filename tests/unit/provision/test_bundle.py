@@ -12,10 +12,10 @@ from flightmode.errors import BundleMissing, CertificateInvalid
 from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import CertificateAuthority, app_certificates
-from flightmode.provision.desired_state import list_unwanted_files
+from flightmode.provision.desired.desired_state import list_unwanted_files
+from flightmode.provision.desired.nftables import render_node_firewall
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle, new_passphrase_warning
-from flightmode.provision.nftables import render_node_firewall
 from tests.unit.commands import flightmode
 
 NAMES = ("ams", "fra", "wit", "web")

@@ -11,9 +11,9 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.config.cache import CacheTable
 from flightmode.errors import ConfigInvalid
-from flightmode.model.cache import DIRECTORY, PROXY, PROXY_CONF, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
-from flightmode.model.host_process_releases import CURRENT
-from flightmode.model.optional_part_host_facts import CacheFacts, PortHolder
+from flightmode.model.app.cache import DIRECTORY, PROXY, PROXY_CONF, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
+from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.hosts.optional_part_host_facts import CacheFacts, PortHolder
 from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
@@ -29,13 +29,13 @@ from flightmode.parts.cache.provision.credentials import account_password, cache
 from flightmode.parts.cache.provision.plan import STEP_DOWN, STOPS_SAFELY
 from flightmode.pki import write_private
 from flightmode.pki.certificate_checks import is_signed_by_cluster_ca
-from flightmode.provision import service_health_scripts
 from flightmode.provision.apt_upgrade import OutdatedSoftware, plan_os_upgrade
-from flightmode.provision.desired_state import UNITS, DesiredHost
+from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
+from flightmode.provision.facts.host_facts import HostFacts, parse_facts, render_facts_script
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import HostPlan, plan_host_steps
+from flightmode.provision.service_probes import service_health_scripts
 from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import BARE, BUNDLE, NOW_S, RELEASE, TEXT, done

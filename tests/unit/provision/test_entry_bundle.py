@@ -6,7 +6,7 @@ import pytest
 import tomlkit
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.entry_controller_settings import PAGE_BYTES
+from flightmode.model.web.entry_controller_settings import PAGE_BYTES
 from flightmode.operations.credentials.rebuild_operator_directory import rebuild_cluster_dir
 from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.init import reissue_certificates
@@ -15,7 +15,7 @@ from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
 from flightmode.parts.entry.provision.operator_files import entry_tls_dir, find_file_problems
 from flightmode.pki import CertificateAuthority, check_certificate, write_private
 from flightmode.pki.certificate_checks import extract_certificates, is_signed_by_cluster_ca
-from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.desired.desired_state import HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle
 from tests.unit.commands import flightmode

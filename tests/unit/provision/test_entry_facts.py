@@ -8,15 +8,25 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.model.entry_controller_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, EntrySettings
-from flightmode.model.optional_part_host_facts import EntryHostFacts, PortHolder
+from flightmode.model.hosts.optional_part_host_facts import EntryHostFacts, PortHolder
+from flightmode.model.web.entry_controller_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, EntrySettings
 from flightmode.parts.entry.provision import host_facts
-from flightmode.provision import probe_process_releases, service_health_scripts, ufw_and_firewalld
-from flightmode.provision.desired_state import AGENT, PROXY, PROXY_SOCKET, STEWARD, UNITS, WAL_SENDER, DesiredHost
+from flightmode.provision.desired.desired_state import (
+    AGENT,
+    PROXY,
+    PROXY_SOCKET,
+    STEWARD,
+    UNITS,
+    WAL_SENDER,
+    DesiredHost,
+)
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.host_facts import FileState, HostFacts
+from flightmode.provision.facts import probe_process_releases
+from flightmode.provision.facts.host_facts import FileState, HostFacts
+from flightmode.provision.network import ufw_and_firewalld
 from flightmode.provision.plan import TAKEOVER, HostPlan, plan_host_steps, summarize_plans
 from flightmode.provision.rollout.host_restart_order import format_rolling_steps, split_off_proxy_takeover
+from flightmode.provision.service_probes import service_health_scripts
 from flightmode.provision.step import LOSES_ENTRY
 from flightmode.store import codec
 from tests.unit.provision.golden import ENTRY

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.entry import EntrySite
-from flightmode.model.entry_controller_settings import SETTINGS, EntrySettings
+from flightmode.model.web.entry import EntrySite
+from flightmode.model.web.entry_controller_settings import SETTINGS, EntrySettings
 from flightmode.parts.entry.provision.health_path_precheck import build_validation_command
 from flightmode.store import codec
 from tests.unit.provision.test_entry_facts import want

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.provision.desired_state import TOML
+from flightmode.provision.desired.desired_state import TOML
 from tests.unit.provision.test_plan import BARE, done, titles, want
 
 REMOVAL = "remove an earlier cluster's etcd markers"

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
-from flightmode.provision.probe_files import render_file_probe
-from flightmode.provision.probe_units import render_unit_probe
+from flightmode.provision.facts.host_facts import HostFacts, parse_facts, render_facts_script
+from flightmode.provision.facts.probe_files import render_file_probe
+from flightmode.provision.facts.probe_units import render_unit_probe
 from tests.unit.provision.test_plan import want
 
 SYSTEMCTL = """#!/bin/sh

@@ -6,10 +6,10 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.errors import ConfigInvalid, EntryFileWrong
-from flightmode.model.floating_address import FloatingSettings
+from flightmode.model.web.floating_address import FloatingSettings
 from flightmode.parts.entry.provision.units import render_controller_unit, render_haproxy_unit
 from flightmode.pki import write_private
-from flightmode.provision.desired_state import DesiredFile, Ownership
+from flightmode.provision.desired.desired_state import DesiredFile, Ownership
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.unit.commands import flightmode

@@ -10,14 +10,14 @@ from flightmode.config import parse_config
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import RequestWrong
-from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.hosts.provision_progress import ProvisionProgress
+from flightmode.provision.desired.systemd_units import PROGRAM
 from flightmode.provision.plan_cluster_from_backup import (
     BackupStartPoint,
     add_restore_to_plans,
     extract_restore_output,
     restore_step,
 )
-from flightmode.provision.systemd_units import PROGRAM
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import BARE, CONFIG, TEXT, done, planned, want
 

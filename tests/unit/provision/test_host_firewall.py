@@ -11,9 +11,9 @@ from flightmode.config import parse_config
 from flightmode.errors import RequestUnfinished
 from flightmode.operations.checks.firewall_hints import add_firewall_hints
 from flightmode.parts.entry.provision.plan import plan_entry_removal
-from flightmode.provision import host_facts
-from flightmode.provision.desired_state import DesiredHost
-from flightmode.provision.ufw_and_firewalld import (
+from flightmode.provision.desired.desired_state import DesiredHost
+from flightmode.provision.facts import host_facts
+from flightmode.provision.network.ufw_and_firewalld import (
     OF_ENTRY,
     OURS,
     HostFirewalls,

@@ -10,10 +10,10 @@ from flightmode.operations.checks.node_identity import check_etcd_data_present
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki import CertificateAuthority
 from flightmode.provision.adopt_inspect import refuse_existing_node
-from flightmode.provision.desired_state import DesiredHost, HostBundle
+from flightmode.provision.checks.forbidden_config_edits import ANOTHER_S, WHOSE
+from flightmode.provision.desired.desired_state import DesiredHost, HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.forbidden_config_edits import ANOTHER_S, WHOSE
-from flightmode.provision.host_facts import HostFacts, UnitState, parse_facts
+from flightmode.provision.facts.host_facts import HostFacts, UnitState, parse_facts
 from flightmode.provision.plan import plan_host_steps
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.store.etcd_members import EtcdMember

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.desired_state import CONGESTION
-from flightmode.provision.host_facts import render_facts_script
+from flightmode.provision.desired.desired_state import CONGESTION
+from flightmode.provision.facts.host_facts import render_facts_script
 from tests.unit.provision.test_plan import want
 
 

@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.derived_values import postgres_parameters
+from flightmode.config.derived.derived_values import postgres_parameters
 from flightmode.machine.total_memory import memory_mb
 from flightmode.postgres.system.memory_limit import compute_limit_bytes
-from flightmode.provision import memory_requirements
-from flightmode.provision.desired_state import KERNEL
-from flightmode.provision.host_facts import parse_facts, render_facts_script
+from flightmode.provision.desired import memory_requirements
+from flightmode.provision.desired.desired_state import KERNEL
+from flightmode.provision.facts.host_facts import parse_facts, render_facts_script
 from flightmode.provision.plan import plan_host_steps
-from flightmode.provision.plan_memory_protection import END_STRICT_MODE, KEPT_RATIO
+from flightmode.provision.steps.plan_memory_protection import END_STRICT_MODE, KEPT_RATIO
 from tests.unit.provision.test_plan import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, want
 
 

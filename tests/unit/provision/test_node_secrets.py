@@ -12,21 +12,21 @@ import tomlkit
 
 from flightmode.daemon.check_command_checks import check_secrets
 from flightmode.errors import BundleMissing
-from flightmode.model import staging_site
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.web import staging_site
 from flightmode.operations.alert_recipients import remove_person
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import SECRETS, write_private
-from flightmode.provision.desired_state import AGENT, ETC, STEWARD, DesiredHost
+from flightmode.provision.credentials.distribute_node_secrets import copy_secrets_to_node_dir
+from flightmode.provision.credentials.secret_catalog import NOT_SECRET
+from flightmode.provision.desired.desired_state import AGENT, ETC, STEWARD, DesiredHost
+from flightmode.provision.desired.referenced_files_plan import add_file_copies
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.distribute_node_secrets import copy_secrets_to_node_dir
-from flightmode.provision.host_facts import FileState, HostFacts, render_facts_script
+from flightmode.provision.facts.host_facts import FileState, HostFacts, render_facts_script
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import plan_host_steps
-from flightmode.provision.plan_file_removals import list_removed_files, list_units_using_removed
-from flightmode.provision.referenced_files_plan import add_file_copies
-from flightmode.provision.secret_catalog import NOT_SECRET
 from flightmode.provision.step import HostPlan
+from flightmode.provision.steps.plan_file_removals import list_removed_files, list_units_using_removed
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import RELEASE, done, planned, titles, want
 

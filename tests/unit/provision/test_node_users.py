@@ -22,18 +22,18 @@ from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
 from flightmode.parts.app.provision.firewall import render_guard_script
 from flightmode.parts.app.provision.units import SLICE
 from flightmode.pki import CertificateAuthority, write_private
-from flightmode.provision.desired_state import AGENT, PROXY, STAND_IN, STEWARD, UNITS, WAL_SENDER, DesiredHost
+from flightmode.provision.checks.host_prerequisite_checks import refuse_shared_proxy
+from flightmode.provision.desired.desired_state import AGENT, PROXY, STAND_IN, STEWARD, UNITS, WAL_SENDER, DesiredHost
+from flightmode.provision.desired.proxy_files_units import FILES_SERVICE, SOCKET_UNIT
+from flightmode.provision.desired.systemd_units import PROXY_HOME
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.host_facts import FileState, HostFacts
+from flightmode.provision.facts.host_facts import FileState, HostFacts
 from flightmode.provision.host_file_bundle import load_host_bundle
-from flightmode.provision.host_prerequisite_checks import refuse_shared_proxy
 from flightmode.provision.plan import TAKEOVER, HostPlan, plan_host_steps
 from flightmode.provision.postpone_user_separation import postpone_separation
-from flightmode.provision.proxy_files_units import FILES_SERVICE, SOCKET_UNIT
-from flightmode.provision.proxy_takeover_relay import relay_takeover
 from flightmode.provision.rollout.host_restart_order import split_off_proxy_takeover, split_off_restarts
-from flightmode.provision.systemd_units import PROXY_HOME
-from flightmode.provision.user_separation import CLOSING, OF_POSTGRES
+from flightmode.provision.steps.proxy_takeover_relay import relay_takeover
+from flightmode.provision.steps.user_separation import CLOSING, OF_POSTGRES
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, done, planned, want

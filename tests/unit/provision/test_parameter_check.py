@@ -9,9 +9,13 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.provision.desired_state import TOML
+from flightmode.provision.checks.postgres_settings_check import (
+    dry_run_command,
+    encode_dry_run_input,
+    find_rejected_settings,
+)
+from flightmode.provision.desired.desired_state import TOML
 from flightmode.provision.plan import plan_host_steps
-from flightmode.provision.postgres_settings_check import dry_run_command, encode_dry_run_input, find_rejected_settings
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done, titles, want
 

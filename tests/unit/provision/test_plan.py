@@ -9,9 +9,11 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import Config, locations_of, parse_config
-from flightmode.provision.desired_state import DesiredHost, HostBundle, Ownership
+from flightmode.provision.commands.symlink_safe_commands import render_safe_chown_dir
+from flightmode.provision.desired.desired_state import DesiredHost, HostBundle, Ownership
+from flightmode.provision.desired.nftables import render_node_firewall
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.host_facts import (
+from flightmode.provision.facts.host_facts import (
     DebianCluster,
     FileState,
     HostFacts,
@@ -20,10 +22,8 @@ from flightmode.provision.host_facts import (
     parse_facts,
     render_facts_script,
 )
-from flightmode.provision.nftables import render_node_firewall
 from flightmode.provision.plan import HostPlan, fence_restart_step, plan_host_steps, summarize_plans
-from flightmode.provision.symlink_safe_commands import render_safe_chown_dir
-from flightmode.provision.user_separation import list_users_to_add
+from flightmode.provision.steps.user_separation import list_users_to_add
 
 TEXT = """
 [cluster]

@@ -9,16 +9,20 @@ from flightmode.config import Config, parse_config
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import HostUnfit
 from flightmode.machine.pending_update_queries import count_security_updates
-from flightmode.model.stanza import ClusterOrigin
+from flightmode.model.backups.stanza import ClusterOrigin
 from flightmode.provision import apply
-from flightmode.provision.clock_check import ClockOffset, HostClock
-from flightmode.provision.database_sql import INSTALLED
-from flightmode.provision.desired_state import TOML, DesiredHost, HostBundle
+from flightmode.provision.checks.clock_check import ClockOffset, HostClock
+from flightmode.provision.checks.forbidden_config_edits import find_forbidden_edits
+from flightmode.provision.checks.postgres_package_check import find_uncertain_packages, list_dropped_extensions
+from flightmode.provision.databases.database_sql import INSTALLED
+from flightmode.provision.desired.desired_state import TOML, DesiredHost, HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.forbidden_config_edits import find_forbidden_edits
-from flightmode.provision.host_facts import HostFacts, parse_facts
-from flightmode.provision.install_postgres_packages import RequiredPackages, required_packages, simulate_install_command
-from flightmode.provision.postgres_package_check import find_uncertain_packages, list_dropped_extensions
+from flightmode.provision.facts.host_facts import HostFacts, parse_facts
+from flightmode.provision.packages.install_postgres_packages import (
+    RequiredPackages,
+    required_packages,
+    simulate_install_command,
+)
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.step import HostPlan
 from flightmode.remote.port import RemoteCommandResult

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.install_postgres_packages import ADDRESS, RequiredPackages, _render_shared_apt_script
+from flightmode.provision.packages.install_postgres_packages import ADDRESS, RequiredPackages, _render_shared_apt_script
 
 APT = """set -e
 mkdir sources.list.d preferences.d keys bin

@@ -4,7 +4,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from flightmode.provision.install_postgres_packages import RequiredPackages, _render_shared_apt_script
+from flightmode.provision.packages.install_postgres_packages import RequiredPackages, _render_shared_apt_script
 
 DEBIAN = """postgresql 15
 postgresql-15-postgis-3 3.3; Depends: libgeos-c1v5 (>= 3.11), libproj25

@@ -10,17 +10,17 @@ from pathlib import Path
 import pytest
 
 from flightmode.machine.processes import inspect_installation
-from flightmode.model.host_process_releases import HostProcess
-from flightmode.provision import host_facts
+from flightmode.model.hosts.host_process_releases import HostProcess
 from flightmode.provision.apt_upgrade import render_stale_units_script
-from flightmode.provision.desired_state import AGENT, FENCE, PROXY
-from flightmode.provision.probe_process_releases import (
+from flightmode.provision.commands.restart_commands import render_python_reexec
+from flightmode.provision.desired.desired_state import AGENT, FENCE, PROXY
+from flightmode.provision.facts import host_facts
+from flightmode.provision.facts.probe_process_releases import (
     HostProcesses,
     describe_outdated,
     parse_process_probe,
     render_process_probe,
 )
-from flightmode.provision.restart_commands import render_python_reexec
 from tests.unit.provision.test_plan import RELEASE, done, titles, want
 
 OLD = "0.1.0-old"

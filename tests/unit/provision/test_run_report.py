@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.hosts.provision_progress import ProvisionProgress
 from flightmode.provision.apply import run_plans
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.wheels import FlightmodeRelease

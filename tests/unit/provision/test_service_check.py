@@ -11,7 +11,7 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.operations.checks.cluster_health import list_health_problems
-from flightmode.provision.service_health_scripts import (
+from flightmode.provision.service_probes.service_health_scripts import (
     PYTHON,
     parse_service_problems,
     render_proxy_probe,

@@ -5,20 +5,20 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.config import parse_config
-from flightmode.config.derive_staging_config import derive_staging_config
-from flightmode.model.app_paths import STAGING
-from flightmode.model.staging_site import SECRET, digest_password
+from flightmode.config.derived.derive_staging_config import derive_staging_config
+from flightmode.model.app.app_paths import STAGING
+from flightmode.model.web.staging_site import SECRET, digest_password
 from flightmode.parts.app.operations.staging_install_scripts import render_cache_command
 from flightmode.parts.app.provision import facts as app_facts
 from flightmode.parts.app.provision import staging_site_isolation
 from flightmode.parts.app.provision.removal import REMOVE_SITE
 from flightmode.parts.app.provision.units import render_app_units
 from flightmode.parts.staging.provision.site_password import describe_staging_site
-from flightmode.provision.desired_state import UNITS
+from flightmode.provision.desired.desired_state import UNITS
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.plan import plan_host_steps
 from flightmode.provision.uninstall import plan_uninstall
-from tests.unit.config.test_staging_site_rules import STAGED, TABLE
+from tests.unit.config.rules.test_staging_site_rules import STAGED, TABLE
 from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, done
 
 WITH_CACHE = f"{STAGED}[cache]\nmemory_mb = 64\n"

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.desired_state import STATE
+from flightmode.provision.desired.desired_state import STATE
 from flightmode.provision.uninstall import (
     KEPT,
     clean_up_leftovers_command,

@@ -8,17 +8,17 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import Config, parse_config
-from flightmode.provision.etcd_unit import etcd_unit
-from flightmode.provision.host_facts import ParentDirState, parse_facts, render_facts_script
-from flightmode.provision.plan import fence_restart_step, plan_host_steps
-from flightmode.provision.postgres_settings_check import dry_run_command
-from flightmode.provision.systemd_units import (
+from flightmode.provision.checks.postgres_settings_check import dry_run_command
+from flightmode.provision.desired.etcd_unit import etcd_unit
+from flightmode.provision.desired.systemd_units import (
     FIREWALL_OFF,
     agent_unit,
     fence_unit,
     firewall_unit,
     quote_argument,
 )
+from flightmode.provision.facts.host_facts import ParentDirState, parse_facts, render_facts_script
+from flightmode.provision.plan import fence_restart_step, plan_host_steps
 from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.provision.test_plan import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, planned, want
 

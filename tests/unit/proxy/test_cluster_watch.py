@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 
 from flightmode.errors import StoreError, StoreUnknown
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import ClusterNode, NodeKind
+from flightmode.model.cluster.member import ClusterNode, NodeKind
+from flightmode.model.wal.lsn import Lsn
 from flightmode.proxy import cluster_watch
 from flightmode.proxy.cluster_watch import ClusterWatcher
 from flightmode.proxy.topology import TopologyUpdate

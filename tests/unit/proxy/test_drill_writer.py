@@ -13,10 +13,10 @@ from aiohttp.test_utils import TestServer
 from structlog.testing import capture_logs
 
 from flightmode.config import parse_config
-from flightmode.daemon.drill_writer_factory import writer_address
+from flightmode.daemon.proxy_process.drill_writer_factory import writer_address
 from flightmode.errors import ProxySettingsWrong, ServerRefusedConnection
-from flightmode.model.drill import WriterOrders, WriterReport
-from flightmode.model.entry import EntryMachine, EntrySite
+from flightmode.model.drills.drill import WriterOrders, WriterReport
+from flightmode.model.web.entry import EntryMachine, EntrySite
 from flightmode.parts.drills.proxy.probe_row_writer import DrillWriter, Visit
 from flightmode.parts.drills.proxy.site_visitor import SiteVisitor
 from flightmode.parts.drills.proxy.writer_supervisor import WriterSupervisor

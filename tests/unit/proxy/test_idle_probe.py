@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.model.proxy_traffic import EVERY_S, IdleProbeResult, PoolCounts, ProxySample
+from flightmode.model.traffic.proxy_traffic import EVERY_S, IdleProbeResult, PoolCounts, ProxySample
 from flightmode.proxy.probe_primary_when_idle import DefaultLogin, IdleProber, Login, find_default_login
 from tests.unit.proxy.test_settings import NODES
 

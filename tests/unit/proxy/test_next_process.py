@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from flightmode.daemon.proxy_takeover import installed_version_argv
+from flightmode.daemon.proxy_process.proxy_takeover import installed_version_argv
 from tests.wait import WAIT_S
 
 _TELLS = "import json, sys\nprint(json.dumps([sys.orig_argv, sys.argv[0]]))\n"

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.needs_replication_origins import needs_replication_origins
+from flightmode.config.derived.needs_replication_origins import needs_replication_origins
 from flightmode.config.proxy import Proxy
 from flightmode.errors import FlightmodeError
 from flightmode.pki import create_missing_secrets

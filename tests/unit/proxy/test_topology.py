@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from flightmode.model.cluster_state import Handover
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import StoreView
+from flightmode.model.cluster.cluster_state import Handover
+from flightmode.model.cluster.view import StoreView
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.wal.lsn import Lsn
 from flightmode.proxy.topology import (
     ProxyOutlook,
     ReadableStandby,

@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from flightmode.model.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
-from flightmode.model.traffic_totals import ProxyPause, TrafficTotals
+from flightmode.model.traffic.traffic_totals import ProxyPause, TrafficTotals
+from flightmode.model.web.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
 from flightmode.parts.entry.rules.haproxy_config import CUSTOMERS
 from flightmode.parts.entry.rules.haproxy_state import RequestCounts, update_request_counts
 from flightmode.proxy.cumulative_stats import TotalsAccumulator

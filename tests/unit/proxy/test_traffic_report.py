@@ -5,7 +5,14 @@ from dataclasses import replace
 import pytest
 
 from flightmode.api.routes.traffic_reports import TrafficBody
-from flightmode.model.proxy_traffic import ErrorCount, PoolCounts, PoolQueue, PoolTraffic, ProxyTraffic, RecentErrors
+from flightmode.model.traffic.proxy_traffic import (
+    ErrorCount,
+    PoolCounts,
+    PoolQueue,
+    PoolTraffic,
+    ProxyTraffic,
+    RecentErrors,
+)
 from flightmode.proxy.traffic_report_encoding import encode_report, mask_error_message, sample_from_stats
 
 

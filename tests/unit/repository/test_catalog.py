@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.backup.timeline_lineage import FIRST
-from flightmode.model.backup_archive import Lineage, LineageBranch
-from flightmode.model.cluster_state import LeaderChange
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name
+from flightmode.model.backups.backup_archive import Lineage, LineageBranch
+from flightmode.model.cluster.cluster_state import LeaderChange
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch, history_file_name
 from flightmode.repository.catalog import read_catalog
 from flightmode.steward.backups.find_legacy_forced_failovers import read_forced_failovers
 from flightmode.store import codec, keys

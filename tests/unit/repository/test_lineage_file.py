@@ -3,9 +3,9 @@
 import hashlib
 import json
 
-from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, Lineage, LineageBranch
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import ArchiveGap, ArchiveGapCause, Lineage, LineageBranch
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.repository import timeline_lineage_file
 
 GAP = ArchiveGap(Lsn(16), Lsn(32), 1.5, ArchiveGapCause.FOREIGN, 2.5)

@@ -11,7 +11,7 @@ import pytest
 from flightmode.backup.stanza_naming import choose_cluster_to_restore, list_earlier_stanzas, stanzas_ended_by_upgrade
 from flightmode.config.backup import Backup
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
-from flightmode.model.stanza import UPGRADES, Ancestry, ClusterOrigin, StanzaUpgrade, StoredCluster
+from flightmode.model.backups.stanza import UPGRADES, Ancestry, ClusterOrigin, StanzaUpgrade, StoredCluster
 from flightmode.operations.backups.new_passphrase import StanzaRekeying
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository import pgbackrest, stanza_ancestry_file

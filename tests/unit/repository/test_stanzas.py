@@ -12,9 +12,9 @@ from flightmode.backup.stanza_naming import new_cluster_ancestry
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ClusterUnclear, RequestWrong
-from flightmode.model.backup_archive import BackupKind, Lineage, LineageBranch, RepositoryContents, StoredFile
-from flightmode.model.stanza import ClusterOrigin, StoredCluster
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.backup_archive import BackupKind, Lineage, LineageBranch, RepositoryContents, StoredFile
+from flightmode.model.backups.stanza import ClusterOrigin, StoredCluster
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.find_stanzas import StanzaFinder

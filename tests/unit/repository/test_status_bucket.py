@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from flightmode.errors import StatusPageNotPushed
-from flightmode.model.external_service_probes import InconclusiveProof
+from flightmode.model.monitoring.external_service_probes import InconclusiveProof
 from flightmode.repository.s3_client import S3Response
 from flightmode.repository.status_page_bucket import StatusBucket
 

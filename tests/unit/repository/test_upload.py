@@ -13,8 +13,8 @@ from flightmode import process
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
-from flightmode.model.backup_archive import Lineage, LineageBranch
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.backup_archive import Lineage, LineageBranch
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.repository import pgbackrest_commands, s3_client, timeline_lineage_file
 from flightmode.repository.pgbackrest import PgBackRest, _prepare_lock_dir
 from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, PASSPHRASE, SSH_KEY, ArchiveConfig

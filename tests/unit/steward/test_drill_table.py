@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.errors import ServerSilent
-from flightmode.model.drill import DrillKind, DrillPhase, DrillRequest, DrillsRecord
+from flightmode.model.drills.drill import DrillKind, DrillPhase, DrillRequest, DrillsRecord
 from flightmode.parts.drills.steward.create_table_duty import DrillTableDuty
 from tests.unit.drill_values import NOW, running
 

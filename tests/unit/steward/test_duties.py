@@ -11,7 +11,7 @@ import pytest
 
 from flightmode.api.routes.backups import BackupBody, build_backups_answer, request_backup
 from flightmode.errors import ArchiveUnreachable, StoreUnknown
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
@@ -22,8 +22,8 @@ from flightmode.model.backup_archive import (
     WalReport,
     WalSegment,
 )
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.postgres.wal.position_and_retention_slot import WalReplayPosition, WalWritePosition
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups.archive_from_standby import StandbyArchiveDuty

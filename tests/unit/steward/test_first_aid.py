@@ -22,8 +22,8 @@ from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import ServerSilent, StoreUnknown
 from flightmode.health.first_aid_findings import announce_first_aid
-from flightmode.model.first_aid import PATH, AppliedRemedy, RemedyOutcome, merge_applied_remedies
-from flightmode.model.postgres_activity import PostgresActivity, PostgresSession, VacuumHorizon
+from flightmode.model.monitoring.first_aid import PATH, AppliedRemedy, RemedyOutcome, merge_applied_remedies
+from flightmode.model.postgres.postgres_activity import PostgresActivity, PostgresSession, VacuumHorizon
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.operations.first_aid import FirstAidOverview, fetch_actions_since, fetch_overview, wait_for_remedies
 from flightmode.steward.duty import DutyContext, DutyReports

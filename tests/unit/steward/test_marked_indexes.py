@@ -4,7 +4,7 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
-from flightmode.model.major_upgrade import UpgradePhase
+from flightmode.model.postgres.major_upgrade import UpgradePhase
 from flightmode.steward.reindex_after_upgrade import ReindexDuty
 
 

@@ -12,7 +12,7 @@ from flightmode.alert.status_signals import signals_from_status
 from flightmode.api.state.health_findings import findings_at
 from flightmode.api.state.service_proof_cache import poll_service_proofs
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.daemon.service_proof_duty import (
+from flightmode.daemon.duties.service_proof_duty import (
     EVERY_S,
     SecondStorageProof,
     StorageProof,
@@ -22,11 +22,11 @@ from flightmode.daemon.service_proof_duty import (
 from flightmode.errors import ArchiveError, NotDelivered
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters
 from flightmode.health.finding import Finding
-from flightmode.model.backup_archive import BackupReport, RepositoryContents
-from flightmode.model.external_service_probes import InconclusiveProof, NodeProofs, ServiceProof
-from flightmode.model.second_storage import SecondStorageReport
-from flightmode.model.stanza import ClusterOrigin
-from flightmode.model.status import Status
+from flightmode.model.backups.backup_archive import BackupReport, RepositoryContents
+from flightmode.model.backups.second_storage import SecondStorageReport
+from flightmode.model.backups.stanza import ClusterOrigin
+from flightmode.model.monitoring.external_service_probes import InconclusiveProof, NodeProofs, ServiceProof
+from flightmode.model.monitoring.status import Status
 from flightmode.notify.apprise_channel import AppriseChannel
 from flightmode.steward.loop import StewardClocks
 from flightmode.steward.probe_service_reachability import RequiredService, ServiceProver

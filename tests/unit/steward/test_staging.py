@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import RequestOpen
-from flightmode.model.backup_archive import REHEARSAL_DUTY, RehearsalReport
-from flightmode.model.staging_copy_record import StagingCopyRecord
+from flightmode.model.backups.backup_archive import REHEARSAL_DUTY, RehearsalReport
+from flightmode.model.backups.staging_copy_record import StagingCopyRecord
 from flightmode.parts.staging.steward.copy_lifetime_duty import StagingDuty, StagingRecordFile
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import Steward, StewardClocks

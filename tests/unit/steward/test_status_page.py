@@ -12,8 +12,8 @@ from flightmode.alert.finding_signals import signals_from_findings
 from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon.steward import build_duties
 from flightmode.errors import ConfigInvalid, FileMissing, StatusPageNotPushed
-from flightmode.model.status import Status
-from flightmode.model.status_page_push_report import StatusPagePush
+from flightmode.model.monitoring.status import Status
+from flightmode.model.monitoring.status_page_push_report import StatusPagePush
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.history.rules.status_page_alerts import check_status_page
 from flightmode.parts.history.steward.status_page_duty import StatusPageDuty

@@ -9,14 +9,20 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from flightmode.errors import RecordUnreadable
-from flightmode.model.action import Action, Admit, Detach, KillRemnants
-from flightmode.model.cluster_state import ClusterRequest, ClusterState, CommitMode, LeaderChange, RequestOutcome
-from flightmode.model.decision import Decision
-from flightmode.model.decision_memory import DecisionMemory
-from flightmode.model.lsn import Lsn
-from flightmode.model.member import MemberRecord
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.view import View
+from flightmode.model.cluster.action import Action, Admit, Detach, KillRemnants
+from flightmode.model.cluster.cluster_state import (
+    ClusterRequest,
+    ClusterState,
+    CommitMode,
+    LeaderChange,
+    RequestOutcome,
+)
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.view import View
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.store.codec import VERSION, dump, dump_without_defaults, from_data, load, to_data
 from tests.unit.decide import views
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.etcd_start import EtcdData, EtcdSeat, EtcdStartStep, choose_start_step
+from flightmode.model.cluster.etcd_start import EtcdData, EtcdSeat, EtcdStartStep, choose_start_step
 from flightmode.store.etcd_local_member import LocalEtcdMember
 from flightmode.store.etcd_members import EtcdMember
 from flightmode.store.etcd_rejoin import classify_seat

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import MISSING, fields, is_dataclass
 from typing import Any, get_args, get_type_hints
 
-from flightmode.model.member import MemberRecord
+from flightmode.model.cluster.member import MemberRecord
 
 AGREED = {
     "MemberRecord": {

@@ -8,11 +8,11 @@ import pytest
 from flightmode.alert.ack_and_flight_records import FLIGHT
 from flightmode.api.routes.record_operator_request import read_request_progress, store_request
 from flightmode.errors import AgentUnavailable, FileUnsafe, StoreUnknown
-from flightmode.model import drill
-from flightmode.model.backup_archive import BACKUP_DUTY, REHEARSAL_DUTY
-from flightmode.model.cluster_state import ClusterRequest, RequestKind
-from flightmode.model.entry import AcmeAttempts, EntryRequests, MaintenanceMode, OpenOrder, SiteCertificate
-from flightmode.model.signing_keys import OrderKeys
+from flightmode.model.backups.backup_archive import BACKUP_DUTY, REHEARSAL_DUTY
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.cluster.signing_keys import OrderKeys
+from flightmode.model.drills import drill
+from flightmode.model.web.entry import AcmeAttempts, EntryRequests, MaintenanceMode, OpenOrder, SiteCertificate
 from flightmode.parts.drills.rules.state_machine import DrillStep, begin_next_drill
 from flightmode.parts.drills.store.records import DrillRecords
 from flightmode.parts.entry.store.records import EntryRecords

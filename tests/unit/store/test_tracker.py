@@ -3,8 +3,8 @@
 import asyncio
 from dataclasses import replace
 
-from flightmode.model.cluster_state import CommitMode, RequestKind
-from flightmode.model.view import LastRenewal
+from flightmode.model.cluster.cluster_state import CommitMode, RequestKind
+from flightmode.model.cluster.view import LastRenewal
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, StoreSnapshot
 from flightmode.store.read_freshness_tracker import StoreViewTracker

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from flightmode.agent.wal_order_keeper import WalOrderKeeper
-from flightmode.model.lsn import Lsn
-from flightmode.model.view import JobKind, RunningAgentJob
-from flightmode.model.witness_wal import WalSendOrder, WalSendReport
+from flightmode.model.backups.witness_wal import WalSendOrder, WalSendReport
+from flightmode.model.cluster.view import JobKind, RunningAgentJob
+from flightmode.model.wal.lsn import Lsn
 from flightmode.witness_wal.order_files import WalSenderFiles, WitnessAddress
 from tests.unit.decide import views
 

@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from os.path import basename
 
-from flightmode.config.app_machine_selection import app_machines
+from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.errors import (
     AppChangeFailed,
     DeployUnfinished,
@@ -13,7 +13,7 @@ from flightmode.errors import (
     StepFailed,
     shell_quote,
 )
-from flightmode.model.app_paths import WEB_UNIT
+from flightmode.model.app.app_paths import WEB_UNIT
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
@@ -25,7 +25,7 @@ from flightmode.parts.app.provision import unit_change_commands
 from flightmode.parts.app.provision.removal import plan_app_removal
 from flightmode.parts.app.provision.unit_change_commands import BEFORE, NEXT
 from flightmode.provision.apply import run_plans
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import AppWork

@@ -12,8 +12,8 @@ from typing import Final
 from pydantic import TypeAdapter
 
 from flightmode.config import Config
-from flightmode.config.derive_entry_site import normalize_domain
-from flightmode.model.app_paths import STAGING
+from flightmode.config.derived.derive_entry_site import normalize_domain
+from flightmode.model.app.app_paths import STAGING
 from flightmode.parts.app.operations.deploy_connections import DeployMachines, run_on_each
 from flightmode.parts.app.operations.deploy_scripts import run_probe
 from flightmode.parts.app.release_probe import main

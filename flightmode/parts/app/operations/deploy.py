@@ -8,9 +8,9 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
-from flightmode.config.derive_entry_site import candidate_app_machines
+from flightmode.config.derived.derive_entry_site import candidate_app_machines
 from flightmode.errors import DeployUnfinished, DirectoryOutdated, FlightmodeError, MachineLeftOut, RequestWrong
-from flightmode.model.app_paths import ENVIRONMENT
+from flightmode.model.app.app_paths import ENVIRONMENT
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.operations import deploy_rules, deploy_scripts
@@ -30,8 +30,8 @@ from flightmode.parts.app.operations.rollout import CHECK_S, DeployRollout
 from flightmode.parts.app.provision.environment import build_app_environment, render_environment_file
 from flightmode.parts.app.provision.units import render_app_units
 from flightmode.pki.password_change_log import read_password_changes
-from flightmode.provision.desired_state import UNITS
-from flightmode.provision.detect_stale_local_passwords import LAST_CHANGE, refuse_outdated_directory
+from flightmode.provision.desired.desired_state import UNITS
+from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE, refuse_outdated_directory
 
 
 @dataclass(frozen=True, slots=True)

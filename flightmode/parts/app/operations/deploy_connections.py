@@ -10,9 +10,9 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 from flightmode.config import Config
-from flightmode.config.derive_entry_site import candidate_app_machines
+from flightmode.config.derived.derive_entry_site import candidate_app_machines
 from flightmode.errors import DeployBusy, DeployUnfinished, HostKeyChanged, HostRefused, HostUnreachable, MachineLeftOut
-from flightmode.model.app_paths import PRODUCTION
+from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report

@@ -21,8 +21,8 @@ from flightmode.errors import (
     StoreError,
     StoreUnknown,
 )
-from flightmode.model.entry import REPORT_EVERY_S, MachineDrain
-from flightmode.model.entry_overview import DRAIN_PATH, UNDRAIN_PATH, EntryOverview
+from flightmode.model.web.entry import REPORT_EVERY_S, MachineDrain
+from flightmode.model.web.entry_overview import DRAIN_PATH, UNDRAIN_PATH, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir

@@ -9,9 +9,9 @@ from shlex import join, quote
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derive_entry_site import health_check_path, site_of
-from flightmode.model.app_paths import PROJECT_LINK, AppInstance
-from flightmode.model.durable_shell import (
+from flightmode.config.derived.derive_entry_site import health_check_path, site_of
+from flightmode.model.app.app_paths import PROJECT_LINK, AppInstance
+from flightmode.model.hosts.durable_shell import (
     render_close_cache,
     render_durable_move,
     render_durable_write,
@@ -33,7 +33,7 @@ from flightmode.parts.app.project.build_plan import BuildPlan
 from flightmode.parts.app.provision.unit_change_commands import list_units_command
 from flightmode.parts.app.provision.units import render_sandbox
 from flightmode.parts.app.release_probe.facts import ANSWER_BYTES, ReleaseProbeRequest
-from flightmode.provision.desired_state import UNITS
+from flightmode.provision.desired.desired_state import UNITS
 from flightmode.remote.system_python import module_source_argv
 
 BUILD_S: Final = 1800

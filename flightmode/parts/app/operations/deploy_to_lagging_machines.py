@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 
-from flightmode.config.app_machine_selection import app_machines
+from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.operations.deploy_connections import Connect, DeployMachines, connect_by_ssh, connect_machines

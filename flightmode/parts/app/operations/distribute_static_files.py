@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from flightmode.errors import DeployUnfinished
-from flightmode.model import entry_controller_settings
-from flightmode.model.app_paths import PROJECT_LINK
+from flightmode.model.app.app_paths import PROJECT_LINK
+from flightmode.model.web import entry_controller_settings
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.operations.deploy_connections import LONG_S, DeployMachines, failure_output, run_on_each
 from flightmode.parts.app.operations.static_catalog import StaticInventory, merge_catalogs

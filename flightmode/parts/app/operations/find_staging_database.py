@@ -5,11 +5,11 @@ import time
 from dataclasses import dataclass, field
 from shlex import join
 
-from flightmode.config.database_owner_rules import database_owner
-from flightmode.config.derived_values import list_database_nodes
+from flightmode.config.derived.derived_values import list_database_nodes
+from flightmode.config.rules.database_owner_rules import database_owner
 from flightmode.errors import HostUnreachable, StagingCopyUnusable
-from flightmode.model.database_url import database_url
-from flightmode.model.staging_copy_record import HOME, StagingCopyRecord
+from flightmode.model.app.database_url import database_url
+from flightmode.model.backups.staging_copy_record import HOME, StagingCopyRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.app.operations.deploy_connections import Connect, run_on_each
 from flightmode.parts.staging.proxy.settings import USERS

@@ -26,7 +26,7 @@ _REDIRECTS = 8
 _CRASHES = 2
 """After this many, waiting is useless.  A single one may come from a failover."""
 _LEASE_WITHIN_S = 130.0
-"""A worker that runs once gets a free lease by then (`model/worker_lease.py`)."""
+"""A worker that runs once gets a free lease by then (`model/app/worker_lease.py`)."""
 _IS_SETTLED = ("lease: here", "lease: elsewhere", "lease: unknown")
 """What such a worker tells systemd.  Without the database it can't run, whatever its release."""
 _LISTENS = "0A"

@@ -9,8 +9,8 @@ from pathlib import Path
 from textwrap import fill
 from typing import Any, Final
 
-from flightmode.config.derive_entry_site import normalize_domain
-from flightmode.config.pasted_values import clean_domain
+from flightmode.config.derived.derive_entry_site import normalize_domain
+from flightmode.config.text.pasted_values import clean_domain
 from flightmode.errors import ProjectUnclear, RequestWrong
 from flightmode.operations.init import ExtraSettings
 from flightmode.parts.app.operations.pack_git_commit import read_project

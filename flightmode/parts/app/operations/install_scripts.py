@@ -11,17 +11,17 @@ from typing import Final
 
 from packaging.specifiers import SpecifierSet
 
-from flightmode.model.app_paths import AppInstance
-from flightmode.model.durable_shell import render_durable_move, render_durable_write
+from flightmode.model.app.app_paths import AppInstance
+from flightmode.model.hosts.durable_shell import render_durable_move, render_durable_write
 from flightmode.parts.app.operations import reuse_bytecode, wheel_survey
 from flightmode.parts.app.project import build_failures
 from flightmode.parts.app.project.build_plan import BuildPlan, PackageInstaller
 from flightmode.parts.app.project.lock_files import LOCK_FILES
 from flightmode.parts.app.project.python_ranking import SURVEYED
 from flightmode.parts.app.project.python_version import PythonRange
-from flightmode.provision.apt_install import install_command
+from flightmode.provision.commands.apt_install import install_command
+from flightmode.provision.commands.throwaway_user import render_systemd_run
 from flightmode.provision.release.package_lock import LockedPackage, read_own_lock
-from flightmode.provision.throwaway_user import render_systemd_run
 from flightmode.remote.system_python import SYSTEM_PYTHON, module_source_argv
 
 _PYTHON_S: Final = 1800

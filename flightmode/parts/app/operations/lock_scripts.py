@@ -7,7 +7,7 @@ not renewed it for `LEASE_S`.  A step of a killed deploy runs on, so steps have 
 from shlex import quote
 from typing import Final
 
-from flightmode.model.app_paths import AppInstance
+from flightmode.model.app.app_paths import AppInstance
 
 BUSY: Final = 75
 LEASE_S: Final = 45

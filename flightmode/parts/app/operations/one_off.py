@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from typing import Final
 
-from flightmode.config.app_machine_selection import app_machines
+from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.errors import (
     CommandCutOff,
     CommandNotStarted,
@@ -16,7 +16,7 @@ from flightmode.errors import (
     NoMachineToRunOn,
     RequestWrong,
 )
-from flightmode.model.app_paths import STAGING
+from flightmode.model.app.app_paths import STAGING
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
@@ -26,7 +26,7 @@ from flightmode.parts.app.operations.deploy_rules import DeployMachineState
 from flightmode.parts.app.operations.one_off_placement import OneOffCandidate, choose_machine, find_newest_record
 from flightmode.parts.app.operations.one_off_scripts import OneOffRun
 from flightmode.process.background_tasks import start_reported_task
-from flightmode.provision.desired_state import PROXY
+from flightmode.provision.desired.desired_state import PROXY
 from flightmode.remote.local import LocalHost
 from flightmode.remote.port import CommandStreams, InteractiveHost
 from flightmode.remote.ssh import SshHost

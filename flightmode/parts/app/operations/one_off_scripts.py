@@ -15,7 +15,7 @@ from shlex import join, quote
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model.app_paths import AppInstance
+from flightmode.model.app.app_paths import AppInstance
 from flightmode.parts.app.provision.units import render_sandbox
 
 LEASE_S: Final = 30

@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config.app import Application
-from flightmode.config.database_owner_rules import OWNER_SECRET
+from flightmode.config.rules.database_owner_rules import OWNER_SECRET
 from flightmode.errors import ProjectUnfit, RequestWrong
-from flightmode.model import cache
-from flightmode.model.app_paths import HOME
-from flightmode.model.plural import format_count
-from flightmode.model.signing_keys import ORDER_KEY
+from flightmode.model.app import cache
+from flightmode.model.app.app_paths import HOME
+from flightmode.model.cluster.signing_keys import ORDER_KEY
+from flightmode.model.text.plural import format_count
 from flightmode.parts.app.operations.frontend import build_frontend
 from flightmode.parts.app.operations.release_archive import write_archive
 from flightmode.parts.app.project.build_plan import BuildPlan, is_default_plan, plan_build

@@ -6,7 +6,7 @@ import tarfile
 from collections.abc import Mapping
 from typing import Final
 
-from flightmode.model.app_paths import PROJECT_LINK
+from flightmode.model.app.app_paths import PROJECT_LINK
 from flightmode.parts.app.project.build_plan import BuildPlan
 from flightmode.store import codec
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
 from flightmode.errors import DeployUnfinished, FlightmodeError
-from flightmode.model.app_paths import PRODUCTION
+from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.operations import deploy_scripts, install_scripts
 from flightmode.parts.app.operations.deploy_connections import DeployMachines, failure_output, run_on_each

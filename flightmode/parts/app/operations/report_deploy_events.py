@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.history_record import DEPLOYS_PATH
+from flightmode.model.monitoring.history_record import DEPLOYS_PATH
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.timeouts import limit_time

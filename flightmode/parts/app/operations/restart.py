@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
-from flightmode.config.derive_entry_site import candidate_app_machines
+from flightmode.config.derived.derive_entry_site import candidate_app_machines
 from flightmode.errors import ReleaseUnhealthy
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report

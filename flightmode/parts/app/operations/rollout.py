@@ -8,7 +8,7 @@ from pathlib import Path
 from shlex import join
 from typing import Final
 
-from flightmode.config.derived_values import describe_machines, login_of
+from flightmode.config.derived.derived_values import describe_machines, login_of
 from flightmode.errors import (
     BuildFailed,
     DeployUnfinished,

@@ -11,7 +11,7 @@ from pathlib import Path
 from shlex import join
 from typing import Final
 
-from flightmode.config.derive_entry_site import entry_machines, health_check_path, normalize_domain
+from flightmode.config.derived.derive_entry_site import entry_machines, health_check_path, normalize_domain
 from flightmode.errors import (
     DeployUnfinished,
     FlightmodeError,
@@ -19,7 +19,7 @@ from flightmode.errors import (
     StagingCopyUnusable,
     StagingSiteUnreachable,
 )
-from flightmode.model.staging_site import SECRET, authorization_header
+from flightmode.model.web.staging_site import SECRET, authorization_header
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report, ignore_progress
 from flightmode.parts.app.operations import deploy_scripts, staging_install_scripts, staging_probe
@@ -44,7 +44,7 @@ from flightmode.parts.app.provision.staging_environment import (
     read_staging_secrets,
 )
 from flightmode.pki import read_secret
-from flightmode.provision.desired_state import UNITS, DesiredFile
+from flightmode.provision.desired.desired_state import UNITS, DesiredFile
 from flightmode.remote.system_python import module_source_argv
 
 _DEPLOY: Final = "flightmode deploy"

@@ -5,11 +5,11 @@ from shlex import join, quote
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derive_staging_config import derive_staging_config
-from flightmode.config.derived_values import jobs_of
-from flightmode.model.app_paths import STAGING
-from flightmode.model.durable_shell import render_flush
-from flightmode.model.host_process_releases import CURRENT
+from flightmode.config.derived.derive_staging_config import derive_staging_config
+from flightmode.config.derived.derived_values import jobs_of
+from flightmode.model.app.app_paths import STAGING
+from flightmode.model.hosts.durable_shell import render_flush
+from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.parts.app.provision.environment import render_environment_file
 from flightmode.parts.app.provision.staging_site_isolation import (
     CACHE_UNIT,
@@ -21,8 +21,8 @@ from flightmode.parts.app.provision.staging_site_isolation import (
 )
 from flightmode.parts.app.provision.staging_site_state import LIST_UNITS, REMOVE_UNITS
 from flightmode.parts.app.provision.units import render_app_units, render_run_script, render_sandbox
-from flightmode.provision.desired_state import PUBLIC, UNITS, DesiredFile, Ownership
-from flightmode.provision.systemd_units import quote_argument
+from flightmode.provision.desired.desired_state import PUBLIC, UNITS, DesiredFile, Ownership
+from flightmode.provision.desired.systemd_units import quote_argument
 from flightmode.store import codec
 
 _PYTHON: Final = f"{CURRENT}/bin/python3"

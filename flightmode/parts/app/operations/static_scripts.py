@@ -2,7 +2,7 @@
 
 from shlex import join
 
-from flightmode.model.nginx_paths import STATIC
+from flightmode.model.web.nginx_paths import STATIC
 from flightmode.parts.app.operations import static_store
 from flightmode.remote.system_python import module_source_argv
 

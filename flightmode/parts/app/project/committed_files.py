@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from flightmode.errors import ProjectUnfit
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.text.text_file import decode_text_file
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,11 +4,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.app_machine_selection import app_machines
-from flightmode.model import app_paths
+from flightmode.config.derived.app_machine_selection import app_machines
+from flightmode.model.app import app_paths
 from flightmode.parts.app.provision.environment import build_app_environment, render_environment_file
 from flightmode.parts.app.provision.units import RUN_SCRIPT, SLICE, render_app_units, render_slice_unit
-from flightmode.provision.desired_state import (
+from flightmode.provision.desired.desired_state import (
     PROXY,
     PUBLIC,
     ROOT_OWNED,

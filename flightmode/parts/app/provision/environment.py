@@ -9,13 +9,13 @@ from typing import Final
 from dotenv.parser import Binding, parse_stream
 
 from flightmode.config import Config
-from flightmode.config.environment_rules import VARIABLE
+from flightmode.config.rules.environment_rules import VARIABLE
 from flightmode.errors import AppSecretsWrong, shell_quote
-from flightmode.model.app_environment_placeholders import fill_placeholders
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.app.app_environment_placeholders import fill_placeholders
+from flightmode.model.text.text_file import decode_text_file
 from flightmode.parts.cache.provision.credentials import cache_url, queue_url
 from flightmode.pki.private_files import check_private
-from flightmode.provision.app_login_passwords import build_database_url
+from flightmode.provision.credentials.app_login_passwords import build_database_url
 
 _ALWAYS_OURS: Final = ("PORT", "DATABASE_URL")
 _LONGEST_BYTES: Final = 128 * 1024 - 1

@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from flightmode.model import app_paths
-from flightmode.model.host_process_releases import CURRENT
-from flightmode.model.optional_part_host_facts import AppFacts
+from flightmode.model.app import app_paths
+from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.hosts.optional_part_host_facts import AppFacts
 from flightmode.parts.app.provision.unit_change_commands import BEFORE, INSTALLED
 
 SCRIPT: Final = f"""[ ! -e {app_paths.DIRECTORY} ] || echo "app installed"

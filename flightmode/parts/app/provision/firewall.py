@@ -8,11 +8,11 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model import app_paths
+from flightmode.model.app import app_paths
 from flightmode.parts.app.provision.port_guard_template import REFUSE_CHAIN, render_port_watch
 from flightmode.parts.app.provision.units import SLICE
-from flightmode.provision.desired_state import PUBLIC, UNITS, DesiredFile, DesiredHost, HostBundle, unit_files
-from flightmode.provision.systemd_units import quote_argument
+from flightmode.provision.desired.desired_state import PUBLIC, UNITS, DesiredFile, DesiredHost, HostBundle, unit_files
+from flightmode.provision.desired.systemd_units import quote_argument
 
 GUARD: Final = "flightmode-guard.service"
 RULES: Final = f"{app_paths.DIRECTORY}/firewall.nft"

@@ -10,8 +10,8 @@ from os.path import basename
 
 from flightmode.config import Config
 from flightmode.parts.app.provision.unit_change_commands import remove_workers
-from flightmode.provision.desired_state import DesiredHost
-from flightmode.provision.host_facts import HostFacts
+from flightmode.provision.desired.desired_state import DesiredHost
+from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.step import AppWork, ProvisionStep
 
 _STOPPED = ("inactive", "failed")

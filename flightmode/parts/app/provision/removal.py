@@ -2,14 +2,14 @@
 
 from collections.abc import Collection
 
-from flightmode.model import app_paths
+from flightmode.model.app import app_paths
 from flightmode.parts.app.provision import firewall, staging_site_state, worker_monitoring
 from flightmode.parts.app.provision.unit_change_commands import STOP_ALL
 from flightmode.parts.app.provision.units import SLICE
-from flightmode.provision.desired_state import PROXY, PROXY_SOCKET, UNITS, DesiredHost
-from flightmode.provision.host_facts import HostFacts
+from flightmode.provision.desired.desired_state import PROXY, PROXY_SOCKET, UNITS, DesiredHost
+from flightmode.provision.desired.systemd_units import PROXY_HOME
+from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.step import HostPlan, ProvisionStep
-from flightmode.provision.systemd_units import PROXY_HOME
 from flightmode.provision.uninstall import stop_units_command
 
 REMOVE_SITE = ProvisionStep("remove the staging site", staging_site_state.REMOVAL, lasts=True)

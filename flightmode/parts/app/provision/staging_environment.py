@@ -5,10 +5,10 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derive_staging_config import derive_staging_config
+from flightmode.config.derived.derive_staging_config import derive_staging_config
 from flightmode.errors import AppSecretsWrong, shell_quote
-from flightmode.model.app_environment_placeholders import fill_placeholders
-from flightmode.model.cache import QUEUE_DATABASE
+from flightmode.model.app.app_environment_placeholders import fill_placeholders
+from flightmode.model.app.cache import QUEUE_DATABASE
 from flightmode.parts.app.provision.environment import read_app_secrets
 
 _KEY: Final = "app.staging.secrets_file"

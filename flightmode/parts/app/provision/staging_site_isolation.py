@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derive_entry_site import site_of
-from flightmode.config.staging_site_rules import list_production_ports
-from flightmode.model import entry_controller_settings
-from flightmode.model.app_paths import PRODUCTION, STAGING
+from flightmode.config.derived.derive_entry_site import site_of
+from flightmode.config.rules.staging_site_rules import list_production_ports
+from flightmode.model.app.app_paths import PRODUCTION, STAGING
+from flightmode.model.web import entry_controller_settings
 from flightmode.parts.app.provision.port_guard_template import REFUSE_CHAIN, render_port_watch
-from flightmode.provision.systemd_units import quote_argument
+from flightmode.provision.desired.systemd_units import quote_argument
 
 FIREWALL_UNIT: Final = STAGING.unit_name("firewall")
 CACHE_UNIT: Final = STAGING.unit_name("cache")

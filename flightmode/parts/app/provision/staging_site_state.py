@@ -7,10 +7,10 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.app_machine_selection import find_staging_machine
-from flightmode.model.app_paths import STAGING
+from flightmode.config.derived.app_machine_selection import find_staging_machine
+from flightmode.model.app.app_paths import STAGING
 from flightmode.parts.app.provision import staging_site_isolation
-from flightmode.provision.desired_state import (
+from flightmode.provision.desired.desired_state import (
     PUBLIC,
     ROOT_OWNED,
     UNITS,

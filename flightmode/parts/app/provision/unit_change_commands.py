@@ -5,9 +5,9 @@ A change keeps the previous files in `BEFORE` until it has ended, so it can alwa
 
 from typing import Final
 
-from flightmode.model import app_paths
-from flightmode.model.durable_shell import render_durable_move
-from flightmode.provision.desired_state import UNITS
+from flightmode.model.app import app_paths
+from flightmode.model.hosts.durable_shell import render_durable_move
+from flightmode.provision.desired.desired_state import UNITS
 
 NEXT: Final = f"{app_paths.DIRECTORY}/next"
 BEFORE: Final = f"{app_paths.DIRECTORY}/before"

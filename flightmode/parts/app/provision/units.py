@@ -5,12 +5,12 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config, locations_of
-from flightmode.model import app_paths
-from flightmode.model.app_report import SCRIPT as WORKER_SCRIPT
-from flightmode.model.member import NodeKind
+from flightmode.model.app import app_paths
+from flightmode.model.app.app_report import SCRIPT as WORKER_SCRIPT
+from flightmode.model.cluster.member import NodeKind
 from flightmode.parts.app.provision.staging_site_isolation import render_isolation
 from flightmode.parts.app.provision.worker_exit_lease_script import render_lease_lines
-from flightmode.provision.systemd_units import escape_specifiers, quote_argument
+from flightmode.provision.desired.systemd_units import escape_specifiers, quote_argument
 
 SLICE: Final = app_paths.PRODUCTION.slice
 """Holds all of the user's code.  Its name puts it beside our services, so weights compare."""

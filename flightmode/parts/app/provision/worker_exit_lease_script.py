@@ -5,9 +5,9 @@ It runs in the worker's own unit, as the application's user.
 
 from typing import Final
 
-from flightmode.model import app_paths
-from flightmode.model.app_report import EXITS, LEASES, RUNNING, RUNTIME, SCRIPT
-from flightmode.model.worker_lease import STOP_S, WATCHDOG_S
+from flightmode.model.app import app_paths
+from flightmode.model.app.app_report import EXITS, LEASES, RUNNING, RUNTIME, SCRIPT
+from flightmode.model.app.worker_lease import STOP_S, WATCHDOG_S
 from flightmode.parts.app.rules.worker_lease import WorkerLeaseHolder
 
 WORKER_SCRIPT: Final = f"""#!/bin/sh

@@ -5,12 +5,12 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.app_machine_selection import app_machines
+from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.machine import home_scan
-from flightmode.model import app_paths, app_report
+from flightmode.model.app import app_paths, app_report
 from flightmode.parts.app.provision.units import STOP_LINE, render_sandbox
 from flightmode.parts.app.provision.worker_exit_lease_script import WORKER_SCRIPT, render_exit_hooks
-from flightmode.provision.desired_state import (
+from flightmode.provision.desired.desired_state import (
     PUBLIC,
     UNITS,
     DesiredFile,
@@ -19,7 +19,7 @@ from flightmode.provision.desired_state import (
     Ownership,
     unit_files,
 )
-from flightmode.provision.systemd_units import render_sandbox_options
+from flightmode.provision.desired.systemd_units import render_sandbox_options
 
 SCAN_TIMER: Final = "flightmode-files.timer"
 _SCAN_UNIT: Final = "flightmode-files.service"

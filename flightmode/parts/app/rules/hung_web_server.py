@@ -7,7 +7,7 @@ trouble the application may only be waiting for it, so that time does not count.
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.proxy_traffic import SLOW_S, IdleProbeResult, ProxySample
+from flightmode.model.traffic.proxy_traffic import SLOW_S, IdleProbeResult, ProxySample
 
 SILENT_S: Final = 60.0
 AGAIN_S: Final = 600.0

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from flightmode.model.app_report import WorkerReport, WorkerState
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.app.app_report import WorkerReport, WorkerState
+from flightmode.model.text.format_duration import humanize_duration
 
 SHORT_S: Final = 10.0
 """An exit with status 0 is a crash too, if it comes this soon after the previous exit."""

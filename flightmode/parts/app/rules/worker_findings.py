@@ -8,10 +8,10 @@ from flightmode.health.customer_evidence import SILENT_S, CustomerEvidence
 from flightmode.health.customer_impact import is_rolling_out
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.model import app_paths
-from flightmode.model.app_report import AppReport, LocalFiles, WorkerReport, WorkerState
-from flightmode.model.plural import format_count
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.app import app_paths
+from flightmode.model.app.app_report import AppReport, LocalFiles, WorkerReport, WorkerState
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.printable import escape_unprintable
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from dataclasses import replace
 from enum import StrEnum
 from typing import Final
 
-from flightmode.model.worker_lease import LEASE_S, ROUND_S, TAKE_OVER_S, LeaseMemory, LeaseRow
+from flightmode.model.app.worker_lease import LEASE_S, ROUND_S, TAKE_OVER_S, LeaseMemory, LeaseRow
 
 _ALIVE_S: Final = 3 * ROUND_S
 _UNREACHABLE_S: Final = 30.0

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
 
-from flightmode.model.worker_lease import LeaseMemory, LeaseRow
+from flightmode.model.app.worker_lease import LeaseMemory, LeaseRow
 from flightmode.process.file_lock import try_lock_file
 
 

@@ -7,7 +7,7 @@ the proxy, and stops if the proxy dies or hangs.
 from collections.abc import Callable
 from typing import Protocol
 
-from flightmode.model.worker_lease import LeaseMemory, LeaseRow
+from flightmode.model.app.worker_lease import LeaseMemory, LeaseRow
 from flightmode.parts.app.rules import worker_lease
 
 

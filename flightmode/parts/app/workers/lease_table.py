@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from flightmode.model.worker_lease import LeaseRow
+from flightmode.model.app.worker_lease import LeaseRow
 from flightmode.postgres.jobs_database_connection import JobsConnection, connect_through_proxy
 from flightmode.postgres.sql.connection import Connection
 

@@ -11,8 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from flightmode.model import app_paths, app_report
-from flightmode.model.app_report import AppReport, LocalFiles
+from flightmode.model.app import app_paths, app_report
+from flightmode.model.app.app_report import AppReport, LocalFiles
 from flightmode.parts.app.rules.hung_web_server import TOLD_S
 from flightmode.parts.app.rules.worker_crashes import WorkerFacts, assess_worker, parse_exits
 from flightmode.pki.private_files import write_public

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
-from flightmode.config.derive_entry_site import health_check_path, site_of
+from flightmode.config.derived.derive_entry_site import health_check_path, site_of
 from flightmode.machine.live_app_settings import AppSettingsFollower
-from flightmode.model.entry import mark_as_probe
+from flightmode.model.web.entry import mark_as_probe
 from flightmode.parts.app.rules.hung_web_server import WebProbe, WebSilence, extend_silence, is_restart_due
 from flightmode.parts.app.workers.local_app_state import AppWatcher
 from flightmode.timeouts import limit_time

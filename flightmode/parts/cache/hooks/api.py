@@ -3,7 +3,7 @@
 from flightmode.api.hooks import ApiHooks, ApiPart
 from flightmode.api.state.duty_report_cache import follow_duty_report
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.model.cache import DUTY, CacheReport
+from flightmode.model.app.cache import DUTY, CacheReport
 from flightmode.store.port import Store
 
 

@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from typing import Final
 
-from flightmode.config.app_machine_selection import cache_client_machines
-from flightmode.config.derived_values import cache_of
-from flightmode.model import cache
-from flightmode.model.member import NodeKind
+from flightmode.config.derived.app_machine_selection import cache_client_machines
+from flightmode.config.derived.derived_values import cache_of
+from flightmode.model.app import cache
+from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.credentials.renew_secrets import SecretRenewal
 from flightmode.operations.credentials.renewal_record import write_secret
@@ -18,7 +18,7 @@ from flightmode.pki import read_secret
 from flightmode.pki.passwords import BOTH
 from flightmode.provision.apply import run_plans
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.provision.service_login_probe import LoginProbe, PortProtocol
+from flightmode.provision.service_probes.service_login_probe import LoginProbe, PortProtocol
 from flightmode.provision.step import HostPlan, ProvisionStep
 
 _CERTIFICATE: Final = f"{cache.DIRECTORY}/tls/peer.pem"

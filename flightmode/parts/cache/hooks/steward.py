@@ -3,8 +3,8 @@
 from functools import partial
 
 from flightmode.config import locations_of
-from flightmode.config.derived_values import cache_of
-from flightmode.model.cache import DUTY, WATCHER_SECRET, CacheObservation
+from flightmode.config.derived.derived_values import cache_of
+from flightmode.model.app.cache import DUTY, WATCHER_SECRET, CacheObservation
 from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.parts.cache.steward.monitor import EVERY_S, watch_cache
 from flightmode.pki.passwords import read_secret

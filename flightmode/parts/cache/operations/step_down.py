@@ -2,16 +2,16 @@
 
 from contextlib import AsyncExitStack
 
-from flightmode.config.derived_values import cache_of
+from flightmode.config.derived.derived_values import cache_of
 from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, RequestRefused, StepFailed
-from flightmode.model.cache import SERVER
+from flightmode.model.app.cache import SERVER
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.parts.cache.provision.plan import STEP_DOWN, STOPS_SAFELY
 from flightmode.provision.apply import run_plans
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import HostPlan
 from flightmode.remote.port import RemoteHost

@@ -1,6 +1,6 @@
 """`flightmode url --cache` and `--queue`."""
 
-from flightmode.config.app_machine_selection import cache_client_machines
+from flightmode.config.derived.app_machine_selection import cache_client_machines
 from flightmode.errors import RequestWrong, shell_quote
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.cache.provision.credentials import cache_url, queue_url

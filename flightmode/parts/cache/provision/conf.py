@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from flightmode.config.cache import CacheTable
-from flightmode.model.cache import (
+from flightmode.model.app.cache import (
     APP,
     DIRECTORY,
     GROUP,

@@ -6,15 +6,25 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.app_machine_selection import cache_client_machines
-from flightmode.config.derived_values import cache_of
+from flightmode.config.derived.app_machine_selection import cache_client_machines
+from flightmode.config.derived.derived_values import cache_of
 from flightmode.errors import BundleMissing
-from flightmode.model.cache import APP, NODE, PEER_NAME, QUEUE, QUEUE_DATABASE, SECRET, STEERER, WATCHER, WATCHER_SECRET
-from flightmode.model.member import NodeKind
+from flightmode.model.app.cache import (
+    APP,
+    NODE,
+    PEER_NAME,
+    QUEUE,
+    QUEUE_DATABASE,
+    SECRET,
+    STEERER,
+    WATCHER,
+    WATCHER_SECRET,
+)
+from flightmode.model.cluster.member import NodeKind
 from flightmode.pki import CertificateAuthority, app_certificates, create_missing_secrets, read_secret
 from flightmode.pki.passwords import BOTH
 from flightmode.pki.private_files import APPS, read_private_text
-from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.desired.desired_state import HostBundle
 
 COMMON_NAME: Final = "flightmode/cache"
 """No machine or person can have a name with a slash, so the nodes' API knows no such caller."""

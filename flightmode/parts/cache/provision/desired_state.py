@@ -4,13 +4,20 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.app_machine_selection import cache_client_machines
-from flightmode.config.derived_values import cache_of
-from flightmode.model import cache as names
-from flightmode.model.cache import DIRECTORY, PROXY, SENTINEL, SERVER, USER, CacheSettings, CacheTopology
+from flightmode.config.derived.app_machine_selection import cache_client_machines
+from flightmode.config.derived.derived_values import cache_of
+from flightmode.model.app import cache as names
+from flightmode.model.app.cache import DIRECTORY, PROXY, SENTINEL, SERVER, USER, CacheSettings, CacheTopology
 from flightmode.parts.cache.provision import conf
 from flightmode.parts.cache.provision import units as cache_units
-from flightmode.provision.desired_state import PUBLIC, DesiredFile, DesiredHost, HostBundle, Ownership, unit_files
+from flightmode.provision.desired.desired_state import (
+    PUBLIC,
+    DesiredFile,
+    DesiredHost,
+    HostBundle,
+    Ownership,
+    unit_files,
+)
 from flightmode.store import codec
 
 _CLOSED: Final = Ownership(0o750, f"root:{USER}")

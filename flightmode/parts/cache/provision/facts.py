@@ -1,12 +1,12 @@
 """The state of a host's cache: a read-only script, and the parser of its output.  Pure."""
 
-from flightmode.model import cache
-from flightmode.model.cache import DIRECTORY, STATE_DIR
-from flightmode.model.host_process_releases import CURRENT
-from flightmode.model.optional_part_host_facts import CacheFacts, PortHolder
+from flightmode.model.app import cache
+from flightmode.model.app.cache import DIRECTORY, STATE_DIR
+from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.hosts.optional_part_host_facts import CacheFacts, PortHolder
 from flightmode.parts.cache.provision.units import TABLE
 from flightmode.parts.entry.provision.host_facts import port_holders_script
-from flightmode.provision.desired_state import UNITS, DesiredHost
+from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 
 
 def render_facts_script(wanted: DesiredHost) -> str:

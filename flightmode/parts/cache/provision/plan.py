@@ -6,15 +6,15 @@ from shlex import quote
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derived_values import cache_of
-from flightmode.model import cache as names
-from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER
-from flightmode.model.host_process_releases import CURRENT
+from flightmode.config.derived.derived_values import cache_of
+from flightmode.model.app import cache as names
+from flightmode.model.app.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER
+from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.parts.cache.provision.conf import NO_EVICTION
 from flightmode.parts.cache.provision.units import LOAD_RULES, RELOAD_PROXY, RELOAD_SERVER, RULES, TABLE, daemon_command
-from flightmode.provision.desired_state import UNITS, DesiredHost
-from flightmode.provision.host_facts import HostFacts
-from flightmode.provision.service_health_scripts import KNOCK, PYTHON
+from flightmode.provision.desired.desired_state import UNITS, DesiredHost
+from flightmode.provision.facts.host_facts import HostFacts
+from flightmode.provision.service_probes.service_health_scripts import KNOCK, PYTHON
 from flightmode.provision.step import ProvisionStep
 
 RULES_GONE: Final = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}"

@@ -3,11 +3,11 @@
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model.cache import DIRECTORY, PROXY_CONF, PROXY_RUN_DIR, SENTINEL, USER
-from flightmode.model.host_process_releases import CURRENT
+from flightmode.model.app.cache import DIRECTORY, PROXY_CONF, PROXY_RUN_DIR, SENTINEL, USER
+from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.parts.cache.provision.conf import replica_buffer_mb
-from flightmode.provision.nftables import render_allow_rules
-from flightmode.provision.systemd_units import quote_argument, render_sandbox_options
+from flightmode.provision.desired.nftables import render_allow_rules
+from flightmode.provision.desired.systemd_units import quote_argument, render_sandbox_options
 
 RULES: Final = f"{DIRECTORY}/rules.nft"
 TABLE: Final = "inet flightmode_cache"

@@ -6,7 +6,7 @@ from typing import Final
 from flightmode.health import cache_finding_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.model.cache import FULL_ABOVE, CacheObservation
+from flightmode.model.app.cache import FULL_ABOVE, CacheObservation
 
 FRESH_S: Final = 120.0
 """By then, another steward has taken over from a dead one."""

@@ -6,7 +6,7 @@ We can't tell the Sentinels which replica to promote.  So each one that they mig
 from collections.abc import Mapping
 from typing import Final
 
-from flightmode.model.cache import CacheObservation
+from flightmode.model.app.cache import CacheObservation
 
 BROKEN_AFTER_S: Final = 10.0
 """How long a server must fail to serve before it counts as broken, as with expired certificates."""

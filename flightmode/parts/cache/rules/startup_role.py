@@ -8,7 +8,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.cache import GROUP, CacheObservation, CacheServerState, CacheSettings, SentinelState
+from flightmode.model.app.cache import GROUP, CacheObservation, CacheServerState, CacheSettings, SentinelState
 
 YIELDS_S: Final = 30.0
 """How long a restarted primary waits for the Sentinels to promote its replica."""

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from flightmode.model.cache import DUTY, CacheObservation, CacheReport
+from flightmode.model.app.cache import DUTY, CacheObservation, CacheReport
 from flightmode.steward.duty import DutyContext
 
 EVERY_S: Final = 10.0

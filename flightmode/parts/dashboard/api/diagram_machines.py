@@ -6,7 +6,7 @@ from typing import Final
 
 from flightmode.api.routes.build_status_response import ClusterStatus, NodeStatus
 from flightmode.health.customer_evidence import CustomerEvidence
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 from flightmode.parts.dashboard.api.format_units import format_size
 from flightmode.parts.dashboard.api.headline import DashboardTone, is_status_fresh
 from flightmode.parts.dashboard.api.restore_window import RestoreWindow

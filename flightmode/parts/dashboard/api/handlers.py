@@ -12,7 +12,7 @@ from flightmode.api.routes import bodies
 from flightmode.api.server.auth import caller_of
 from flightmode.api.server.security_headers import FOR_DASHBOARD
 from flightmode.errors import FlightmodeError, RequestUnknown, RequestWrong
-from flightmode.model.history_record import KEPT_DAYS
+from flightmode.model.monitoring.history_record import KEPT_DAYS
 from flightmode.parts.dashboard.api import incident_pages, plot_data, slow_queries
 from flightmode.parts.dashboard.api.live_view import LiveView, ViewerRights
 from flightmode.parts.dashboard.api.render import render_template, run_in_render_thread

@@ -7,7 +7,7 @@ from typing import Final
 from flightmode.api.routes.alerts import Alerts, AlertStatus
 from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.errors import ReachTested
-from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
 STALE_S: Final = 5.0
 _ELSEWHERE: Final = "Open this page at the address of another node."

@@ -5,8 +5,8 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import PATH, HistoryPage
+from flightmode.model.monitoring.history_record import PATH, HistoryPage
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.dashboard.api.render import render_template, run_in_render_thread
 from flightmode.parts.dashboard.api.sources import DashboardSources
 from flightmode.parts.history.rules.customer_impact import measure_impact

@@ -17,8 +17,8 @@ from flightmode.health.judge_reports import describe_attention, judge_reports
 from flightmode.health.preflight import FlightFacts
 from flightmode.health.preflight_facts import FlightExpectations, build_flight_facts
 from flightmode.health.silent_machines import fold_findings
-from flightmode.model.first_aid import Remedy
-from flightmode.model.time_units import DAY_S
+from flightmode.model.monitoring.first_aid import Remedy
+from flightmode.model.text.time_units import DAY_S
 from flightmode.parts.dashboard.api import diagram_layout
 from flightmode.parts.dashboard.api.cached_source import CachedSource
 from flightmode.parts.dashboard.api.diagram_machines import collect_machines

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from flightmode.api.hooks import ApiNode
 from flightmode.config import locations_of
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derived_values import api_url
 from flightmode.errors import NodeUnreachable
-from flightmode.model.statement_stats import TopStatements
+from flightmode.model.postgres.statement_stats import TopStatements
 from flightmode.node_client import NodeApiClient
 
 if TYPE_CHECKING:

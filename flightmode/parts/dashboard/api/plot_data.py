@@ -8,8 +8,8 @@ from flightmode.api.routes.alerts import ReadingStatus
 from flightmode.errors import FlightmodeError
 from flightmode.health.machine_load_history import MachineReadings
 from flightmode.health.reported_facts import SILENT_S
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.history_record import SERIES_PATH, HistorySeries, SeriesPoint
+from flightmode.model.monitoring.history_record import SERIES_PATH, HistorySeries, SeriesPoint
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.parts.dashboard.api.render import run_in_render_thread
 from flightmode.parts.dashboard.api.sources import DashboardSources
 from flightmode.store import codec

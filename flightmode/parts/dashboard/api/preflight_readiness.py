@@ -12,8 +12,8 @@ from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.api.routes.resource_limits_report import LimitsAnswer
 from flightmode.health.preflight import FlightCheck, FlightFacts, run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers
-from flightmode.model.plural import format_count
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
+from flightmode.model.text.plural import format_count
 from flightmode.parts.dashboard.api.headline import DashboardTone
 from flightmode.store import codec
 from flightmode.store.decode_api_reports import decode_limit_reports, decode_readings

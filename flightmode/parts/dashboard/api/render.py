@@ -11,9 +11,9 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup
 
 from flightmode.health.remedy_machine import find_remedy_machine
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.plural import format_count
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.plural import format_count
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.parts.dashboard.api.format_units import format_short_time, format_size
 from flightmode.parts.dashboard.api.headline import add_full_stop
 

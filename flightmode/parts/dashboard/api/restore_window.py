@@ -7,7 +7,7 @@ from flightmode.api.routes.backups import Backups
 from flightmode.health.reported_facts import (
     BackupPace,
 )
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.parts.dashboard.api.headline import DashboardTone
 
 _THINNEST: Final = 0.6

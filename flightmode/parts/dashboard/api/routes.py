@@ -10,7 +10,7 @@ from starlette.responses import Response
 
 from flightmode.api.endpoint import GET, Handler, Route
 from flightmode.api.server.auth import ANYBODY, OWNER, OWNER_OR_DEPUTY
-from flightmode.model import statement_stats
+from flightmode.model.postgres import statement_stats
 from flightmode.parts.dashboard.api.sources import DashboardSources
 
 if TYPE_CHECKING:

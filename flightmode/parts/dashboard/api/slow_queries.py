@@ -2,8 +2,8 @@
 
 from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.errors import FlightmodeError, ServerRefusedConnection
-from flightmode.model.member import NodeKind
-from flightmode.model.statement_stats import PATH, TopStatements
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.postgres.statement_stats import PATH, TopStatements
 from flightmode.parts.dashboard.api.render import render_template, run_in_render_thread
 from flightmode.parts.dashboard.api.sources import DashboardSources
 from flightmode.store import codec

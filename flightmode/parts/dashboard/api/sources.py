@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from flightmode.api.hooks import ApiContext
 from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.errors import NodeUnreachable
-from flightmode.model.statement_stats import TopStatements
+from flightmode.model.postgres.statement_stats import TopStatements
 from flightmode.parts.history.api.routes import RecordRoutes
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from typing import Final
 
 import uvicorn
 
-from flightmode.config.derived_values import list_database_nodes
+from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.errors import FlightmodeError, NodeTooOld, NotAllowed, PortTaken, WrongAnswer
 from flightmode.operations.clients.api import ClusterClient, fetch_statuses
 from flightmode.operations.clients.submit_and_await_request import operator_client, operator_tls_context

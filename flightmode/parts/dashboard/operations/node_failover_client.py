@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from flightmode.errors import AgentUnavailable, NodeUnreachable, RequestUnfinished
-from flightmode.model.api_and_ssh_address import STALE_S, NodeContact
+from flightmode.model.hosts.api_and_ssh_address import STALE_S, NodeContact
 from flightmode.operations.clients.api import StatusAnswer, freshness_rank
 from flightmode.operations.clients.https import HttpsConnection, HttpsReply, RequestNotSent
 from flightmode.timeouts import limit_time

@@ -11,7 +11,7 @@ from flightmode.backup.wal_gaps import describe_reported_damage
 from flightmode.health.customer_evidence import SILENT_S, CustomerEvidence
 from flightmode.health.finding import Finding
 from flightmode.health.reported_facts import BackupPace
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
@@ -19,7 +19,7 @@ from flightmode.model.backup_archive import (
     RehearsalReport,
     WalReport,
 )
-from flightmode.model.view import View
+from flightmode.model.cluster.view import View
 from flightmode.parts.drills.rules.cluster_snapshot import (
     BackupSnapshot,
     DrillEntrySnapshot,

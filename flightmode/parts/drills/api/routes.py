@@ -15,9 +15,9 @@ from flightmode.api.server.auth import OWNER, OWNER_OR_DEPUTY, OWNER_OR_PROXY, P
 from flightmode.api.state.agent_state_interface import AgentStateReader, require_view
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import DrillRefused, RequestOpen, RequestUnknown, RequestWrong, StoreUnknown
-from flightmode.model import drill as model
-from flightmode.model.audit_log import AuditEntry
-from flightmode.model.drill import (
+from flightmode.model.cluster.audit_log import AuditEntry
+from flightmode.model.drills import drill as model
+from flightmode.model.drills.drill import (
     ALL,
     DrillKind,
     DrillPlan,
@@ -27,7 +27,7 @@ from flightmode.model.drill import (
     DrillsRecord,
     WriterOrders,
 )
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.parts.drills.api.cluster_snapshot import add_steward_reports, build_snapshot
 from flightmode.parts.drills.rules.cluster_snapshot import PATH as LOOK_PATH
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot

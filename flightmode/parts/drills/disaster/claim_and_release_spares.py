@@ -5,9 +5,9 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from flightmode.config.derived_values import bootstrap_node_name
+from flightmode.config.derived.derived_values import bootstrap_node_name
 from flightmode.errors import DrillCopyNotRemoved, FlightmodeError, HostRefused, HostUnfit, NotASpare, shell_quote
-from flightmode.model.config_referenced_file import NamedFile
+from flightmode.model.hosts.config_referenced_file import NamedFile
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report, ignore_progress
 from flightmode.parts.drills.disaster import spare_checks
@@ -15,11 +15,11 @@ from flightmode.parts.drills.disaster.copy_dir import delete_directory, removal_
 from flightmode.parts.drills.disaster.machine_access_interface import DisasterDrillAccess
 from flightmode.parts.drills.disaster.provision_steps import claim_command, plan_copy_removal
 from flightmode.provision.apply import LOOK_WITHIN_S, run_plans
-from flightmode.provision.desired_state import AUTHORITY, DesiredHost
+from flightmode.provision.checks.forbidden_config_edits import trusts_only_foreign_cas
+from flightmode.provision.desired.desired_state import AUTHORITY, DesiredHost
+from flightmode.provision.desired.referenced_files_plan import locate_on_host
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.forbidden_config_edits import trusts_only_foreign_cas
 from flightmode.provision.host_file_bundle import load_host_bundle
-from flightmode.provision.referenced_files_plan import locate_on_host
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.remote.port import RemoteHost
 

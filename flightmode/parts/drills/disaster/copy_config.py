@@ -15,7 +15,7 @@ from flightmode.config import Config
 from flightmode.config.api import OF_NEW_CLUSTERS
 from flightmode.config.schema import Parameter
 from flightmode.errors import RequestWrong
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
 from flightmode.parts.staging.postgres.settings import is_safe_to_keep
 
 KEPT: Final[Mapping[str, tuple[str, ...]]] = {

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import DirectoryUnwritable, RequestWrong, shell_quote
-from flightmode.model.signing_keys import ORDER_KEY
+from flightmode.model.cluster.signing_keys import ORDER_KEY
 from flightmode.operations.init import reissue_certificates
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.parts.drills.disaster.copy_config import is_copy_name

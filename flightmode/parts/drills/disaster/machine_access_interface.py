@@ -7,15 +7,15 @@ from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.drill import DISASTER_PATH, DrillResultRecord
-from flightmode.model.status import Status
+from flightmode.model.drills.drill import DISASTER_PATH, DrillResultRecord
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.checks.cluster_health import fetch_status
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.rollout.provision import Amend, provision
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.remote.port import RemoteHost
 from flightmode.store import codec
 from flightmode.timeouts import limit_time

@@ -16,21 +16,25 @@ from typing import Final
 from flightmode.config import Config, locations_of
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
-from flightmode.config.derived_values import bootstrap_node_name
+from flightmode.config.derived.derived_values import bootstrap_node_name
 from flightmode.errors.base import ErrorCase
-from flightmode.model.config_referenced_file import NamedFile
-from flightmode.model.durable_shell import render_durable_write, render_flush
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.hosts.config_referenced_file import NamedFile
+from flightmode.model.hosts.durable_shell import render_durable_write, render_flush
 from flightmode.model.node_users import NODE_GROUP
 from flightmode.parts.drills.disaster.copy_config import SECOND_STORAGE_CA, SILENCED, STORAGE_CA, render_restore_toml
 from flightmode.parts.drills.disaster.spare_checks import MARK
 from flightmode.postgres.settings import quote_conf_value
-from flightmode.provision.desired_state import ETC, FENCE, STATE, UNITS, DesiredHost
-from flightmode.provision.install_postgres_packages import RequiredPackages, install_step, min_pgbackrest_version
+from flightmode.provision.commands.symlink_safe_commands import render_as_user, render_in_data_parent
+from flightmode.provision.desired.desired_state import ETC, FENCE, STATE, UNITS, DesiredHost
+from flightmode.provision.desired.referenced_files_plan import locate_on_host
+from flightmode.provision.packages.install_postgres_packages import (
+    RequiredPackages,
+    install_step,
+    min_pgbackrest_version,
+)
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint, insert_before_first_start, restore_step
-from flightmode.provision.referenced_files_plan import locate_on_host
 from flightmode.provision.step import HostPlan, ProvisionStep
-from flightmode.provision.symlink_safe_commands import render_as_user, render_in_data_parent
 from flightmode.provision.uninstall import KEPT, plan_uninstall, stop_units_command
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.pgbackrest_settings import PROGRAM

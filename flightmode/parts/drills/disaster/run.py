@@ -14,8 +14,8 @@ from secrets import token_hex
 from typing import Any, Final
 
 from flightmode.config import Config, parse_config
-from flightmode.config.derived_values import bootstrap_node_name
-from flightmode.config.machine_logins import update_machines
+from flightmode.config.derived.derived_values import bootstrap_node_name
+from flightmode.config.text.machine_logins import update_machines
 from flightmode.errors import (
     ConfigInvalid,
     DisasterDrillFailed,
@@ -27,10 +27,10 @@ from flightmode.errors import (
     shell_quote,
 )
 from flightmode.errors.base import ErrorCase
-from flightmode.model.config_referenced_file import NamedFile
-from flightmode.model.drill import DrillKind, DrillMeasurements, DrillResultRecord, DrillVerdict
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.drills.drill import DrillKind, DrillMeasurements, DrillResultRecord, DrillVerdict
+from flightmode.model.hosts.config_referenced_file import NamedFile
+from flightmode.model.hosts.provision_progress import ProvisionProgress
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.new_machines import resolve_machine
@@ -42,8 +42,8 @@ from flightmode.parts.drills.disaster.provision_steps import add_drill_steps
 from flightmode.parts.drills.disaster.spare_checks import find_address_conflicts
 from flightmode.parts.drills.disaster.verify_copy import CopyVerification, verify_copy
 from flightmode.pki import read_private_text
+from flightmode.provision.credentials.read_config_referenced_files import read_named_files
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
-from flightmode.provision.read_config_referenced_files import read_named_files
 from flightmode.provision.step import RUN_AGAIN
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.pgbackrest_settings import PASSPHRASE, all_secret_names, second_secret_names

@@ -9,10 +9,11 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 
 from flightmode.config import Config, locations_of
-from flightmode.model import app_paths, cache, entry_controller_settings
-from flightmode.model.api_and_ssh_address import canonical_host
-from flightmode.model.host_process_releases import CURRENT
-from flightmode.provision.desired_state import ETC, STATE, UNITS
+from flightmode.model.app import app_paths, cache
+from flightmode.model.hosts.api_and_ssh_address import canonical_host
+from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.web import entry_controller_settings
+from flightmode.provision.desired.desired_state import ETC, STATE, UNITS
 
 MARK = f"{ETC}/drill"
 """Holds the name of the copy that has this machine.  Only that copy is ever deleted there."""

@@ -5,7 +5,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.config.derived_values import list_database_nodes
+from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.errors import DatabaseNotMade, DisasterDrillFailed
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.clients.psql import SuperuserPsql

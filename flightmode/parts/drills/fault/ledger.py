@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FaultRefused
-from flightmode.model.time_units import DAY_S
+from flightmode.model.text.time_units import DAY_S
 from flightmode.process import durable_write
 from flightmode.process.file_lock import try_lock_file
 

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Final
 
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
 
 if TYPE_CHECKING:
     from flightmode.config import Config

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from flightmode.errors import FaultRefused, FaultUnknown
-from flightmode.model.drill_fault import DRILL_ID, LONGEST_S, DrillFaultKind, FaultOrder, Obstacles
+from flightmode.model.drills.drill_fault import DRILL_ID, LONGEST_S, DrillFaultKind, FaultOrder, Obstacles
 from flightmode.parts.drills.fault.ledger import FaultLedger
 from flightmode.timeouts import limit_time
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from flightmode.errors import FaultRefused, FaultUnknown
-from flightmode.model.drill_fault import SOCKET_VARIABLE, DrillFaultKind, FaultOrder, Obstacles
+from flightmode.model.drills.drill_fault import SOCKET_VARIABLE, DrillFaultKind, FaultOrder, Obstacles
 from flightmode.timeouts import limit_time
 
 _NO_RUNNER: Final = "it has no fault runner; `flightmode upgrade` installs one"

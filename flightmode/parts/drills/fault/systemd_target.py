@@ -11,7 +11,7 @@ import psutil
 
 from flightmode import process
 from flightmode.errors import FaultRefused, FaultUnknown
-from flightmode.model.drill_fault import DrillFaultKind, FaultOrder, Obstacles
+from flightmode.model.drills.drill_fault import DrillFaultKind, FaultOrder, Obstacles
 from flightmode.parts.drills.fault.nftables_rules import render_timed_isolation
 
 _FENCE: Final = "flightmode-fence.service"

@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
-from flightmode.config.derived_values import api_url
-from flightmode.config.needs_replication_origins import needs_replication_origins
+from flightmode.config.derived.derived_values import api_url
+from flightmode.config.derived.needs_replication_origins import needs_replication_origins
 from flightmode.health.finding import Finding
 from flightmode.health.hooks import PartReadiness
 from flightmode.health.preflight_facts import FlightExpectations
-from flightmode.model.drill import DRILL_DUTY, DrillsRecord
-from flightmode.model.drill_database_name import TABLE_DUTY
-from flightmode.model.member import NodeKind
-from flightmode.model.status import Status
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.drills.drill import DRILL_DUTY, DrillsRecord
+from flightmode.model.drills.drill_database_name import TABLE_DUTY
+from flightmode.model.monitoring.status import Status
 from flightmode.parts.drills.fault.runner_client import local_fault_client
 from flightmode.parts.drills.read_schedule import read_drill_schedule
 from flightmode.parts.drills.rules.alert_suppression import drop_drill_findings, is_drilled_failover

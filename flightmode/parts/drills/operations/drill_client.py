@@ -16,8 +16,8 @@ from flightmode.errors import (
     NodeUnreachable,
     RequestRefused,
 )
-from flightmode.model import drill
-from flightmode.model.drill import (
+from flightmode.model.drills import drill
+from flightmode.model.drills.drill import (
     DrillKind,
     DrillPlanList,
     DrillResultHistory,
@@ -27,7 +27,7 @@ from flightmode.model.drill import (
     DrillStartRequest,
     RunningDrill,
 )
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.operations.clients.api import ClusterClient, error_from_response
 from flightmode.parts.drills.rules.command_holds import explain_holds
 from flightmode.parts.drills.rules.state_machine import LATE_S

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.drill import HOLD_PATH, DrillHoldRequest, DrillsAnswer
+from flightmode.model.drills.drill import HOLD_PATH, DrillHoldRequest, DrillsAnswer
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.drills.operations.drill_client import is_fault_on, refuse_during_drill

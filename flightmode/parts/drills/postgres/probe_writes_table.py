@@ -10,7 +10,7 @@ import psycopg
 from psycopg import sql
 
 from flightmode.errors import ServerRefusedConnection, ServerSilent
-from flightmode.model.drill_database_name import DATABASE
+from flightmode.model.drills.drill_database_name import DATABASE
 from flightmode.postgres.internal_databases import create_own_database, open_own_database
 from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.settings import PostgresConfig

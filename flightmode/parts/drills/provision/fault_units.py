@@ -9,13 +9,19 @@ from shlex import join
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model import entry_controller_settings
-from flightmode.model.drill_fault import ENTRY_RUNNER, LONGEST_S, NODE_RUNNER, DrillFaultKind, fault_runner_socket
-from flightmode.model.entry_controller_settings import CONTROLLER, HAPROXY
-from flightmode.model.host_process_releases import CURRENT
+from flightmode.model.drills.drill_fault import (
+    ENTRY_RUNNER,
+    LONGEST_S,
+    NODE_RUNNER,
+    DrillFaultKind,
+    fault_runner_socket,
+)
+from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.model.node_users import NODE_GROUP
+from flightmode.model.web import entry_controller_settings
+from flightmode.model.web.entry_controller_settings import CONTROLLER, HAPROXY
 from flightmode.parts.drills.fault.nftables_rules import REMOVE, render_isolation_rules
-from flightmode.provision.desired_state import (
+from flightmode.provision.desired.desired_state import (
     AGENT,
     ETC,
     ETCD,
@@ -32,7 +38,7 @@ from flightmode.provision.desired_state import (
     HostRole,
     unit_files,
 )
-from flightmode.provision.systemd_units import escape_specifiers, quote_argument, render_sandbox_options
+from flightmode.provision.desired.systemd_units import escape_specifiers, quote_argument, render_sandbox_options
 
 RULES: Final = f"{ETC}/fault.nft"
 

@@ -7,8 +7,8 @@ from typing import Final, Protocol
 import structlog
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.drill import WriterReport
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.drills.drill import WriterReport
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("proxy.drill")

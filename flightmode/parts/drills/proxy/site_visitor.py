@@ -5,7 +5,7 @@ from typing import Final
 import aiohttp
 from yarl import URL
 
-from flightmode.model.entry import EntrySite
+from flightmode.model.web.entry import EntrySite
 from flightmode.timeouts import limit_time
 
 WITHIN_S: Final = 40.0

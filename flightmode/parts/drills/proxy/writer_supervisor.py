@@ -14,7 +14,7 @@ from typing import Final
 import structlog
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.drill import WRITER_BUSY_S, WRITER_IDLE_S, WRITER_PATH, WriterOrders, WriterReport
+from flightmode.model.drills.drill import WRITER_BUSY_S, WRITER_IDLE_S, WRITER_PATH, WriterOrders, WriterReport
 from flightmode.node_client import NodeApiClient
 from flightmode.parts.drills.proxy.probe_row_writer import DrillWriter
 from flightmode.pki.tls_contexts import ReloadingClientTls

@@ -14,9 +14,9 @@ from flightmode.health import finding_codes as lacks
 from flightmode.health.finding import Finding
 from flightmode.health.worker_finding_codes import WorkersUnseen
 from flightmode.health.write_pause_findings import NO_PRIMARY, PAUSE_HARM, REPORTED_S
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.drill import NEW_LEADER, DrillKind, DrillsRecord, DrillWindow
-from flightmode.model.status import Status
+from flightmode.model.drills.drill import NEW_LEADER, DrillKind, DrillsRecord, DrillWindow
+from flightmode.model.monitoring.status import Status
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
 SKEW_S: Final = 5.0
 """The tolerance for differences between the nodes' clocks."""

@@ -6,7 +6,7 @@ from typing import Final
 from flightmode.alert.signal import ATTENTION
 from flightmode.errors import DrillProvedNothing, DrillSkipped, DrillWentWrong
 from flightmode.health.finding import Finding, Level, warn
-from flightmode.model.drill import WITH_FAULT, DrillKind, DrillResultRecord, DrillsRecord, DrillVerdict
+from flightmode.model.drills.drill import WITH_FAULT, DrillKind, DrillResultRecord, DrillsRecord, DrillVerdict
 
 WARNS_FOR_S: Final = 86400.0
 OVERDUE_S: Final = 60.0

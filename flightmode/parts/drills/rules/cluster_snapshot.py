@@ -4,10 +4,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.health.finding import Finding
-from flightmode.model.backup_archive import RehearsalReport
-from flightmode.model.cluster_state import ClusterState
-from flightmode.model.drill import WriterReport
-from flightmode.model.policy import Policy
+from flightmode.model.backups.backup_archive import RehearsalReport
+from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.drills.drill import WriterReport
 
 PATH: Final = "/drills/look"
 

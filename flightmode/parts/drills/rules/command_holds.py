@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from flightmode.model.drill import DrillHold, DrillHoldRequest, DrillRefusal, DrillsRecord
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.drills.drill import DrillHold, DrillHoldRequest, DrillRefusal, DrillsRecord
+from flightmode.model.text.format_duration import humanize_duration
 
 HOLD_S: Final = 300.0
 """A hold ends after this time unless it is renewed, because its command may have been killed."""

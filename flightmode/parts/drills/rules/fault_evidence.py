@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from flightmode.model.drill import NEW_LEADER, DrillKind, DrillVerdict, RunningDrill, WriterReport
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.drills.drill import NEW_LEADER, DrillKind, DrillVerdict, RunningDrill, WriterReport
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
 
 _GONE_S: Final = 5.0

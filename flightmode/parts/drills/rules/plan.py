@@ -4,11 +4,11 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.alert.reachability_test_alarm import LASTS_S as ANSWER_S
-from flightmode.model.drill import DrillKind, DrillPlan, DrillsRecord
-from flightmode.model.drill_fault import LONGEST_S
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.member import NodeKind
-from flightmode.model.policy import Policy
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.drills.drill import DrillKind, DrillPlan, DrillsRecord
+from flightmode.model.drills.drill_fault import LONGEST_S
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
 from flightmode.parts.drills.rules.preconditions import list_refusals
 

@@ -9,10 +9,10 @@ from typing import Final
 from flightmode.health import entry_finding_codes, finding_codes
 from flightmode.health.external_service_checks import ServiceOutOfReach, ServiceUnproved
 from flightmode.health.worker_finding_codes import FilesOnOneMachine
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.drill import NEW_LEADER, WITH_FAULT, DrillKind, DrillRefusal, DrillsRecord
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.major_upgrade import ENDED
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.drills.drill import NEW_LEADER, WITH_FAULT, DrillKind, DrillRefusal, DrillsRecord
+from flightmode.model.postgres.major_upgrade import ENDED
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
 from flightmode.parts.drills.rules.command_holds import explain_holds
 

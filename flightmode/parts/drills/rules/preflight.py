@@ -8,7 +8,7 @@ from typing import Final
 from flightmode.health.finding import Finding, advise, confirm, doubt
 from flightmode.health.hooks import PartReadiness
 from flightmode.health.preflight import show_findings
-from flightmode.model.drill import (
+from flightmode.model.drills.drill import (
     DrillKind,
     DrillResultHistory,
     DrillResultRecord,
@@ -16,8 +16,8 @@ from flightmode.model.drill import (
     DrillVerdict,
     DrillWindow,
 )
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.time_units import DAY_S
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.time_units import DAY_S
 from flightmode.parts.drills.rules.alert_suppression import is_drilled_failover
 
 OLD_S: Final = 90 * DAY_S

@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import Final
 
-from flightmode.model.drill import ALL, DrillResultHistory, DrillResultRecord, DrillsRecord, DrillVerdict
+from flightmode.model.drills.drill import ALL, DrillResultHistory, DrillResultRecord, DrillsRecord, DrillVerdict
 from flightmode.parts.drills.rules.preconditions import ENTRY_FLAPS_S
 
 KEPT: Final = 12

@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.config.cron_schedule import next_due_time
-from flightmode.model.drill import DrillKind, DrillRequest, DrillsRecord
-from flightmode.model.jobs import ScheduledJob
+from flightmode.config.derived.cron_schedule import next_due_time
+from flightmode.model.app.jobs import ScheduledJob
+from flightmode.model.drills.drill import DrillKind, DrillRequest, DrillsRecord
 
 ASKED_BY: Final = "the schedule"
 _LATE_S: Final = 600.0

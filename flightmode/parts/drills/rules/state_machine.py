@@ -9,7 +9,7 @@ import math
 from dataclasses import dataclass, replace
 from typing import Final
 
-from flightmode.model.drill import (
+from flightmode.model.drills.drill import (
     WITH_FAULT,
     DrillKind,
     DrillPhase,
@@ -22,7 +22,7 @@ from flightmode.model.drill import (
     RunningDrill,
     WriterOrders,
 )
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.parts.drills.rules import fault_evidence, verdict
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
 from flightmode.parts.drills.rules.plan import plan_drill

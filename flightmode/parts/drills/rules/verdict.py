@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable
 
-from flightmode.model.drill import DrillKind, DrillMeasurements, DrillVerdict, RunningDrill
-from flightmode.model.plural import format_count
+from flightmode.model.drills.drill import DrillKind, DrillMeasurements, DrillVerdict, RunningDrill
+from flightmode.model.text.plural import format_count
 from flightmode.parts.drills.rules import fault_evidence
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
 

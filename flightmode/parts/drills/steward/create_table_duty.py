@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 
-from flightmode.model.drill import DRILL_DUTY, WITH_FAULT, DrillsRecord
+from flightmode.model.drills.drill import DRILL_DUTY, WITH_FAULT, DrillsRecord
 from flightmode.steward.duty import DutyContext
 
 

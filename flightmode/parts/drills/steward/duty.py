@@ -7,10 +7,10 @@ from typing import Any, Final
 import structlog
 
 from flightmode.errors import FaultRefused, FaultUnknown, RecordUnreadable, StoreError
-from flightmode.model.audit_log import AuditEntry
-from flightmode.model.drill import DRILL_DUTY, WITH_FAULT, DrillRequest, DrillsRecord, RunningDrill
-from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
-from flightmode.model.drill_fault_interface import FaultInjector
+from flightmode.model.cluster.audit_log import AuditEntry
+from flightmode.model.drills.drill import DRILL_DUTY, WITH_FAULT, DrillRequest, DrillsRecord, RunningDrill
+from flightmode.model.drills.drill_fault import DrillFaultKind, FaultOrder
+from flightmode.model.drills.drill_fault_interface import FaultInjector
 from flightmode.parts.drills.rules import cluster_snapshot as looks
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
 from flightmode.parts.drills.rules.state_machine import (

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from flightmode.model.drill import DrillsRecord
+from flightmode.model.drills.drill import DrillsRecord
 from flightmode.steward.offline_state_file import LocalStateFile
 from flightmode.store import codec
 

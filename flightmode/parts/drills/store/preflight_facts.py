@@ -3,7 +3,7 @@
 from typing import Final
 
 from flightmode.errors import RecordUnreadable
-from flightmode.model.drill import HISTORY_PATH, PATH, DrillResultHistory, DrillsAnswer
+from flightmode.model.drills.drill import HISTORY_PATH, PATH, DrillResultHistory, DrillsAnswer
 from flightmode.parts.drills.rules.preflight import DrillFacts
 from flightmode.store import codec
 

@@ -6,9 +6,9 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from flightmode.alert.ack_and_flight_records import TEST, ReachTest
-from flightmode.model.audit_log import AuditEntry
-from flightmode.model.backup_archive import REHEARSAL_DUTY, RehearsalRequest
-from flightmode.model.drill import (
+from flightmode.model.backups.backup_archive import REHEARSAL_DUTY, RehearsalRequest
+from flightmode.model.cluster.audit_log import AuditEntry
+from flightmode.model.drills.drill import (
     DRILL_DUTY,
     DrillKind,
     DrillRequest,

@@ -25,7 +25,7 @@ from josepy.json_util import encode_b64jose
 from josepy.jwk import JWK
 
 from flightmode.errors import AcmeError, OrderFailed, SiteCertificateInvalid
-from flightmode.model.entry import is_wildcard, strip_wildcard
+from flightmode.model.web.entry import is_wildcard, strip_wildcard
 from flightmode.parts.entry.acme.error_messages import describe_failure, describe_refusal
 from flightmode.parts.entry.acme.http_transport import AcmeNetwork
 from flightmode.pki.validate_site_certificate import describe_certificate, validate_and_order_pem

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Protocol
 
-from flightmode.model.entry import ChallengeRecord, OpenOrder
+from flightmode.model.web.entry import ChallengeRecord, OpenOrder
 from flightmode.parts.entry.rules.certificate_renewal import IssuedCertificate
 
 

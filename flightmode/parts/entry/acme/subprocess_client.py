@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from flightmode import process
 from flightmode.errors import AcmeError, OrderFailed
-from flightmode.model.entry import CertificateSubject, ChallengeRecord, OpenOrder
+from flightmode.model.web.entry import CertificateSubject, ChallengeRecord, OpenOrder
 from flightmode.parts.entry.acme.port import RenewalAdvice
 from flightmode.parts.entry.rules.certificate_renewal import IssuedCertificate
 from flightmode.process.python_module import module_argv

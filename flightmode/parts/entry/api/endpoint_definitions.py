@@ -12,9 +12,9 @@ from flightmode.api.routes import bodies
 from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import ENTRIES, OWNER_OR_DEPUTY, WITNESS
 from flightmode.errors import RequestUnknown
-from flightmode.model import entry_overview
-from flightmode.model.entry import REPORT_PATH, EntryOrders, EntryReport
-from flightmode.model.entry_overview import EntryOverview
+from flightmode.model.web import entry_overview
+from flightmode.model.web.entry import REPORT_PATH, EntryOrders, EntryReport
+from flightmode.model.web.entry_overview import EntryOverview
 
 _NO_ENTRY: Final = {404: "This node's flightmode.toml has no `[entry]`."}
 _RECORDED: Final = {

@@ -13,9 +13,9 @@ from typing import Final
 import structlog
 
 from flightmode.errors import StoreError
-from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
-from flightmode.model.entry import EntryOrders, EntryProbes, EntryReport, EntrySite
-from flightmode.model.entry_overview import AWAITED_S, EntryOverview, LatestEntryReport
+from flightmode.model.drills.drill_fault import DrillFaultKind, FaultOrder
+from flightmode.model.web.entry import EntryOrders, EntryProbes, EntryReport, EntrySite
+from flightmode.model.web.entry_overview import AWAITED_S, EntryOverview, LatestEntryReport
 from flightmode.parts.entry.rules.address_health import ProbeFreshness
 from flightmode.parts.entry.rules.drain_requests import drop_stale_drains
 from flightmode.parts.entry.rules.overview_queries import RECORDS_FRESH_S, REPORT_FRESH_S

@@ -16,9 +16,9 @@ from flightmode.api.hooks import ApiContext, ApiPart
 from flightmode.api.routes import bodies
 from flightmode.api.server.auth import OWNER, caller_of
 from flightmode.errors import NotAllowed, RequestWrong, StoreUnknown
-from flightmode.model.audit_log import AuditEntry
-from flightmode.model.entry import EntryRequests, MachineDrain, MaintenanceMode, entry_common_name
-from flightmode.model.entry_overview import HURRY_QUERY, PATH, LatestEntryReport
+from flightmode.model.cluster.audit_log import AuditEntry
+from flightmode.model.web.entry import EntryRequests, MachineDrain, MaintenanceMode, entry_common_name
+from flightmode.model.web.entry_overview import HURRY_QUERY, PATH, LatestEntryReport
 from flightmode.parts.entry.api import endpoint_definitions
 from flightmode.parts.entry.api.endpoint_definitions import (
     DrainBody,

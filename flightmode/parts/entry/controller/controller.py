@@ -15,9 +15,9 @@ import structlog
 
 from flightmode import __version__
 from flightmode.errors import HaproxyRefuses, HaproxySilent
-from flightmode.model.entry import REPORT_EVERY_S, EntryOrders, EntryReport, EntryRequests, EntrySite
-from flightmode.model.entry_controller_settings import EntrySettings
-from flightmode.model.haproxy import HaproxyPlan, HaproxyWorkers
+from flightmode.model.web.entry import REPORT_EVERY_S, EntryOrders, EntryReport, EntryRequests, EntrySite
+from flightmode.model.web.entry_controller_settings import EntrySettings
+from flightmode.model.web.haproxy import HaproxyPlan, HaproxyWorkers
 from flightmode.parts.entry.controller.haproxy_config_planner import SITE, HaproxyPlanner
 from flightmode.parts.entry.controller.last_accepted_config import EntryStateDir
 from flightmode.parts.entry.controller.nginx_watch import NginxWatch

@@ -9,9 +9,9 @@ from typing import Final
 import structlog
 
 from flightmode.errors import FaultRefused, FaultUnknown
-from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
-from flightmode.model.drill_fault_interface import FaultInjector
-from flightmode.model.entry import EntryOrders, EntryReport
+from flightmode.model.drills.drill_fault import DrillFaultKind, FaultOrder
+from flightmode.model.drills.drill_fault_interface import FaultInjector
+from flightmode.model.web.entry import EntryOrders, EntryReport
 from flightmode.process.background_tasks import start_reported_task
 
 _log = structlog.get_logger("entry.drill")

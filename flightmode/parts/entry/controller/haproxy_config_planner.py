@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import EntryError, HaproxyRefuses
-from flightmode.model.entry import EntryOrders
-from flightmode.model.entry_controller_settings import EntrySettings
-from flightmode.model.haproxy import HaproxyPlan
+from flightmode.model.web.entry import EntryOrders
+from flightmode.model.web.entry_controller_settings import EntrySettings
+from flightmode.model.web.haproxy import HaproxyPlan
 from flightmode.parts.entry.controller.last_accepted_config import EntryStateDir
 from flightmode.parts.entry.controller.provisioned_files import (
     hashed_file_name,

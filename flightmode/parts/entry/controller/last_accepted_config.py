@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import EntryFilesUnusable, RecordUnreadable, shell_quote
-from flightmode.model.haproxy import HaproxyPlan
+from flightmode.model.web.haproxy import HaproxyPlan
 from flightmode.parts.entry.haproxy.validate import PROGRAM, validate_config
 from flightmode.parts.entry.rules.haproxy_config import render_haproxy_config
 from flightmode.pki.private_files import make_private_directory, write_private

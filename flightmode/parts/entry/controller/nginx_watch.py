@@ -5,7 +5,7 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
-from flightmode.model import nginx_paths
+from flightmode.model.web import nginx_paths
 from flightmode.timeouts import limit_time
 
 SILENT_S: Final = 20.0

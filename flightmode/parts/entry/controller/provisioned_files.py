@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import EntryFilesUnusable, RecordUnreadable
-from flightmode.model.entry_controller_settings import CERTIFICATE, PAGE, PAGE_BYTES, SETTINGS, EntrySettings
-from flightmode.model.haproxy import HaproxySetup
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.text.text_file import decode_text_file
+from flightmode.model.web.entry_controller_settings import CERTIFICATE, PAGE, PAGE_BYTES, SETTINGS, EntrySettings
+from flightmode.model.web.haproxy import HaproxySetup
 from flightmode.pki.private_files import APPS
 from flightmode.store import codec
 

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import structlog
 
 from flightmode.errors import FlightmodeError, RecordUnreadable
-from flightmode.model.entry import REPORT_PATH, EntryOrders, EntryReport
+from flightmode.model.web.entry import REPORT_PATH, EntryOrders, EntryReport
 from flightmode.operations.clients.https import HttpsConnection
 from flightmode.pki.tls_contexts import ReloadingClientTls
 from flightmode.process.background_tasks import start_reported_task

@@ -10,7 +10,7 @@ import dns.message
 import dns.resolver
 
 from flightmode.errors import DnsError
-from flightmode.model.entry import DnsRecordSet
+from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.port import DEADLINE_S, NameServer
 from flightmode.parts.entry.dns.record_types import RecordLocation, build_record_set
 from flightmode.parts.entry.dns.tcp_exchange import exchange_message, extract_records

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from flightmode import process
-from flightmode.config.derive_entry_site import DNS_SECRET, normalize_domain
+from flightmode.config.derived.derive_entry_site import DNS_SECRET, normalize_domain
 from flightmode.errors import ConfigError, DnsError, DnsSettingsInvalid
-from flightmode.model.entry import DnsRecordSet
+from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.cloudflare import CloudflareApi
 from flightmode.parts.entry.dns.credentials import parse_token, parse_tsig_key
 from flightmode.parts.entry.dns.lexicon_subprocess_provider import LexiconProvider

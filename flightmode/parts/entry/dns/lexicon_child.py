@@ -12,7 +12,7 @@ from dataclasses import asdict
 from typing import Any
 
 from flightmode.errors import DnsError
-from flightmode.model.entry import DnsRecordSet
+from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.credentials import check_credentials, parse_options
 from flightmode.parts.entry.dns.lexicon_apis import DigitalOceanApi, HetznerApi, LexiconApi
 from flightmode.parts.entry.dns.provider_safety_wrapper import CheckedDnsProvider

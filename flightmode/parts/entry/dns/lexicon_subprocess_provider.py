@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from flightmode import process
 from flightmode.errors import DnsChanged, DnsError, DnsRefused, DnsSettingsInvalid
-from flightmode.model.entry import DnsRecordSet
+from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.port import DEADLINE_S
 from flightmode.parts.entry.dns.provider_safety_wrapper import deadline_error
 from flightmode.process.python_module import module_argv

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from flightmode.model.entry import DnsRecordSet
+from flightmode.model.web.entry import DnsRecordSet
 
 DEADLINE_S: Final = 20.0
 """No call takes longer, and none sends anything after this time."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
-from flightmode.model.entry import DnsRecordSet
+from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.port import DEADLINE_S
 from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation, build_record_set, locate_in_zone
 from flightmode.timeouts import limit_time

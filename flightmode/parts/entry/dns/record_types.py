@@ -7,7 +7,7 @@ from ipaddress import ip_address
 from typing import Any, Final
 
 from flightmode.errors import DnsRefused
-from flightmode.model.entry import DnsRecordSet, longest_matching_zone
+from flightmode.model.web.entry import DnsRecordSet, longest_matching_zone
 
 _STRING: Final = r'"((?:[^"\\]|\\.)*)"'
 

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import HookFailed
-from flightmode.model.entry import EntryMachine, EntryReport, EntryRequests, EntrySite
-from flightmode.model.entry_controller_settings import EntrySettings
-from flightmode.model.floating_address import OWN_HOOK, SECRET
+from flightmode.model.web.entry import EntryMachine, EntryReport, EntryRequests, EntrySite
+from flightmode.model.web.entry_controller_settings import EntrySettings
+from flightmode.model.web.floating_address import OWN_HOOK, SECRET
 from flightmode.parts.entry.floating.run_address_hook import AddressHook, HookProgram, Verb
 from flightmode.parts.entry.rules.floating_holder_choice import should_announce
 from flightmode.process.background_tasks import start_reported_task

@@ -11,10 +11,10 @@ from typing import Final, Literal, Protocol
 
 from flightmode import process
 from flightmode.errors import HookFailed
-from flightmode.model.entry import EntryMachine
-from flightmode.model.floating_address import CLOUDS, FloatingSettings
-from flightmode.model.printable import escape_unprintable
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.text.printable import escape_unprintable
+from flightmode.model.text.text_file import decode_text_file
+from flightmode.model.web.entry import EntryMachine
+from flightmode.model.web.floating_address import CLOUDS, FloatingSettings
 from flightmode.process.python_module import module_argv
 
 Verb = Literal["assign", "announce", "withdraw"]

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import HaproxyRefuses, HaproxySilent
-from flightmode.model.haproxy import ROUTER_SOCKET, HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
+from flightmode.model.web.haproxy import ROUTER_SOCKET, HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
 from flightmode.polling import Poll
 from flightmode.timeouts import limit_time
 

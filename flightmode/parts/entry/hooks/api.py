@@ -1,7 +1,7 @@
 """Adds the web entry to the nodes' API."""
 
 from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
-from flightmode.config.derive_entry_site import apply_app_pages, site_of
+from flightmode.config.derived.derive_entry_site import apply_app_pages, site_of
 from flightmode.parts.entry.api.endpoint_definitions import list_unused_routes
 
 

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.config.derive_entry_site import entry_machines
+from flightmode.config.derived.derive_entry_site import entry_machines
 from flightmode.parts.entry.provision import host_facts, plan
 from flightmode.parts.entry.provision.desired_state import add_web_entry
 from flightmode.parts.entry.provision.nginx_unit import add_nginx

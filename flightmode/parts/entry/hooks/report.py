@@ -1,7 +1,7 @@
 """The web entry's lines in `preflight`, `why` and `land`."""
 
 from flightmode.config import Config
-from flightmode.config.derived_values import list_database_nodes
+from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.health.hooks import PartReadiness
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.hooks import ReportHooks

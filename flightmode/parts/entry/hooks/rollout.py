@@ -1,7 +1,7 @@
 """The web entry's steps in a change of the machines."""
 
 from flightmode.errors import shell_quote
-from flightmode.model.entry_controller_settings import HAPROXY
+from flightmode.model.web.entry_controller_settings import HAPROXY
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks
 from flightmode.parts.entry.operations.drain_leaving_machines import drain_leaving_machines
 from flightmode.parts.entry.operations.remove_entries import raise_if_entry_kept, remove_entries

@@ -10,14 +10,14 @@ import structlog
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
-from flightmode.config.derive_entry_site import CA_SECRET, find_dns_zone, normalize_domain, site_of
-from flightmode.config.derived_values import list_database_nodes
+from flightmode.config.derived.derive_entry_site import CA_SECRET, find_dns_zone, normalize_domain, site_of
+from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.errors import FileMissing, FileUnsafe, RecordUnreadable
 from flightmode.health.hooks import PartReadiness
 from flightmode.health.preflight_facts import FlightExpectations
-from flightmode.model.entry import EntrySite
-from flightmode.model.entry_overview import PATH, EntryOverview
-from flightmode.model.floating_address import OWN_HOOK, SECRET
+from flightmode.model.web.entry import EntrySite
+from flightmode.model.web.entry_overview import PATH, EntryOverview
+from flightmode.model.web.floating_address import OWN_HOOK, SECRET
 from flightmode.parts.entry.acme.subprocess_client import ChildAuthority
 from flightmode.parts.entry.dns.build_provider import build_dns_provider, build_name_server_reader, probe_dns_provider
 from flightmode.parts.entry.floating.run_address_hook import HookProgram

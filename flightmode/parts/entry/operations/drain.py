@@ -7,8 +7,8 @@ from difflib import get_close_matches
 from typing import Final
 
 from flightmode.errors import EntryRequestChanged, EntryUnfinished, RequestWrong, shell_quote
-from flightmode.model.entry import MachineDrain
-from flightmode.model.entry_overview import DRAIN_PATH, MAINTENANCE_PATH, UNDRAIN_PATH, EntryOverview
+from flightmode.model.web.entry import MachineDrain
+from flightmode.model.web.entry_overview import DRAIN_PATH, MAINTENANCE_PATH, UNDRAIN_PATH, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.local.progress_events import Report, ignore_progress
 from flightmode.parts.entry.operations.node_requests import fetch_overview, post_request, wait_for_rule

@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from flightmode.config.derive_entry_site import site_of
+from flightmode.config.derived.derive_entry_site import site_of
 from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, RequestRefused
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from flightmode.errors import FlightmodeError, NoEntry, RequestUnknown, RequestWrong, StoreError, StoreUnknown
-from flightmode.model.entry_overview import HURRY_QUERY, PATH, AddressChange, EntryOverview
+from flightmode.model.web.entry_overview import HURRY_QUERY, PATH, AddressChange, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.local.progress_events import Report
 from flightmode.parts.entry.rules.drain_progress import PendingCondition, list_readiness_waits

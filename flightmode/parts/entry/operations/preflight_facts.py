@@ -5,7 +5,7 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.entry_overview import TRIAL_PATH, EntryOverview
+from flightmode.model.web.entry_overview import TRIAL_PATH, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.local.progress_events import Report
 from flightmode.parts.entry.operations.node_requests import fetch_overview, post_request, wait_for_rule

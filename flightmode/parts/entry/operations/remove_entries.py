@@ -5,10 +5,10 @@ import shutil
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from flightmode.config.derive_entry_site import site_of
+from flightmode.config.derived.derive_entry_site import site_of
 from flightmode.errors import EntryUnfinished, NoEntry, RecordUnreadable, shell_quote
-from flightmode.model.entry import EntrySite, concrete_host_name
-from flightmode.model.entry_controller_settings import DIRECTORY, HAPROXY, SETTINGS, EntrySettings
+from flightmode.model.web.entry import EntrySite, concrete_host_name
+from flightmode.model.web.entry_controller_settings import DIRECTORY, HAPROXY, SETTINGS, EntrySettings
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -20,7 +20,7 @@ from flightmode.parts.entry.provision.plan import plan_entry_removal
 from flightmode.parts.entry.rules.overview_queries import client_cache_time_s
 from flightmode.parts.entry.rules.removal_preconditions import list_removal_waits
 from flightmode.provision.apply import run_plans
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.remote.port import RemoteHost
 from flightmode.store import codec

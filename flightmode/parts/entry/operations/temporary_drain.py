@@ -12,10 +12,10 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.config.derive_entry_site import entry_machines
+from flightmode.config.derived.derive_entry_site import entry_machines
 from flightmode.errors import DrainRefused, EntryUnfinished, RequestRefused, RequestWrong, shell_quote
-from flightmode.model.entry import MachineDrain
-from flightmode.model.entry_overview import DRAIN_PATH, UNDRAIN_PATH, EntryOverview
+from flightmode.model.web.entry import MachineDrain
+from flightmode.model.web.entry_overview import DRAIN_PATH, UNDRAIN_PATH, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir

@@ -3,15 +3,15 @@
 from dataclasses import replace
 
 from flightmode.config import Config
-from flightmode.config.derive_entry_site import entry_machines, site_of
-from flightmode.config.derived_values import api_url
-from flightmode.model import entry_controller_settings
-from flightmode.model.entry_controller_settings import CONTROLLER, HAPROXY, RULES
-from flightmode.model.member import NodeKind
+from flightmode.config.derived.derive_entry_site import entry_machines, site_of
+from flightmode.config.derived.derived_values import api_url
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.web import entry_controller_settings
+from flightmode.model.web.entry_controller_settings import CONTROLLER, HAPROXY, RULES
 from flightmode.parts.entry.provision import health_path_precheck
 from flightmode.parts.entry.provision import units as entry_units
 from flightmode.parts.entry.provision.floating_address import hook_packages
-from flightmode.provision.desired_state import (
+from flightmode.provision.desired.desired_state import (
     PROXY,
     PUBLIC,
     DesiredFile,

@@ -5,13 +5,13 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derive_entry_site import floating_address_of
+from flightmode.config.derived.derive_entry_site import floating_address_of
 from flightmode.errors import EntryFileWrong, shell_quote
-from flightmode.model.entry_controller_settings import USER
-from flightmode.model.floating_address import CLOUDS, OWN_HOOK, SECRET, FloatingSettings
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.text.text_file import decode_text_file
+from flightmode.model.web.entry_controller_settings import USER
+from flightmode.model.web.floating_address import CLOUDS, OWN_HOOK, SECRET, FloatingSettings
 from flightmode.pki import read_private_text
-from flightmode.provision.systemd_units import quote_argument
+from flightmode.provision.desired.systemd_units import quote_argument
 
 _ELF: Final = b"\x7fELF"
 

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable
 
-from flightmode.model import nginx_paths
-from flightmode.model.entry_controller_settings import DIRECTORY, HAPROXY
-from flightmode.model.host_process_releases import CURRENT
-from flightmode.model.optional_part_host_facts import EntryHostFacts, PortHolder
+from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.hosts.optional_part_host_facts import EntryHostFacts, PortHolder
+from flightmode.model.web import nginx_paths
+from flightmode.model.web.entry_controller_settings import DIRECTORY, HAPROXY
 from flightmode.parts.entry.provision.units import DEBIAN_HAPROXY, TABLE
-from flightmode.provision.desired_state import UNITS, DesiredHost
+from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 
 
 def build_facts_script(wanted: DesiredHost) -> str:

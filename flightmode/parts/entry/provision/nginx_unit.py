@@ -4,12 +4,13 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model import app_paths, entry_controller_settings, nginx_paths
-from flightmode.model.entry_controller_settings import HAPROXY
+from flightmode.model.app import app_paths
+from flightmode.model.web import entry_controller_settings, nginx_paths
+from flightmode.model.web.entry_controller_settings import HAPROXY
 from flightmode.parts.entry.provision.units import RUN_DIR
 from flightmode.parts.entry.rules.nginx_config import render_nginx_config
-from flightmode.provision.desired_state import ETC, PUBLIC, DesiredFile, DesiredHost, HostBundle, unit_files
-from flightmode.provision.systemd_units import render_sandbox_options
+from flightmode.provision.desired.desired_state import ETC, PUBLIC, DesiredFile, DesiredHost, HostBundle, unit_files
+from flightmode.provision.desired.systemd_units import render_sandbox_options
 
 CONFIG: Final = f"{ETC}/nginx.conf"
 

@@ -7,7 +7,13 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derive_entry_site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET, entry_machines, site_of
+from flightmode.config.derived.derive_entry_site import (
+    CA_SECRET,
+    CERTIFICATE_SECRET,
+    DNS_SECRET,
+    entry_machines,
+    site_of,
+)
 from flightmode.errors import (
     BundleMissing,
     DnsSettingsInvalid,
@@ -16,9 +22,9 @@ from flightmode.errors import (
     SiteCertificateInvalid,
     shell_quote,
 )
-from flightmode.model.entry_controller_settings import CERTIFICATE, PAGE, PAGE_BYTES
-from flightmode.model.member import NodeKind
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.text.text_file import decode_text_file
+from flightmode.model.web.entry_controller_settings import CERTIFICATE, PAGE, PAGE_BYTES
 from flightmode.parts.entry.dns.credentials import TESTED, check_credentials, check_provider
 from flightmode.parts.entry.provision.floating_address import read_hook_files
 from flightmode.pki import CertificateAuthority, app_certificates, read_private_text
@@ -28,7 +34,7 @@ from flightmode.pki.private_files import check_private, make_private_directory, 
 from flightmode.pki.revoked_serials import REVOKED, read_serials
 from flightmode.pki.site_certificate_pinning import certificate_to_pin, find_distrust_reason, merge_pins
 from flightmode.pki.validate_site_certificate import validate_and_order_pem
-from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.desired.desired_state import HostBundle
 
 _ROOTS: Final = f"secrets/{CA_SECRET}"
 _PINS: Final = "site-certificates.pem"

@@ -3,16 +3,16 @@
 from collections.abc import Collection
 
 from flightmode.config import Config
-from flightmode.model import nginx_paths
-from flightmode.model.drill_fault import ENTRY_RUNNER
-from flightmode.model.entry_controller_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, USER
+from flightmode.model.drills.drill_fault import ENTRY_RUNNER
+from flightmode.model.web import nginx_paths
+from flightmode.model.web.entry_controller_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, USER
 from flightmode.parts.entry.provision import nginx_unit
 from flightmode.parts.entry.provision.units import CONTROL, DEBIAN_HAPROXY, RUN_DIR, STATE_DIR, TABLE
-from flightmode.provision import ufw_and_firewalld
-from flightmode.provision.desired_state import PROXY, PROXY_SOCKET, UNITS, DesiredHost
-from flightmode.provision.host_facts import HostFacts
+from flightmode.provision.desired.desired_state import PROXY, PROXY_SOCKET, UNITS, DesiredHost
+from flightmode.provision.desired.systemd_units import PROXY_HOME
+from flightmode.provision.facts.host_facts import HostFacts
+from flightmode.provision.network import ufw_and_firewalld
 from flightmode.provision.step import HostPlan, ProvisionStep
-from flightmode.provision.systemd_units import PROXY_HOME
 from flightmode.provision.uninstall import runner_paths_to_delete, stop_units_command
 
 # `--check` waits for 30 s, and only then says what is wrong.

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.entry import AddressProbe, EntryProbes, EntrySite
+from flightmode.model.web.entry import AddressProbe, EntryProbes, EntrySite
 
 FRESH_S: Final = 40.0
 """Older probes don't count.  A node publishes its probes at least each 15 seconds."""

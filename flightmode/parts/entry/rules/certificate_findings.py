@@ -9,9 +9,9 @@ from flightmode.health.client_findings import sanitize_remote_text
 from flightmode.health.expiry_checks import describe_expiry, judge_certificate
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level, doubt
-from flightmode.model.entry import is_covered_by_certificate
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.time_units import DAY_S
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.time_units import DAY_S
+from flightmode.model.web.entry import is_covered_by_certificate
 from flightmode.parts.entry.rules.overview_queries import has_fresh_records
 from flightmode.parts.entry.rules.site_facts import FOLLOWS_S, SiteFacts, site_facts_of
 

@@ -8,7 +8,8 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Final
 
-from flightmode.model.entry import (
+from flightmode.model.text.time_units import DAY_S, HOUR_S
+from flightmode.model.web.entry import (
     AcmeAttempts,
     CertificateIssuance,
     CertificateSubject,
@@ -20,7 +21,6 @@ from flightmode.model.entry import (
     is_covered_by_certificate,
     is_wildcard,
 )
-from flightmode.model.time_units import DAY_S, HOUR_S
 
 WEEK_S: Final = 7 * DAY_S
 CERTIFICATES_A_WEEK: Final = 5

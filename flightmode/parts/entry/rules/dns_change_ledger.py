@@ -4,7 +4,7 @@ from collections.abc import Container, Mapping
 from dataclasses import replace
 from typing import Final
 
-from flightmode.model.entry import (
+from flightmode.model.web.entry import (
     AddressEjection,
     DnsChange,
     DnsDutyState,

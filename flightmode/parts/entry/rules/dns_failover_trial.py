@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from flightmode.model.entry import (
+from flightmode.model.web.entry import (
     DnsDutyState,
     DnsProviderTrial,
     DnsRecordSet,

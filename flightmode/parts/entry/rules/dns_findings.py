@@ -8,8 +8,8 @@ from flightmode.health import entry_finding_codes as lacks
 from flightmode.health.client_findings import sanitize_remote_text
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level, confirm
-from flightmode.model.entry import DnsRecordSet, dns_record_type
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.web.entry import DnsRecordSet, dns_record_type
 from flightmode.parts.entry.rules.address_health import VOTES
 from flightmode.parts.entry.rules.next_dns_change import is_pointed_elsewhere
 from flightmode.parts.entry.rules.overview_queries import LEDGER_FRESH_S, has_fresh_records, old_ttl_left_s

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from math import inf
 
-from flightmode.model.entry import AppState, EntryReport, MachineDrain, is_covered_by_certificate
-from flightmode.model.entry_overview import EntryOverview
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.plural import format_count
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.plural import format_count
+from flightmode.model.web.entry import AppState, EntryReport, MachineDrain, is_covered_by_certificate
+from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.parts.entry.rules.address_health import health_by_address
 from flightmode.parts.entry.rules.floating_drain_progress import (
     append_reason,

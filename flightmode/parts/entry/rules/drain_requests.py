@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from flightmode.errors import DrainRefused, RequestWrong
-from flightmode.model.entry import EntryReport, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
-from flightmode.model.entry_overview import EntryOverview
+from flightmode.model.web.entry import EntryReport, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
+from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.parts.entry.rules.overview_queries import classify_entries
 
 

@@ -10,8 +10,8 @@ from flightmode.health.client_findings import FAILS_S, sanitize_remote_text
 from flightmode.health.customer_impact import has_no_primary, is_rolling_out
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
-from flightmode.model.entry import PLANNED_S, EntryReport, dns_record_type
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.web.entry import PLANNED_S, EntryReport, dns_record_type
 from flightmode.parts.entry.rules.dns_findings import LONGEST_TTL_S
 from flightmode.parts.entry.rules.overview_queries import (
     REPORT_FRESH_S,

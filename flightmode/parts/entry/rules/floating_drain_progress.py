@@ -3,7 +3,7 @@
 Each function returns a sentence, or "" if nothing is left.
 """
 
-from flightmode.model.entry_overview import EntryOverview
+from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.parts.entry.rules.floating_holder_choice import explain_dead_address
 from flightmode.parts.entry.rules.overview_queries import classify_entries, has_fresh_records
 

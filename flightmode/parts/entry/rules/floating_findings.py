@@ -8,7 +8,7 @@ from flightmode.health import entry_finding_codes as lacks
 from flightmode.health.client_findings import sanitize_remote_text
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.parts.entry.rules.floating_drain_progress import floating_address_holder
 from flightmode.parts.entry.rules.floating_holder_choice import IDLE_EVERY_S, explain_dead_address, health_by_machine
 from flightmode.parts.entry.rules.overview_queries import has_fresh_records

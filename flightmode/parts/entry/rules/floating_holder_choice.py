@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from flightmode.model.entry import EntryMachine, EntryProbes, EntryRequests, EntrySite, dns_record_type
-from flightmode.model.floating_address import FloatingAddressMove, FloatingRecord
+from flightmode.model.web.entry import EntryMachine, EntryProbes, EntryRequests, EntrySite, dns_record_type
+from flightmode.model.web.floating_address import FloatingAddressMove, FloatingRecord
 from flightmode.parts.entry.rules.address_health import VOTES, AddressHealth, health_by_address
 
 _MOST_MOVES: Final = 20

@@ -12,7 +12,7 @@ from math import ceil
 from typing import Final
 from urllib.parse import urlsplit
 
-from flightmode.model.entry_controller_settings import EntrySettings
+from flightmode.model.web.entry_controller_settings import EntrySettings
 
 _TABLE: Final = "stick-table type ipv6 size 100k expire 10s store conn_cur"
 _REQUESTS: Final = "open-requests"

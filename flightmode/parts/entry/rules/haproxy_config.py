@@ -22,9 +22,9 @@ from ipaddress import ip_network
 from typing import Final
 
 from flightmode.errors import HaproxyRefuses
-from flightmode.model.entry import EntryMachine, EntryRequests, entry_common_name, mark_as_probe
-from flightmode.model.entry_controller_settings import EntrySettings
-from flightmode.model.haproxy import ROUTER_SOCKET, HaproxyPlan
+from flightmode.model.web.entry import EntryMachine, EntryRequests, entry_common_name, mark_as_probe
+from flightmode.model.web.entry_controller_settings import EntrySettings
+from flightmode.model.web.haproxy import ROUTER_SOCKET, HaproxyPlan
 from flightmode.parts.entry.rules.haproxy_client_limits import (
     REQUESTS_SECTION,
     render_connection_cap,

@@ -3,7 +3,7 @@
 import re
 
 from flightmode.errors import HaproxyRefuses
-from flightmode.model.entry_controller_settings import EntrySettings
+from flightmode.model.web.entry_controller_settings import EntrySettings
 
 
 def quote_word(text: str) -> str:

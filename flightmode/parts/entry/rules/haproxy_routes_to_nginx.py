@@ -9,8 +9,8 @@ What nginx does not answer comes back at the frontend `from-nginx`, and goes on 
 
 from typing import Final
 
-from flightmode.model.entry_controller_settings import EntrySettings
-from flightmode.model.nginx_paths import BODIES_SOCKET, FILES_SOCKET, RETURN_SOCKET, STAGING_FILES_SOCKET
+from flightmode.model.web.entry_controller_settings import EntrySettings
+from flightmode.model.web.nginx_paths import BODIES_SOCKET, FILES_SOCKET, RETURN_SOCKET, STAGING_FILES_SOCKET
 from flightmode.parts.entry.rules.haproxy_quoting import quote_socket, quote_word
 
 BODIES: Final = "bodies"

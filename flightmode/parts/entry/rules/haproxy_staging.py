@@ -10,7 +10,7 @@ yet answers it by itself, and never passes it to production.
 from collections.abc import Sequence
 from typing import Final
 
-from flightmode.model.staging_site import StagingSite
+from flightmode.model.web.staging_site import StagingSite
 from flightmode.parts.entry.rules.haproxy_routes_to_nginx import VIA_NGINX
 
 STAGING_BACKEND: Final = "staging"

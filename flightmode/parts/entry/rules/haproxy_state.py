@@ -4,10 +4,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.model.entry import AppState, EntryRequests
-from flightmode.model.entry_controller_settings import EntrySettings
-from flightmode.model.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
-from flightmode.model.traffic_totals import TrafficTotals
+from flightmode.model.traffic.traffic_totals import TrafficTotals
+from flightmode.model.web.entry import AppState, EntryRequests
+from flightmode.model.web.entry_controller_settings import EntrySettings
+from flightmode.model.web.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
 from flightmode.parts.entry.rules.haproxy_config import (
     CUSTOMERS,
     LAST_RESORT,

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.entry import DnsDutyState, DnsRecordSet, EntryRequests, EntrySite, dns_record_type
+from flightmode.model.web.entry import DnsDutyState, DnsRecordSet, EntryRequests, EntrySite, dns_record_type
 from flightmode.parts.entry.rules.address_health import AddressHealth
 
 _STEADY_S: Final = 2.0

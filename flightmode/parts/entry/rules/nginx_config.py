@@ -9,7 +9,7 @@ No setting of the user is in it, so it needs no reload.
 
 from typing import Final
 
-from flightmode.model.nginx_paths import (
+from flightmode.model.web.nginx_paths import (
     BODIES_SOCKET,
     FILES_SOCKET,
     RETURN_SOCKET,

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.entry import REPORT_EVERY_S, EntryOrders, EntryReport
+from flightmode.model.web.entry import REPORT_EVERY_S, EntryOrders, EntryReport
 
 LOWER_AFTER_S: Final = 15.0
 """A node may lag behind the others.  But a new etcd counts from 1 again, so a lower revision

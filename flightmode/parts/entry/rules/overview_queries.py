@@ -5,8 +5,8 @@ from dataclasses import dataclass, replace
 from math import ceil, inf
 from typing import Final
 
-from flightmode.model.entry import REPORT_EVERY_S, DnsRecordSet, EntryReport, dns_record_type
-from flightmode.model.entry_overview import AddressChange, EntryOverview, LatestEntryReport
+from flightmode.model.web.entry import REPORT_EVERY_S, DnsRecordSet, EntryReport, dns_record_type
+from flightmode.model.web.entry_overview import AddressChange, EntryOverview, LatestEntryReport
 from flightmode.parts.entry.rules.address_health import AddressHealth, health_by_address
 
 REPORT_FRESH_S: Final = 3 * REPORT_EVERY_S

@@ -14,9 +14,9 @@ from flightmode.health.finding import Finding, Level, confirm, doubt
 from flightmode.health.hooks import PartReadiness
 from flightmode.health.preflight import FlightCheck, show_findings
 from flightmode.health.reported_facts import ReportedFacts
-from flightmode.model.entry import DnsProviderTrial, FailoverTrial
-from flightmode.model.entry_overview import EntryOverview
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.web.entry import DnsProviderTrial, FailoverTrial
+from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.parts.entry.rules.certificate_findings import check_renewal
 from flightmode.parts.entry.rules.dns_failover_trial import list_results
 from flightmode.parts.entry.rules.dns_findings import judge_ttl

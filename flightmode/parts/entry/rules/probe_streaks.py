@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.entry import AddressProbe
+from flightmode.model.web.entry import AddressProbe
 
 EVERY_S: Final = 3.0
 """The time between two probes of an address, and the time-out of each."""

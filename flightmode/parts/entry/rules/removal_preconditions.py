@@ -2,8 +2,8 @@
 
 from collections.abc import Collection
 
-from flightmode.model.entry_overview import EntryOverview
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.parts.entry.rules.drain_progress import PendingCondition
 from flightmode.parts.entry.rules.floating_drain_progress import floating_address_holder
 from flightmode.parts.entry.rules.overview_queries import (

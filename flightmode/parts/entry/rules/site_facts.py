@@ -6,8 +6,8 @@ from functools import cached_property
 from typing import Final
 
 from flightmode.health.customer_evidence import CustomerEvidence
-from flightmode.model.entry import PLANNED_S, EntryReport, MachineDrain, dns_record_type
-from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
+from flightmode.model.web.entry import PLANNED_S, EntryReport, MachineDrain, dns_record_type
+from flightmode.model.web.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.parts.entry.rules.address_health import VOTES, AddressHealth, health_by_address
 from flightmode.parts.entry.rules.drain_requests import is_app_up
 from flightmode.parts.entry.rules.overview_queries import classify_entries, has_fresh_records

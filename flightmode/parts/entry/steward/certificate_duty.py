@@ -12,8 +12,8 @@ from typing import Final
 import structlog
 
 from flightmode.errors import AcmeError, DnsError, DutyLost, OrderFailed
-from flightmode.model.entry import CertificateSubject, DnsDutyState, SiteCertificate
-from flightmode.model.time_units import DAY_S, HOUR_S
+from flightmode.model.text.time_units import DAY_S, HOUR_S
+from flightmode.model.web.entry import CertificateSubject, DnsDutyState, SiteCertificate
 from flightmode.parts.entry.acme.port import AcmeAuthority
 from flightmode.parts.entry.rules import certificate_renewal
 from flightmode.parts.entry.steward.dns_challenge import DnsChallenge

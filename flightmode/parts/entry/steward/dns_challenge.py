@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.errors import DnsError
-from flightmode.model.entry import ChallengeRecord, DnsDutyState, EntrySite, longest_matching_zone, strip_wildcard
+from flightmode.model.web.entry import ChallengeRecord, DnsDutyState, EntrySite, longest_matching_zone, strip_wildcard
 from flightmode.parts.entry.dns.port import DnsProvider, NameServer, NameServers
 from flightmode.parts.entry.dns.record_types import locate_in_zone
 from flightmode.steward.loop import StewardClocks

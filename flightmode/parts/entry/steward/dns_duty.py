@@ -12,7 +12,7 @@ from typing import Final
 import structlog
 
 from flightmode.errors import DnsChanged, DnsError, DutyLost
-from flightmode.model.entry import DnsDutyState, DnsRecordSet, EntrySite, dns_record_type
+from flightmode.model.web.entry import DnsDutyState, DnsRecordSet, EntrySite, dns_record_type
 from flightmode.parts.entry.dns.port import DEADLINE_S, DnsProvider
 from flightmode.parts.entry.rules import dns_change_ledger, dns_failover_trial
 from flightmode.parts.entry.rules.address_health import health_by_address

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from flightmode.errors import DnsError
-from flightmode.model.entry import DnsDutyState, DnsProviderTrial, DnsRecordSet, strip_wildcard
+from flightmode.model.web.entry import DnsDutyState, DnsProviderTrial, DnsRecordSet, strip_wildcard
 from flightmode.parts.entry.dns.port import DnsProvider, NameServer, NameServers
 from flightmode.parts.entry.rules.dns_failover_trial import choose_trial_domains
 from flightmode.parts.entry.steward.state_cache import EntryStateCache

@@ -12,8 +12,8 @@ from typing import Final
 import structlog
 
 from flightmode.errors import DutyLost, HookFailed
-from flightmode.model.entry import EntrySite
-from flightmode.model.floating_address import FloatingRecord
+from flightmode.model.web.entry import EntrySite
+from flightmode.model.web.floating_address import FloatingRecord
 from flightmode.parts.entry.floating.run_address_hook import AddressHook
 from flightmode.parts.entry.rules import floating_holder_choice
 from flightmode.parts.entry.steward.state_cache import EntryStateCache

@@ -15,7 +15,7 @@ import aiohttp
 from yarl import URL
 
 from flightmode.errors import DnsError
-from flightmode.model.entry import DnsDutyState, EntrySite
+from flightmode.model.web.entry import DnsDutyState, EntrySite
 from flightmode.parts.entry.rules.certificate_renewal import published_addresses
 from flightmode.steward.website_probe import FAILURES, describe_request_error
 from flightmode.timeouts import limit_time

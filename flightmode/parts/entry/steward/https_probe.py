@@ -15,7 +15,7 @@ from typing import Final
 
 import h11
 
-from flightmode.model.entry import EntrySite
+from flightmode.model.web.entry import EntrySite
 from flightmode.parts.entry.rules.probe_streaks import EVERY_S, ProbeResult
 from flightmode.steward.website_probe import describe_request_error
 from flightmode.timeouts import limit_time

@@ -8,7 +8,7 @@ from typing import Final
 import structlog
 
 from flightmode.errors import StoreError
-from flightmode.model.entry import AddressProbe, EntryProbes, EntrySite, is_covered_by_certificate
+from flightmode.model.web.entry import AddressProbe, EntryProbes, EntrySite, is_covered_by_certificate
 from flightmode.parts.entry.rules.probe_streaks import (
     EVERY_S,
     ProbeResult,

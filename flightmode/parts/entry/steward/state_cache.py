@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import dataclass
 
-from flightmode.model.entry import EntryProbes
+from flightmode.model.web.entry import EntryProbes
 from flightmode.parts.entry.rules.address_health import ProbeFreshness
 from flightmode.parts.entry.store.records import EntryRecords, EntryState
 from flightmode.steward.loop import StewardClocks

@@ -4,9 +4,9 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from flightmode.errors import RecordUnreadable
-from flightmode.model.drill import EntryFault
-from flightmode.model.entry import DnsDutyState, DnsProviderTrial, EntryProbes, EntryRequests, SiteCertificate
-from flightmode.model.floating_address import FloatingRecord
+from flightmode.model.drills.drill import EntryFault
+from flightmode.model.web.entry import DnsDutyState, DnsProviderTrial, EntryProbes, EntryRequests, SiteCertificate
+from flightmode.model.web.floating_address import FloatingRecord
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store, StoredRecord, StoreSnapshot
 

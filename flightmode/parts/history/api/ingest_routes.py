@@ -13,8 +13,8 @@ from flightmode.api.server.auth import OWNER, WITNESS, caller_of
 from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import RecordUnavailable
-from flightmode.model.history_feed_messages import NEWS_PATH, RecordNews, RecordNewsRequest
-from flightmode.model.history_record import DEPLOYS_PATH, HistoryEvent, HistoryEventKind
+from flightmode.model.monitoring.history_feed_messages import NEWS_PATH, RecordNews, RecordNewsRequest
+from flightmode.model.monitoring.history_record import DEPLOYS_PATH, HistoryEvent, HistoryEventKind
 from flightmode.parts.history.api.state_change_buffer import ChangeTracker
 from flightmode.store import codec
 

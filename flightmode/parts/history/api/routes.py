@@ -14,9 +14,15 @@ from starlette.responses import Response
 from flightmode.api.endpoint import GET, Endpoint, RecordBody, Route
 from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS
 from flightmode.errors import RecordUnavailable, RequestWrong
-from flightmode.model import history_record
-from flightmode.model.history_record import HistoryPage, HistorySeries, RecorderStatus, SamplesPage, UptimePage
-from flightmode.model.time_units import HOUR_S
+from flightmode.model.monitoring import history_record
+from flightmode.model.monitoring.history_record import (
+    HistoryPage,
+    HistorySeries,
+    RecorderStatus,
+    SamplesPage,
+    UptimePage,
+)
+from flightmode.model.text.time_units import HOUR_S
 from flightmode.parts.history.api.state_change_buffer import ChangeTracker
 from flightmode.parts.history.recorder.reader import MOST_POINTS, RecordReader
 from flightmode.store import codec

@@ -20,9 +20,11 @@ from flightmode.errors.base import read_code
 from flightmode.health.collect_findings import collect_findings
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.health.customer_impact import judge_customer_impact
-from flightmode.model.api_and_ssh_address import STALE_S
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_feed_messages import (
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.cluster.old_sentences import ACTION_FAILED
+from flightmode.model.cluster.view import View
+from flightmode.model.hosts.api_and_ssh_address import STALE_S
+from flightmode.model.monitoring.history_feed_messages import (
     OWN_KEY,
     VERDICTS_S,
     RecordNews,
@@ -32,11 +34,9 @@ from flightmode.model.history_feed_messages import (
     describe_error_code,
     term_start_event,
 )
-from flightmode.model.history_record import ClusterSample, HistoryEvent, HistoryEventKind
-from flightmode.model.member import NodeKind
-from flightmode.model.old_sentences import ACTION_FAILED
-from flightmode.model.postgres_state import PostgresRunState
-from flightmode.model.view import View
+from flightmode.model.monitoring.history_record import ClusterSample, HistoryEvent, HistoryEventKind
+from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
 _log = structlog.get_logger("api.record")
 

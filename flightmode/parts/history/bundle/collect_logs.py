@@ -10,8 +10,8 @@ from typing import Final
 
 from flightmode import process
 from flightmode.errors import FlightmodeError
-from flightmode.model import app_paths
-from flightmode.model.member import NodeKind
+from flightmode.model.app import app_paths
+from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.history.bundle.known_secrets import extract_secrets

@@ -14,10 +14,10 @@ from urllib.parse import quote, quote_plus, unquote
 from dotenv.parser import parse_stream
 
 from flightmode.errors import BundleUnsafe, shell_quote
-from flightmode.model.text_file import decode_text_file
+from flightmode.model.text.text_file import decode_text_file
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.provision.read_config_referenced_files import read_named_files
-from flightmode.provision.secret_catalog import ALL_SECRETS, NOT_SECRET
+from flightmode.provision.credentials.read_config_referenced_files import read_named_files
+from flightmode.provision.credentials.secret_catalog import ALL_SECRETS, NOT_SECRET
 
 SHORTEST: Final = 6
 """A shorter value, like `true` or `8000`, would match everywhere."""

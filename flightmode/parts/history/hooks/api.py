@@ -4,7 +4,7 @@ from functools import cache
 
 from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
 from flightmode.config import locations_of
-from flightmode.model.history_record import FILE
+from flightmode.model.monitoring.history_record import FILE
 from flightmode.parts.history.api.ingest_routes import RecordIngestRoutes
 from flightmode.parts.history.api.routes import RecordRoutes
 from flightmode.parts.history.api.state_change_buffer import ChangeTracker

@@ -12,11 +12,11 @@ import structlog
 from flightmode.alert.ack_and_flight_records import COPY
 from flightmode.alert.alert_book import AlertBook
 from flightmode.config import locations_of
-from flightmode.config.derived_values import api_url
+from flightmode.config.derived.derived_values import api_url
 from flightmode.health.finding import Finding
-from flightmode.model.history_feed_messages import OWN_KEY
-from flightmode.model.history_record import FILE, HistoryEvent, HistoryEventKind
-from flightmode.model.status_page_push_report import STATUS_PAGE_DUTY, StatusPagePush
+from flightmode.model.monitoring.history_feed_messages import OWN_KEY
+from flightmode.model.monitoring.history_record import FILE, HistoryEvent, HistoryEventKind
+from flightmode.model.monitoring.status_page_push_report import STATUS_PAGE_DUTY, StatusPagePush
 from flightmode.parts.history.recorder.writer import RecordWriter
 from flightmode.parts.history.rules.status_page_alerts import check_status_page
 from flightmode.parts.history.steward.collector import CollectorSources, DatabaseSources, RecordCollector

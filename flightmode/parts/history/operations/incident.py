@@ -11,9 +11,9 @@ from typing import Final, TypeVar
 from urllib.parse import urlencode
 
 from flightmode.errors import FlightmodeError, NoRecord, ReportUnwritable, WrongAnswer, shell_quote
-from flightmode.model import history_record
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.history_record import HistoryPage, UptimePage
+from flightmode.model.monitoring import history_record
+from flightmode.model.monitoring.history_record import HistoryPage, UptimePage
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.operations.clients.api import ClusterClient, error_from_response
 from flightmode.parts.history.rules.incidents import Incident
 from flightmode.parts.history.rules.merge_records import MergedRecord, merge_records

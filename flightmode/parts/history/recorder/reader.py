@@ -9,9 +9,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from flightmode.errors import RecordUnavailable, RequestWrong
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_feed_messages import NO_SAMPLES, STALE_S
-from flightmode.model.history_record import (
+from flightmode.model.monitoring.history_feed_messages import NO_SAMPLES, STALE_S
+from flightmode.model.monitoring.history_record import (
     EVERY_S,
     ClusterSample,
     HistoryEvent,
@@ -28,6 +27,7 @@ from flightmode.model.history_record import (
     VerdictSpan,
     latency_quantile_s,
 )
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.recorder import schema
 from flightmode.parts.history.recorder.schema import DAY_S, GAUGES, LONG_LIVED, SUMS
 

@@ -3,7 +3,7 @@
 import sqlite3
 from typing import Final
 
-from flightmode.model.history_record import KEPT_DAYS, UPTIME_KEPT_DAYS
+from flightmode.model.monitoring.history_record import KEPT_DAYS, UPTIME_KEPT_DAYS
 from flightmode.parts.history.recorder.schema import DAY_S, LONG_LIVED
 
 _MOST_SPANS: Final = 200_000

@@ -4,9 +4,8 @@ import json
 from dataclasses import fields
 from typing import Any, Final
 
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_feed_messages import OWN_KEY
-from flightmode.model.history_record import (
+from flightmode.model.monitoring.history_feed_messages import OWN_KEY
+from flightmode.model.monitoring.history_record import (
     LATENCY_BOUNDS_S,
     ClusterSample,
     HistoryEvent,
@@ -15,6 +14,7 @@ from flightmode.model.history_record import (
     TrafficCount,
     VerdictDay,
 )
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
 VERSION: Final = 1
 """The file's `user_version`.  A new table, or a column with a default, does not raise it."""

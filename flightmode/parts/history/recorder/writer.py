@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import RecordUnwritable
-from flightmode.model.history_record import (
+from flightmode.model.monitoring.history_record import (
     ClusterSample,
     HistoryEvent,
     HistoryEventKind,

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta, tzinfo
 from typing import Literal
 
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import HistoryPage, UptimePage
+from flightmode.model.monitoring.history_record import HistoryPage, UptimePage
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.detect_trouble_periods import FRESH_S, record_start_s
 from flightmode.parts.history.rules.merge_records import merge_records
 from flightmode.parts.history.rules.up_down_periods import seconds_by_verdict

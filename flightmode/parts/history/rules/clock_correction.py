@@ -7,7 +7,7 @@ from bisect import bisect_right
 from collections.abc import Iterable
 from statistics import median
 
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind, RecordedClockOffset, VerdictSpan
+from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind, RecordedClockOffset, VerdictSpan
 
 
 class NodeClock:

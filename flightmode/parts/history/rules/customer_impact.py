@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import HistoryEventKind, TrafficCount, sum_counts
-from flightmode.model.plural import format_count
+from flightmode.model.monitoring.history_record import HistoryEventKind, TrafficCount, sum_counts
+from flightmode.model.text.plural import format_count
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.detect_trouble_periods import Trouble, TroubleKind
 from flightmode.parts.history.rules.durations import format_duration
 from flightmode.parts.history.rules.incidents import Incident

@@ -5,9 +5,9 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind
-from flightmode.model.term_cause import TermKind
+from flightmode.model.cluster.term_cause import TermKind
+from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.merge_records import MergedRecord, NodeRecord
 from flightmode.parts.history.rules.up_down_periods import old_primary_silence_s
 

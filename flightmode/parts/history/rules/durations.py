@@ -1,6 +1,6 @@
 """Formats the durations in the story of an incident."""
 
-from flightmode.model.format_duration import humanize_duration
+from flightmode.model.text.format_duration import humanize_duration
 
 
 def format_duration(lasted_s: float) -> str:

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final
 
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind
-from flightmode.model.plural import format_count
+from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind
+from flightmode.model.text.plural import format_count
 from flightmode.parts.history.rules.detect_trouble_periods import SILENT, is_leader_change
 from flightmode.parts.history.rules.durations import format_duration
 

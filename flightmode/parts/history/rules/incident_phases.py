@@ -5,9 +5,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind
-from flightmode.model.policy import Policy
-from flightmode.model.term_cause import TermKind
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.term_cause import TermKind
+from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind
 from flightmode.parts.history.rules.detect_trouble_periods import Trouble, TroubleKind
 from flightmode.parts.history.rules.incidents import Incident
 from flightmode.parts.history.rules.merge_records import MergedRecord

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from datetime import datetime, tzinfo
 from typing import Final
 
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind
-from flightmode.model.policy import Policy
-from flightmode.model.term_cause import TermKind
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.cluster.term_cause import TermKind
+from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind
 from flightmode.parts.history.rules.customer_impact import CustomerImpact, measure_impact
 from flightmode.parts.history.rules.detect_trouble_periods import TroubleKind, is_lead_taken_back
 from flightmode.parts.history.rules.durations import format_duration

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from typing import Final
 
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind
-from flightmode.model.term_cause import TermKind
+from flightmode.model.cluster.term_cause import TermKind
+from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind
 from flightmode.parts.history.rules.detect_trouble_periods import Trouble, TroubleKind, is_lead_taken_back
 from flightmode.parts.history.rules.durations import format_duration
 from flightmode.parts.history.rules.incidents import Incident

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
-from flightmode.model.drill import NEW_LEADER, SETTLE_S, WITH_FAULT, DrillVerdict
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind
-from flightmode.model.plural import format_count
+from flightmode.model.drills.drill import NEW_LEADER, SETTLE_S, WITH_FAULT, DrillVerdict
+from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind
+from flightmode.model.text.plural import format_count
 from flightmode.parts.history.rules.detect_trouble_periods import (
     Trouble,
     TroubleKind,

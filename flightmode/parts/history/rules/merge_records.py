@@ -5,7 +5,13 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final
 
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind, HistoryPage, TrafficCount, VerdictSpan
+from flightmode.model.monitoring.history_record import (
+    HistoryEvent,
+    HistoryEventKind,
+    HistoryPage,
+    TrafficCount,
+    VerdictSpan,
+)
 from flightmode.parts.history.rules.clock_correction import NodeClock
 from flightmode.parts.history.rules.up_down_periods import ServicePeriod, split_into_periods
 

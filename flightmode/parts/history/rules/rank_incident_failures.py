@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.history_record import HistoryEvent
-from flightmode.model.term_cause import TermKind
+from flightmode.model.cluster.term_cause import TermKind
+from flightmode.model.monitoring.history_record import HistoryEvent
 from flightmode.parts.history.rules.detect_trouble_periods import FRESH_S, Trouble, TroubleKind, is_lead_taken_back
 from flightmode.parts.history.rules.up_down_periods import old_primary_silence_s
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from flightmode.errors import StatusPageNotPushed
 from flightmode.health.finding import Finding, warn
-from flightmode.model.status_page_push_report import StatusPagePush
+from flightmode.model.monitoring.status_page_push_report import StatusPagePush
 
 _AWAY_S: Final = 300.0
 """A shorter outage of the storage is not worth a message."""

@@ -11,12 +11,12 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Final
 
-from flightmode.model.api_and_ssh_address import STALE_S
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.history_record import UptimePage
-from flightmode.model.plural import format_count
-from flightmode.model.status import Status
+from flightmode.model.hosts.api_and_ssh_address import STALE_S
+from flightmode.model.monitoring.history_record import UptimePage
+from flightmode.model.monitoring.status import Status
+from flightmode.model.text.format_duration import humanize_duration
+from flightmode.model.text.plural import format_count
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.availability import Availability, availability_by_day
 from flightmode.parts.history.rules.status_page_assets import SCRIPT, STYLE
 

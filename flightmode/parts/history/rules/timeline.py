@@ -6,9 +6,9 @@ from datetime import tzinfo
 from typing import Final
 
 from flightmode.backup.time_parsing import format_full_time
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import KEPT_DAYS, HistoryEvent, HistoryEventKind
-from flightmode.model.plural import format_count
+from flightmode.model.monitoring.history_record import KEPT_DAYS, HistoryEvent, HistoryEventKind
+from flightmode.model.text.plural import format_count
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.detect_trouble_periods import (
     FRESH_S,
     OF_A_FAILOVER,

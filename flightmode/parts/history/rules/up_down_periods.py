@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from itertools import accumulate, pairwise
 from typing import Final
 
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind, VerdictSpan
+from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind, VerdictSpan
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
 NOTABLE_S: Final = 1.0
 """A shorter unknown time is not worth a sentence.  The nodes' verdicts never meet exactly."""

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_feed_messages import VERDICTS_S
-from flightmode.model.history_record import VerdictSpan
+from flightmode.model.monitoring.history_feed_messages import VERDICTS_S
+from flightmode.model.monitoring.history_record import VerdictSpan
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
 
 class VerdictSpans:

@@ -12,8 +12,8 @@ import structlog
 
 from flightmode.alert.alert_book import AlertBook
 from flightmode.errors import PostgresError, RecordUnwritable, StoreError
-from flightmode.model.history_feed_messages import RecordNews, RecordNewsRequest
-from flightmode.model.history_record import EVERY_S, ClusterSample, HistoryEvent, HistoryEventKind
+from flightmode.model.monitoring.history_feed_messages import RecordNews, RecordNewsRequest
+from flightmode.model.monitoring.history_record import EVERY_S, ClusterSample, HistoryEvent, HistoryEventKind
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter
 from flightmode.parts.history.steward.availability_spans import VerdictSpans
 from flightmode.parts.history.steward.etcd_events import EtcdEventReader

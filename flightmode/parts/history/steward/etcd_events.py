@@ -6,11 +6,15 @@ from typing import Final
 
 from flightmode.alert.ack_and_flight_records import DUTY
 from flightmode.alert.alert_book import AlertBook
-from flightmode.model.audit_log import AuditLogRecord
-from flightmode.model.cluster_state import LeaderChange
-from flightmode.model.drill import DRILL_DUTY, DrillsRecord, DrillVerdict
-from flightmode.model.history_feed_messages import cut_before_quotation, describe_error_code, term_start_event
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind
+from flightmode.model.cluster.audit_log import AuditLogRecord
+from flightmode.model.cluster.cluster_state import LeaderChange
+from flightmode.model.drills.drill import DRILL_DUTY, DrillsRecord, DrillVerdict
+from flightmode.model.monitoring.history_feed_messages import (
+    cut_before_quotation,
+    describe_error_code,
+    term_start_event,
+)
+from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind
-from flightmode.model.plural import format_count
+from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind
+from flightmode.model.text.plural import format_count
 
 _FIRST_S: Final = 10.0
 _LONGEST_S: Final = 900.0

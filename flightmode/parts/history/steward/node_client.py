@@ -6,8 +6,8 @@ from typing import Final, Protocol, TypeVar
 
 import structlog
 
-from flightmode.model.history_feed_messages import NEWS_PATH, RecordNews, RecordNewsRequest
-from flightmode.model.history_record import LATEST_PATH, RecorderStatus
+from flightmode.model.monitoring.history_feed_messages import NEWS_PATH, RecordNews, RecordNewsRequest
+from flightmode.model.monitoring.history_record import LATEST_PATH, RecorderStatus
 from flightmode.node_client import NodeApiClient, NodeReply
 from flightmode.store import codec
 

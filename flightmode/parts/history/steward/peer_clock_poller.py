@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final
 
-from flightmode.model.history_record import EVERY_S, ClusterSample, RecordedClockOffset, RecorderStatus
+from flightmode.model.monitoring.history_record import EVERY_S, ClusterSample, RecordedClockOffset, RecorderStatus
 from flightmode.parts.history.steward.node_client import RecordNodeClient
 from flightmode.steward.loop import StewardClocks
 

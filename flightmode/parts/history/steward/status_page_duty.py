@@ -10,10 +10,10 @@ from urllib.parse import urlencode
 import structlog
 
 from flightmode.errors import FlightmodeError, RecordUnreadable
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import UPTIME_PATH, UptimePage
-from flightmode.model.status import Status
-from flightmode.model.status_page_push_report import STATUS_PAGE_DUTY, StatusPagePush
+from flightmode.model.monitoring.history_record import UPTIME_PATH, UptimePage
+from flightmode.model.monitoring.status import Status
+from flightmode.model.monitoring.status_page_push_report import STATUS_PAGE_DUTY, StatusPagePush
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.status_page_html import current_verdict, first_day_start_s, render_status_page
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import StewardClocks

@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
-from flightmode.config.derived_values import api_url
-from flightmode.model.external_service_probes import InconclusiveProof
+from flightmode.config.derived.derived_values import api_url
+from flightmode.model.monitoring.external_service_probes import InconclusiveProof
 from flightmode.parts.history.steward.status_page_duty import StatusPageDuty
 from flightmode.pki.passwords import read_secret
 from flightmode.pki.tls_contexts import fast_client_context

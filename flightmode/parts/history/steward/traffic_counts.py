@@ -6,16 +6,16 @@ from dataclasses import dataclass, field, replace
 from itertools import zip_longest
 from typing import Final
 
-from flightmode.model.history_feed_messages import ReportedTotals
-from flightmode.model.history_record import (
+from flightmode.model.monitoring.history_feed_messages import ReportedTotals
+from flightmode.model.monitoring.history_record import (
     LATENCY_BOUNDS_S,
     ClusterSample,
     HistoryEvent,
     HistoryEventKind,
     TrafficCount,
 )
-from flightmode.model.plural import format_count
-from flightmode.model.traffic_totals import TrafficTotals
+from flightmode.model.text.plural import format_count
+from flightmode.model.traffic.traffic_totals import TrafficTotals
 
 _QUIET_S: Final = 60.0
 """How long the successes of a process are joined while nothing fails."""

@@ -13,15 +13,15 @@ from dataclasses import asdict, replace
 from typing import Any, Final
 
 from flightmode.errors import HostUnreachable, ImportFailed, error_from_code
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.database_url_and_shell import connect_to_primary
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.imports.postgres.fact_types import ImportRequest
-from flightmode.provision.desired_state import ETC
-from flightmode.provision.locale_generation import build_locale_command
-from flightmode.provision.service_health_scripts import PYTHON
+from flightmode.provision.commands.locale_generation import build_locale_command
+from flightmode.provision.desired.desired_state import ETC
+from flightmode.provision.service_probes.service_health_scripts import PYTHON
 from flightmode.remote.ssh import SshHost
 from flightmode.remote.ssh_session import SshSession
 

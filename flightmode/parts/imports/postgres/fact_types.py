@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
-from flightmode.model.plural import join_first_names
+from flightmode.model.text.plural import join_first_names
 from flightmode.parts.imports.postgres.search_path_dependents import CodeDefinition
 from flightmode.parts.imports.postgres.source_address_and_provider import OTHER, PostgresProvider
 

@@ -18,7 +18,7 @@ from flightmode.parts.imports.postgres.connections import fetch_rows
 from flightmode.parts.imports.postgres.copy_database_settings import LOCALES
 from flightmode.parts.imports.postgres.fact_types import ImportRequest, SourceFacts, TargetFacts, TextSample
 from flightmode.postgres.sql.connection import Connection
-from flightmode.provision.locale_generation import find_localedef_recipe
+from flightmode.provision.commands.locale_generation import find_localedef_recipe
 
 ACCEPT: Final = "To import it anyway, add --accept locale"
 _SUPPORTED: Final = Path("/usr/share/i18n/SUPPORTED")

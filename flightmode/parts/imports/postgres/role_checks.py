@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from flightmode.config.database_owner_rules import is_valid_owner_name
+from flightmode.config.rules.database_owner_rules import is_valid_owner_name
 from flightmode.parts.imports.postgres.fact_types import ImportRequest, SourceFacts, TargetFacts, format_name_list
 from flightmode.parts.imports.postgres.search_path_dependents import find_current_role_users, list_identifiers
 from flightmode.parts.imports.postgres.search_path_parsing import USER

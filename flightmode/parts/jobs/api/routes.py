@@ -16,7 +16,7 @@ from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import KNOWN, OWNER
 from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.errors import RecordUnreadable
-from flightmode.model.jobs import JOBS_DUTY, CachedJobRuns, JobsReport, runs_file_name
+from flightmode.model.app.jobs import JOBS_DUTY, CachedJobRuns, JobsReport, runs_file_name
 from flightmode.store import codec, keys
 
 

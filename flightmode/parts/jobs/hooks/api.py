@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
 from flightmode.health.finding import Finding
-from flightmode.model.jobs import JOBS_DUTY, JobsReport
+from flightmode.model.app.jobs import JOBS_DUTY, JobsReport
 from flightmode.parts.jobs.api.routes import JobRoutes
 from flightmode.store.stored_reports import ReportReader
 

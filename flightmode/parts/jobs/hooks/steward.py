@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from flightmode.health.finding import Finding
-from flightmode.model.jobs import JOBS_DUTY, JobsReport
+from flightmode.model.app.jobs import JOBS_DUTY, JobsReport
 from flightmode.parts.jobs.rules.findings import list_job_findings
 from flightmode.steward.duty import Duty, DutyReports
 from flightmode.steward.hooks import AlertSource, StewardHooks, StewardSetup

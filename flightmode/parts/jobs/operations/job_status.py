@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from flightmode.errors import FlightmodeError, WrongAnswer
 from flightmode.health.finding import Finding
-from flightmode.model.jobs import CachedJobRuns, JobsReport
-from flightmode.model.status import Status
+from flightmode.model.app.jobs import CachedJobRuns, JobsReport
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import ClusterClient, NodeResponse, error_from_response
 from flightmode.parts.jobs.rules.findings import list_job_findings, unknown_state_finding
 from flightmode.store import codec

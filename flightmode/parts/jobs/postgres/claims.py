@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from psycopg import sql
 
-from flightmode.model.jobs import (
+from flightmode.model.app.jobs import (
     DATABASE,
     KEPT_RUNS,
     OUTPUT_BYTES,

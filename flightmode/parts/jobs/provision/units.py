@@ -5,17 +5,25 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.app_machine_selection import app_machines
-from flightmode.config.derived_values import jobs_of
-from flightmode.model import app_paths
-from flightmode.model.app_paths import JOB_SETTINGS
-from flightmode.model.host_process_releases import CURRENT
-from flightmode.model.jobs import GRACE_S, JobRunnerSettings
+from flightmode.config.derived.app_machine_selection import app_machines
+from flightmode.config.derived.derived_values import jobs_of
+from flightmode.model.app import app_paths
+from flightmode.model.app.app_paths import JOB_SETTINGS
+from flightmode.model.app.jobs import GRACE_S, JobRunnerSettings
+from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.parts.app.provision.units import render_sandbox
-from flightmode.provision.desired_state import PROXY, UNITS, DesiredFile, DesiredHost, HostBundle, Ownership, unit_files
-from flightmode.provision.host_facts import HostFacts
+from flightmode.provision.desired.desired_state import (
+    PROXY,
+    UNITS,
+    DesiredFile,
+    DesiredHost,
+    HostBundle,
+    Ownership,
+    unit_files,
+)
+from flightmode.provision.desired.systemd_units import WATCHED, quote_argument
+from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.step import ProvisionStep
-from flightmode.provision.systemd_units import WATCHED, quote_argument
 from flightmode.store import codec
 
 RUNNER: Final = "flightmode-jobs.service"

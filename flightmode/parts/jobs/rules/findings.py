@@ -4,11 +4,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from flightmode.alert.signal import ATTENTION
-from flightmode.config.cron_schedule import format_local_time
+from flightmode.config.derived.cron_schedule import format_local_time
 from flightmode.errors import JobCutOff, JobFailed, JobMissed, JobsUnknown
 from flightmode.health.finding import Finding, warn
-from flightmode.model.format_duration import humanize_duration
-from flightmode.model.jobs import JobRun, JobRunState, JobsReport, JobStatus
+from flightmode.model.app.jobs import JobRun, JobRunState, JobsReport, JobStatus
+from flightmode.model.text.format_duration import humanize_duration
 
 STALE_S: Final = 180.0
 _KINDS: Final = {JobRunState.CUT_OFF: JobCutOff, JobRunState.MISSED: JobMissed}

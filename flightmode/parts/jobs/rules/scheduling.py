@@ -8,8 +8,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from flightmode.config.cron_schedule import next_due_time
-from flightmode.model.jobs import (
+from flightmode.config.derived.cron_schedule import next_due_time
+from flightmode.model.app.jobs import (
     KEPT_RUNS,
     SILENT_S,
     DueJobRun,

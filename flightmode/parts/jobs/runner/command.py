@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Final
 from zoneinfo import ZoneInfo
 
-from flightmode.model.jobs import OUTPUT_BYTES, DueJobRun, JobRunnerSettings, ScheduledJob
+from flightmode.model.app.jobs import OUTPUT_BYTES, DueJobRun, JobRunnerSettings, ScheduledJob
 
 _HEAD_BYTES: Final = OUTPUT_BYTES // 4
 _TAIL_BYTES: Final = OUTPUT_BYTES - _HEAD_BYTES - 64

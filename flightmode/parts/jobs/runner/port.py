@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from flightmode.model.jobs import DueJobRun, JobRun, JobRunState, JobsSnapshot
+from flightmode.model.app.jobs import DueJobRun, JobRun, JobRunState, JobsSnapshot
 
 
 class JobClaims(Protocol):

@@ -6,9 +6,9 @@ from typing import Final
 
 import structlog
 
-from flightmode.config.cron_schedule import next_due_time
+from flightmode.config.derived.cron_schedule import next_due_time
 from flightmode.errors import PostgresError
-from flightmode.model.jobs import JobRunnerSettings, JobRunState, JobsSnapshot, ScheduledJob
+from flightmode.model.app.jobs import JobRunnerSettings, JobRunState, JobsSnapshot, ScheduledJob
 from flightmode.parts.jobs.rules import scheduling
 from flightmode.parts.jobs.runner.port import JobClaims
 from flightmode.process.background_tasks import start_reported_task

@@ -10,7 +10,7 @@ from typing import Final
 import structlog
 
 from flightmode.errors import PostgresError
-from flightmode.model.jobs import GRACE_S, LEASE_S, DueJobRun, JobRunState, ScheduledJob
+from flightmode.model.app.jobs import GRACE_S, LEASE_S, DueJobRun, JobRunState, ScheduledJob
 from flightmode.parts.jobs.rules import scheduling
 from flightmode.parts.jobs.runner.port import JobClaims, JobCommand
 from flightmode.process.background_tasks import start_reported_task

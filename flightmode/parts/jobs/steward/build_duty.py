@@ -1,9 +1,9 @@
 """Builds the steward's duty `jobs`."""
 
 from flightmode.config import locations_of
-from flightmode.config.derived_values import api_url, jobs_of
-from flightmode.model.jobs import JOBS_DUTY
-from flightmode.model.status import Status
+from flightmode.config.derived.derived_values import api_url, jobs_of
+from flightmode.model.app.jobs import JOBS_DUTY
+from flightmode.model.monitoring.status import Status
 from flightmode.parts.jobs.postgres.claims import JobsDatabase
 from flightmode.parts.jobs.steward.job_upkeep_duty import EVERY_S, JobsDuty
 from flightmode.pki.tls_contexts import fast_client_context

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from flightmode.errors import PostgresError
-from flightmode.model.jobs import (
+from flightmode.model.app.jobs import (
     JOBS_DUTY,
     KEPT_RUNS,
     CachedJobRuns,
@@ -19,7 +19,7 @@ from flightmode.model.jobs import (
     ScheduledJob,
     runs_file_name,
 )
-from flightmode.model.printable import escape_unprintable
+from flightmode.model.text.printable import escape_unprintable
 from flightmode.parts.jobs.rules import scheduling
 from flightmode.parts.jobs.rules.findings import STALE_S
 from flightmode.steward.duty import DutyContext

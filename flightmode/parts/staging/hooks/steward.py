@@ -6,7 +6,7 @@ from pathlib import Path
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
-from flightmode.model.staging_copy_record import SOCKET
+from flightmode.model.backups.staging_copy_record import SOCKET
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.hooks import StewardHooks, StewardSetup
 

@@ -16,10 +16,10 @@ from urllib.parse import quote
 from psycopg import pq
 from psycopg.conninfo import make_conninfo
 
-from flightmode.config.derived_values import list_database_nodes
+from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.errors import FlightmodeError, HostRefused, PostgresError, RequestWrong, error_from_code
-from flightmode.model.api_and_ssh_address import bracket_ipv6
-from flightmode.model.staging_copy_record import StagingCopyRecord
+from flightmode.model.backups.staging_copy_record import StagingCopyRecord
+from flightmode.model.hosts.api_and_ssh_address import bracket_ipv6
 from flightmode.operations.backups.parse_time import format_utc
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.clients.machine_login import ssh_login_of
@@ -30,7 +30,7 @@ from flightmode.parts.staging.proxy.settings import is_valid_proxy_user
 from flightmode.parts.staging.steward.copy_lifetime_duty import StagingRecordFile, discard_copy
 from flightmode.pki import CertificateAuthority
 from flightmode.polling import Poll
-from flightmode.provision.systemd_units import PROGRAM
+from flightmode.provision.desired.systemd_units import PROGRAM
 from flightmode.remote.ssh import SshHost
 
 _OPENS_S: Final = 60.0

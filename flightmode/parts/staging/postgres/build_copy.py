@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 
 from flightmode import process
 from flightmode.errors import DataDirModeUnsafe, MomentUnreachable, PostgresCommandFailed, RequestWrong, shell_quote
-from flightmode.model.staging_copy_record import HOME
+from flightmode.model.backups.staging_copy_record import HOME
 from flightmode.parts.staging.postgres import (
     chown_and_empty_directory,
     demote_superuser_objects,

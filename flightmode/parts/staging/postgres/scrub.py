@@ -14,7 +14,8 @@ from psycopg import sql
 
 from flightmode import process
 from flightmode.errors import PostgresCommandFailed, RequestWrong
-from flightmode.model import drill_database_name, jobs
+from flightmode.model.app import jobs
+from flightmode.model.drills import drill_database_name
 from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
 from flightmode.parts.staging.postgres.scrub_role import PRISTINE, allow_functions, allow_settings, grant_scrub_rights
 from flightmode.postgres.settings import STAND_IN, SUPERUSER, PostgresConfig

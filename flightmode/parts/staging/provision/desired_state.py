@@ -5,10 +5,11 @@ from dataclasses import replace
 from shlex import quote
 
 from flightmode.config import Config
-from flightmode.model.staging_copy_record import STAGING_USER
+from flightmode.model.backups.staging_copy_record import STAGING_USER
 from flightmode.parts.staging.provision import units
 from flightmode.parts.staging.provision.units import RULES, STAGING, STAGING_SOCKET, TABLE
-from flightmode.provision.desired_state import (
+from flightmode.provision.commands.symlink_safe_commands import render_in_data_parent
+from flightmode.provision.desired.desired_state import (
     LOGROTATE,
     PUBLIC,
     STEWARD,
@@ -20,7 +21,6 @@ from flightmode.provision.desired_state import (
     unit_files,
 )
 from flightmode.provision.step import ProvisionStep
-from flightmode.provision.symlink_safe_commands import render_in_data_parent
 
 
 def add_staging_copy(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:

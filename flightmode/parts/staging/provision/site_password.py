@@ -4,11 +4,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.app_machine_selection import find_staging_machine
-from flightmode.config.derive_entry_site import entry_machines, normalize_domain
-from flightmode.model.staging_site import SECRET, StagingSite, digest_password
+from flightmode.config.derived.app_machine_selection import find_staging_machine
+from flightmode.config.derived.derive_entry_site import entry_machines, normalize_domain
+from flightmode.model.web.staging_site import SECRET, StagingSite, digest_password
 from flightmode.pki import create_missing_secrets, read_secret
-from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.desired.desired_state import HostBundle
 
 
 def describe_staging_site(config: Config, home: Path) -> StagingSite | None:

@@ -4,9 +4,14 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config, locations_of
-from flightmode.model.host_process_releases import CURRENT
-from flightmode.model.staging_copy_record import HOME, SOCKET
-from flightmode.provision.systemd_units import STEWARD_WEIGHT, escape_specifiers, quote_argument, render_sandbox_options
+from flightmode.model.backups.staging_copy_record import HOME, SOCKET
+from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.provision.desired.systemd_units import (
+    STEWARD_WEIGHT,
+    escape_specifiers,
+    quote_argument,
+    render_sandbox_options,
+)
 
 STAGING_SOCKET: Final = "flightmode-staging.socket"
 STAGING: Final = "flightmode-staging@.service"

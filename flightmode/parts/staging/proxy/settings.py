@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derived_values import client_hba_rules
+from flightmode.config.derived.derived_values import client_hba_rules
 from flightmode.config.proxy import ProxyPool
 from flightmode.machine.nat_listen_address import listen_address
 from flightmode.proxy.rust_proxy_settings import Settings, build_data_path_settings

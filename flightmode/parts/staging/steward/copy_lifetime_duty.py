@@ -15,7 +15,7 @@ from typing import Final, Protocol
 import structlog
 
 from flightmode.errors import RequestOpen
-from flightmode.model.staging_copy_record import StagingCopyRecord
+from flightmode.model.backups.staging_copy_record import StagingCopyRecord
 from flightmode.pki.private_files import write_private
 from flightmode.polling import Poll
 from flightmode.process.file_lock import try_lock_file

@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from flightmode.errors import PostgresCommandFailed
-from flightmode.model.staging_copy_record import EMPTY, HOME, RUN
+from flightmode.model.backups.staging_copy_record import EMPTY, HOME, RUN
 from flightmode.parts.staging.postgres import build_copy, chown_and_empty_directory
 from flightmode.process.python_module import module_argv
 

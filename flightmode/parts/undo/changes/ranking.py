@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import count
 
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.wal_transaction_summary import ObjectChange, ObjectLoss, TransactionId, TransactionSummary
+from flightmode.model.wal.timeline import TimelineHistory
+from flightmode.model.wal.wal_transaction_summary import ObjectChange, ObjectLoss, TransactionId, TransactionSummary
 from flightmode.parts.undo.changes.table_name_history import FIRST_USER_OID, CatalogHistory, DestructiveEvent
 from flightmode.parts.undo.changes.waldump_parser import (
     CommittedTransaction,

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.model.lsn import Lsn
-from flightmode.model.wal_transaction_summary import ObjectLoss
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.wal_transaction_summary import ObjectLoss
 from flightmode.parts.undo.changes.wal_record import File, WalBlock, WalRecord, parse_heap_rows
 
 CLASS, ATTRIBUTE, NAMESPACE, INHERITS, DATABASE = FOLLOWED = (1259, 1249, 2615, 2611, 1262)

@@ -9,8 +9,8 @@ from typing import Final
 
 from flightmode import process
 from flightmode.errors import PostgresCommandFailed
-from flightmode.model.backup_archive import AT_ONCE, WalSegment
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import AT_ONCE, WalSegment
+from flightmode.model.wal.lsn import Lsn
 from flightmode.parts.undo.changes.table_name_history import CatalogHistory
 from flightmode.parts.undo.changes.wal_record import WalRecord, read_wal_record
 from flightmode.parts.undo.changes.waldump_parser import MANAGERS, CommittedTransaction, TransactionTally, last_lsn

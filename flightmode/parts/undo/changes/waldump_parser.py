@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.parts.undo.changes.table_name_history import CatalogEdit, CatalogHistory
 from flightmode.parts.undo.changes.wal_record import File, WalRecord
 

@@ -10,9 +10,9 @@ from typing import Final
 
 from flightmode.backup.wal_gaps import gap_cause_by_segment
 from flightmode.errors import ArchiveError, ArchiveUnreachable, BeforeUpgrade, NoSuchTransaction, RequestWrong
-from flightmode.model.backup_archive import ArchiveGapCause, BackupCatalog, WalSegment, segment_in_history
-from flightmode.model.lsn import Lsn
-from flightmode.model.wal_transaction_summary import TransactionId, TransactionSummary
+from flightmode.model.backups.backup_archive import ArchiveGapCause, BackupCatalog, WalSegment, segment_in_history
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.wal_transaction_summary import TransactionId, TransactionSummary
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.undo.changes.current_names import read_catalogs

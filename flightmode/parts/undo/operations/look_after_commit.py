@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from flightmode.errors import NoRoomForCopy, PostgresError
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.undo.changes.table_name_history import FIRST_USER_OID

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FlightmodeError, NotConfirmed, RequestWrong, UndoBlocked, UndoRefused
-from flightmode.model.lsn import Lsn
-from flightmode.model.undo_row_states import TableRepair, UndoRowState, describe_undo_caveats
-from flightmode.model.wal_transaction_summary import ObjectLoss, TransactionId
+from flightmode.model.backups.undo_row_states import TableRepair, UndoRowState, describe_undo_caveats
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.wal_transaction_summary import ObjectLoss, TransactionId
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.undo.changes.table_name_history import DestructiveEvent

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.undo_row_states import UndoRowState, UserTrigger
+from flightmode.model.backups.undo_row_states import UndoRowState, UserTrigger
 from flightmode.parts.undo.repair.row_images import REPAIRED, RowImages
 from flightmode.parts.undo.repair.table_structure import ForeignKey, UndoRelation, UndoTrigger
 from flightmode.postgres.restore.choose_executing_role import StatementRights

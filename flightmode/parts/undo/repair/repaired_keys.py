@@ -8,7 +8,7 @@ import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
-from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.model.wal.wal_transaction_summary import TransactionId
 from flightmode.parts.undo.repair.row_images import REPAIRED
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations

@@ -10,7 +10,7 @@ from typing import Any, Final
 import psycopg
 
 from flightmode.errors import FlightmodeError, PostgresError, UndoBlocked, UndoRefused, UndoUnknown
-from flightmode.model.undo_row_states import TableRepair, UndoRowExample, UndoRowState, UserTrigger
+from flightmode.model.backups.undo_row_states import TableRepair, UndoRowExample, UndoRowState, UserTrigger
 from flightmode.parts.undo.repair import repair_sql
 from flightmode.parts.undo.repair import table_structure as shape
 from flightmode.parts.undo.repair.advance_sequences import OldSequence, advance_sequences, find_lagging_sequences

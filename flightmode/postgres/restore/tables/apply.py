@@ -11,7 +11,7 @@ from typing import Final
 import psycopg
 
 from flightmode.errors import PostgresError, RequestWrong
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 from flightmode.postgres.restore.choose_executing_role import StatementRights
 from flightmode.postgres.restore.large_objects import create_large_objects
 from flightmode.postgres.restore.not_valid_constraints import hide_not_valid_constraints

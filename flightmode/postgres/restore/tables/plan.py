@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import RequestWrong
-from flightmode.model.plural import format_count
+from flightmode.model.text.plural import format_count
 from flightmode.postgres.restore import large_objects
 from flightmode.postgres.restore.large_objects import LargeObjects
 from flightmode.postgres.restore.run_superuser_queries import PARTS, build_all_rows_query

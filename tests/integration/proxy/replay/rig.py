@@ -13,7 +13,7 @@ import pytest
 from postgres_servers import HOST, Server
 from proxy_peers import Flightmode, Front
 
-from flightmode.model.replication_origins import NAMES, origin_limit_setting
+from flightmode.model.postgres.replication_origins import NAMES, origin_limit_setting
 from flightmode.postgres.replication_origins import FUNCTIONS
 from tests.integration.postgres_server import FLAVOURS, need
 from tests.integration.proxy.frames import Wire, client, query

@@ -10,7 +10,7 @@ from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import NodeUnreachable
 from flightmode.health.preflight_facts import FlightExpectations
-from flightmode.model.statement_stats import StatementStats, TopStatements
+from flightmode.model.postgres.statement_stats import StatementStats, TopStatements
 from flightmode.parts.history.api.routes import RecordRoutes
 from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.store import codec, keys

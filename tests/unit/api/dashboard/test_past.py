@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.health.machine_load_history import HourlyPeak, MachineReadings
-from flightmode.model.statement_stats import TopStatements
-from flightmode.model.time_units import HOUR_S
+from flightmode.model.postgres.statement_stats import TopStatements
+from flightmode.model.text.time_units import HOUR_S
 from flightmode.parts.dashboard.api.plot_data import fill_gaps
 from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.store import codec, keys

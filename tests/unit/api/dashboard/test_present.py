@@ -15,9 +15,9 @@ from flightmode.first_aid.choose_remedies import choose_remedies
 from flightmode.health.customer_evidence import Heard
 from flightmode.health.preflight import FlightCheck
 from flightmode.health.preflight_facts import FlightExpectations
-from flightmode.model import first_aid
-from flightmode.model.cluster_state import ClusterPause
-from flightmode.model.drill import (
+from flightmode.model.cluster.cluster_state import ClusterPause
+from flightmode.model.cluster.view import StoreView
+from flightmode.model.drills.drill import (
     DRILL_DUTY,
     DrillKind,
     DrillMeasurements,
@@ -25,8 +25,8 @@ from flightmode.model.drill import (
     DrillsRecord,
     DrillVerdict,
 )
-from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic, RecentErrors
-from flightmode.model.view import StoreView
+from flightmode.model.monitoring import first_aid
+from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic, RecentErrors
 from flightmode.parts.dashboard.api import cached_source, preflight_readiness
 from flightmode.store import codec
 from tests.unit.activities import JAM

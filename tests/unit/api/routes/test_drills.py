@@ -11,7 +11,7 @@ from flightmode.alert.reachability_test_alarm import update_test_alerts
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.traffic_report_inbox import DEPLOY_S, ReportInbox
 from flightmode.health.customer_evidence import Heard
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     BACKUP_DUTY,
     BackupKind,
     BackupReport,
@@ -19,10 +19,10 @@ from flightmode.model.backup_archive import (
     RehearsalRequest,
     WalReport,
 )
-from flightmode.model.drill import DrillKind, DrillResultRecord, DrillsRecord, DrillVerdict
-from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
-from flightmode.model.entry import FloatingSettings
-from flightmode.model.proxy_traffic import ProxyTraffic
+from flightmode.model.drills.drill import DrillKind, DrillResultRecord, DrillsRecord, DrillVerdict
+from flightmode.model.drills.drill_fault import DrillFaultKind, FaultOrder
+from flightmode.model.traffic.proxy_traffic import ProxyTraffic
+from flightmode.model.web.entry import FloatingSettings
 from flightmode.parts.drills.api.cluster_snapshot import build_snapshot
 from flightmode.parts.drills.api.routes import DrillApiSettings
 from flightmode.parts.drills.fault.runner_client import local_fault_client

@@ -9,7 +9,7 @@ import pytest
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.customer_evidence import ExpectedReporters
-from flightmode.model.entry import (
+from flightmode.model.web.entry import (
     AcmeAttempts,
     AppState,
     EntryMachine,
@@ -21,7 +21,7 @@ from flightmode.model.entry import (
     OpenOrder,
     SiteCertificate,
 )
-from flightmode.model.entry_overview import EntryOverview
+from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.parts.entry.api.endpoint_definitions import EntryAnswer
 from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.hooks.health import HOOKS

@@ -11,13 +11,13 @@ from flightmode.api.routes.build_status_response import build_cluster_status, re
 from flightmode.cli.output import render_status
 from flightmode.decide import decide
 from flightmode.health.major_upgrade_status import hide_upgrade_findings
-from flightmode.model import drill
-from flightmode.model.action import FinishRequest, SwapState
-from flightmode.model.cluster_state import ClusterRequest, RequestKind
-from flightmode.model.major_upgrade import PATH, MajorUpgradeRecord, UpgradePhase
-from flightmode.model.postgres_state import PostgresRunState, PostgresView
-from flightmode.model.status import Status
-from flightmode.model.view import View
+from flightmode.model.cluster.action import FinishRequest, SwapState
+from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.cluster.view import View
+from flightmode.model.drills import drill
+from flightmode.model.monitoring.status import Status
+from flightmode.model.postgres.major_upgrade import PATH, MajorUpgradeRecord, UpgradePhase
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
 from flightmode.parts.drills.store.records import DrillRecords
 from flightmode.store import codec, keys
 from flightmode.store.port import Put

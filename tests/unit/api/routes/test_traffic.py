@@ -6,8 +6,8 @@ from flightmode.api.routes.traffic_reports import TrafficAnswer
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.customer_evidence import ExpectedReporters, Heard
-from flightmode.model.customer_verdict import HarmCauses, WebsiteCheck, WebsiteChecks
-from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
+from flightmode.model.traffic.customer_verdict import HarmCauses, WebsiteCheck, WebsiteChecks
+from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face

@@ -6,8 +6,8 @@ import pytest
 
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.customer_evidence import ExpectedReporters, Heard
-from flightmode.model.proxy_stop_confirmations import SILENT_S, StopAnnouncement, StopConfirmation
-from flightmode.model.proxy_traffic import ProxyTraffic
+from flightmode.model.traffic.proxy_stop_confirmations import SILENT_S, StopAnnouncement, StopConfirmation
+from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 
 STOP = StopAnnouncement(term=4, revision=100)
 NEW = ProxyTraffic("p1", confirms_stops=True)

@@ -5,8 +5,8 @@ import os
 import subprocess
 from pathlib import Path
 
-from flightmode.model.app_paths import DIRECTORY, PRODUCTION, ROOT, USER
-from flightmode.provision.desired_state import UNITS
+from flightmode.model.app.app_paths import DIRECTORY, PRODUCTION, ROOT, USER
+from flightmode.provision.desired.desired_state import UNITS
 from flightmode.remote.port import RemoteCommandResult
 
 NOBODY = 65534

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from flightmode import errors
-from flightmode.model.app_paths import ENVIRONMENT
-from flightmode.model.entry import EntryRequests, MachineDrain, MaintenanceMode
+from flightmode.model.app.app_paths import ENVIRONMENT
+from flightmode.model.web.entry import EntryRequests, MachineDrain, MaintenanceMode
 from flightmode.parts.app.operations import deploy
 from flightmode.parts.app.operations.deploy_to_lagging_machines import catch_up_machines
 from flightmode.parts.app.operations.restart import restart_drained

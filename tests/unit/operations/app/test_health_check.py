@@ -13,7 +13,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.model.worker_lease import ROUND_S, TAKE_OVER_S
+from flightmode.model.app.worker_lease import ROUND_S, TAKE_OVER_S
 from flightmode.parts.app.operations import deploy_scripts, health_check
 from flightmode.parts.app.operations.deploy_connections import DeployMachines
 from flightmode.parts.app.operations.health_check import AppHealthCheck, wait_until_healthy

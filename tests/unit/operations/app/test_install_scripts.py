@@ -14,7 +14,7 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.config.app import Application
-from flightmode.model.app_paths import PRODUCTION
+from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.parts.app.operations import deploy_scripts
 from flightmode.parts.app.operations.build_command_wrapper import wrap_command
 from flightmode.parts.app.operations.install_scripts import get_locked_uv, install_packages, install_tools

@@ -12,7 +12,7 @@ from unittest.mock import Mock, call
 import pytest
 
 from flightmode.errors import CommandCutOff, CommandNotStarted, HostUnreachable, NoMachineToRunOn
-from flightmode.model.app_paths import PRODUCTION, STAGING
+from flightmode.model.app.app_paths import PRODUCTION, STAGING
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import News
 from flightmode.parts.app.operations import deploy_rules, one_off, one_off_scripts

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.model.app_paths import PRODUCTION
+from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.parts.app.operations import deploy_scripts, lock_scripts
 from tests.unit.operations.app.scratch import Scratch
 from tests.unit.operations.app.two_machines import WITH_ENTRY

@@ -13,8 +13,8 @@ import pytest
 from flightmode.cli.commands import deploy
 from flightmode.config import parse_config
 from flightmode.errors import MigrationFailed, RequestWrong, StagingCopyUnusable, StagingSiteUnreachable
-from flightmode.model.app_paths import PRODUCTION, STAGING
-from flightmode.model.staging_copy_record import STAGING_USER, StagingCopyRecord
+from flightmode.model.app.app_paths import PRODUCTION, STAGING
+from flightmode.model.backups.staging_copy_record import STAGING_USER, StagingCopyRecord
 from flightmode.parts.app.operations import staging_install_scripts
 from flightmode.parts.app.operations.deploy import Deployer, DeployResult
 from flightmode.parts.app.operations.pack_git_commit import PackedRelease
@@ -23,7 +23,7 @@ from flightmode.pki.private_files import write_private
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.store import codec
 from tests.unit.commands import flightmode
-from tests.unit.config.test_staging_site_rules import STAGED, TABLE
+from tests.unit.config.rules.test_staging_site_rules import STAGED, TABLE
 from tests.unit.operations.app.two_machines import OK, Host, Site
 
 COPY = StagingCopyRecord(time.time() + 86400, 1.0, 5433, open=True, proxy_port=6433, user=STAGING_USER)

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.errors import BuildFailed
-from flightmode.model.app_paths import PROJECT_LINK, ROOT
+from flightmode.model.app.app_paths import PROJECT_LINK, ROOT
 from flightmode.operations.local.progress_events import News
 from flightmode.parts.app.operations import lock_scripts, static_store
 from flightmode.parts.app.operations.deploy_connections import DeployMachines

@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.derive_entry_site import site_of
+from flightmode.config.derived.derive_entry_site import site_of
 from flightmode.errors import HostUnreachable, NodeUnreachable, StoreUnknown
-from flightmode.model.entry import AppState, EntryReport, EntryRequests, MachineDrain
-from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, LatestEntryReport
+from flightmode.model.web.entry import AppState, EntryReport, EntryRequests, MachineDrain
+from flightmode.model.web.entry_overview import DRAIN_PATH, EntryOverview, LatestEntryReport
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
@@ -30,7 +30,7 @@ from flightmode.parts.app.release_probe.facts import MARK
 from flightmode.parts.entry.rules import drain_requests
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.store import codec
-from tests.unit.config.test_entry_edit import TEXT
+from tests.unit.config.text.test_entry_edit import TEXT
 
 APP = """
 [app]

@@ -10,7 +10,7 @@ import pytest
 
 from flightmode.api.routes.backups import BackupBody, build_backups_answer, request_backup, request_rehearsal
 from flightmode.errors import ArchiveError, NodeUnreachable, ProgramMissing, RequestUnfinished
-from flightmode.model.backup_archive import BACKUP_DUTY, REHEARSAL_DUTY, BackupKind, RepositoryContents
+from flightmode.model.backups.backup_archive import BACKUP_DUTY, REHEARSAL_DUTY, BackupKind, RepositoryContents
 from flightmode.operations.backups.list_and_request import WaitClock
 from flightmode.operations.backups.list_and_request import request_backup as back_up
 from flightmode.operations.backups.list_and_request import request_rehearsal as rehearse

@@ -7,9 +7,9 @@ from unittest.mock import Mock
 import pytest
 
 from flightmode.errors import NoSuchTransaction
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.wal_transaction_summary import TransactionId
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.wal.wal_transaction_summary import TransactionId
 from flightmode.parts.undo.operations.find_wal_transactions import PrimaryWal
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from tests.unit.postgres.sample_node import CONFIG

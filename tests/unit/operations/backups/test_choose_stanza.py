@@ -25,8 +25,8 @@ from flightmode.errors import (
     ClusterUnclear,
     RequestWrong,
 )
-from flightmode.model.backup_archive import RepositoryContents, StoredFile
-from flightmode.model.stanza import Ancestry, ClusterOrigin, StanzaUpgrade, StoredCluster
+from flightmode.model.backups.backup_archive import RepositoryContents, StoredFile
+from flightmode.model.backups.stanza import Ancestry, ClusterOrigin, StanzaUpgrade, StoredCluster
 from flightmode.operations.backups.choose_stanza import ChosenBackups, StanzaChooser
 from flightmode.operations.local.progress_events import Caution, News
 from flightmode.repository import stanza_ancestry_file

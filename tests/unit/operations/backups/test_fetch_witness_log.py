@@ -12,9 +12,9 @@ import pytest
 
 from flightmode.backup.restore_plan import WitnessRange, plan_restore
 from flightmode.errors import RequestRefused, WitnessWalUnavailable
-from flightmode.model.backup_archive import StoredFile
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.witness_wal import FetchedWal, FetchedWalEnd, ListedLog
+from flightmode.model.backups.backup_archive import StoredFile
+from flightmode.model.backups.witness_wal import FetchedWal, FetchedWalEnd, ListedLog
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.operations.backups import fetch_witness_log as module
 from flightmode.operations.backups.continue_with_witness import WitnessInquiry
 from tests.unit.backup.test_witness_continuation import stored

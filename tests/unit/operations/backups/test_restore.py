@@ -7,9 +7,9 @@ from typing import cast
 import pytest
 
 from flightmode.errors import ArchiveTaken
-from flightmode.model.backup_archive import ARCHIVE_DUTY, Lineage, LineageBranch, WalReport
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, Lineage, LineageBranch, WalReport
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.backups.commit_after_restore_target import is_storage_taken, read_reported_lineage
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import ignore_progress

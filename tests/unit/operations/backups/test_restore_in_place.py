@@ -11,9 +11,9 @@ from typing import cast
 import pytest
 
 from flightmode.errors import ArchiveUnreachable, MomentUnreachable, RequestRefused, RequestWrong, StoreUnknown
-from flightmode.model.cluster_state import ClusterPause, ClusterState, CommitMode
-from flightmode.model.lsn import NOWHERE
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.cluster.cluster_state import ClusterPause, ClusterState, CommitMode
+from flightmode.model.wal.lsn import NOWHERE
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.backups.restore_in_place import (
     InPlaceRestore,

@@ -11,9 +11,9 @@ from unittest.mock import AsyncMock, Mock, create_autospec
 
 import pytest
 
-from flightmode.model.lsn import Lsn
-from flightmode.model.undo_row_states import TableRepair, UndoRowState
-from flightmode.model.wal_transaction_summary import ObjectLoss, TransactionId
+from flightmode.model.backups.undo_row_states import TableRepair, UndoRowState
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.wal_transaction_summary import ObjectLoss, TransactionId
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.parts.undo.changes.table_name_history import CatalogHistory, DestructiveEvent
 from flightmode.parts.undo.changes.waldump_parser import CommittedTransaction

@@ -9,7 +9,7 @@ from flightmode.api.routes.process_releases import ProcessRoutes
 from flightmode.api.server.auth import AccessControl
 from flightmode.cli.output import render_status
 from flightmode.machine.processes import Installation
-from flightmode.model.host_process_releases import HostProcess, node_process_names
+from flightmode.model.hosts.host_process_releases import HostProcess, node_process_names
 from flightmode.operations.checks.not_green_reasons import list_concerns
 from flightmode.operations.checks.outdated_processes import compare_releases, describe_outdated
 from flightmode.operations.clients.api import NodeResponse

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.errors import NodeUnreachable
 from flightmode.health.finding import Finding
-from flightmode.model.resource_limits import LimitsReport
+from flightmode.model.monitoring.resource_limits import LimitsReport
 from flightmode.operations.checks.shortage_findings import fetch_limit_findings
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.store import codec

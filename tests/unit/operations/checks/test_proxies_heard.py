@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.health.customer_evidence import CustomerEvidence, Heard
-from flightmode.model.proxy_traffic import ProxyTraffic
+from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.checks.wait_for_proxy_reports import describe_missing_proxies
 from flightmode.provision.rollout.host_restart_order import list_new_problems

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.errors import RequestRefused, RequestUnfinished
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import StatusAnswer, freshness_rank
 from flightmode.operations.clients.submit_and_await_request import DecisionReporter, await_all_requests
 from flightmode.operations.local.progress_events import News

@@ -12,8 +12,8 @@ from pydantic import BaseModel
 
 from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.errors import RecordUnreadable
-from flightmode.model.finding import PUBLIC_KEYS, Finding
-from flightmode.model.status import OPTIONAL_KEYS, Status
+from flightmode.model.monitoring.finding import PUBLIC_KEYS, Finding
+from flightmode.model.monitoring.status import OPTIONAL_KEYS, Status
 from flightmode.operations.checks import cluster_health
 from flightmode.operations.clients.api import NodeResponse, decode_status, fetch_freshest_status
 

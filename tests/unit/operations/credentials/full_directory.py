@@ -10,7 +10,7 @@ from flightmode.cli.main import app
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.pki import create_missing_secrets, write_private
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 
 _NODES = ("--database", "ams=10.0.0.1", "--database", "fra=10.0.0.2", "--witness", "wit=10.0.0.3")
 _MORE = """

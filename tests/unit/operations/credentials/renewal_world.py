@@ -12,9 +12,9 @@ from typing import Any
 from cryptography import x509
 
 from flightmode.backup.stanza_naming import new_cluster_ancestry
-from flightmode.config.database_owner_rules import password_file_name
-from flightmode.model.cache import DIRECTORY
-from flightmode.model.stanza import ClusterOrigin
+from flightmode.config.rules.database_owner_rules import password_file_name
+from flightmode.model.app.cache import DIRECTORY
+from flightmode.model.backups.stanza import ClusterOrigin
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 from flightmode.operations.credentials.rotate_backup_passphrase import WORKER
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -22,8 +22,8 @@ from flightmode.operations.rollout.rolling_update import Planner
 from flightmode.pki.password_change_log import CHANGES
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.system.password_files import OWN
-from flightmode.provision import service_login_probe
-from flightmode.provision.desired_state import ETC, DesiredHost
+from flightmode.provision.desired.desired_state import ETC, DesiredHost
+from flightmode.provision.service_probes import service_login_probe
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.old_passphrase_chain import encrypt_old_passphrase

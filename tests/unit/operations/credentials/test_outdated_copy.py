@@ -24,7 +24,7 @@ from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.pki import write_private
 from flightmode.provision.apply import plan_all_hosts
-from flightmode.provision.detect_stale_local_passwords import LAST_CHANGE, PATH, refuse_outdated_directory
+from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE, PATH, refuse_outdated_directory
 from flightmode.remote.port import RemoteCommandResult
 from tests.house.typable import is_a_command
 from tests.unit.commands import flightmode

@@ -16,7 +16,7 @@ from flightmode.operations.local.unfinished_node_replacements import read_skippe
 from flightmode.operations.nodes.replace import NodeReplacer
 from flightmode.operations.nodes.replacement_plan import plan_third_database
 from flightmode.pki import check_certificate, extract_public_keys
-from flightmode.provision.desired_state import AUTHORITY, ETC
+from flightmode.provision.desired.desired_state import AUTHORITY, ETC
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import Cut, World
 from tests.unit.operations.nodes.test_replace import by, cut_off, exchanging

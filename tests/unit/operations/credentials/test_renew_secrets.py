@@ -10,7 +10,7 @@ import pytest
 
 from flightmode.cli.commands import secrets as command
 from flightmode.errors import HostUnreachable, OldSecretWorks, PasswordChangeOpen, RequestWrong
-from flightmode.model import cache
+from flightmode.model.app import cache
 from flightmode.operations.credentials.renew_secrets import SecretRenewal, UnrenewedSecret
 from flightmode.operations.credentials.renewal_record import load_record
 from flightmode.operations.local.cluster_dir import load_cluster_dir
@@ -22,8 +22,8 @@ from flightmode.operations.local.unfinished_node_replacements import (
 )
 from flightmode.pki import write_private
 from flightmode.pki.password_change_log import CHANGES, is_renewal_open
-from flightmode.provision.desired_state import AGENT, ETCD, STEWARD
-from flightmode.provision.secret_catalog import RENEWAL_RECORD, find_secret
+from flightmode.provision.credentials.secret_catalog import RENEWAL_RECORD, find_secret
+from flightmode.provision.desired.desired_state import AGENT, ETCD, STEWARD
 from tests.unit.commands import flightmode
 from tests.unit.operations.credentials.full_directory import make_full_directory
 from tests.unit.operations.credentials.renewal_world import RenewalWorld

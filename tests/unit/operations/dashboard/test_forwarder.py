@@ -10,7 +10,7 @@ import pytest
 
 from flightmode.api.server.auth import CallerKind
 from flightmode.errors import NodeTooOld, NodeUnreachable, NotAllowed, PortTaken
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import StatusAnswer
 from flightmode.operations.clients.https import HttpsReply, RequestNotSent
 from flightmode.parts.dashboard.operations.browser_session import TOKEN_S, BrowserSession

@@ -6,7 +6,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.model.entry import mark_as_probe
+from flightmode.model.web.entry import mark_as_probe
 from flightmode.operations.logs.probe_lines import build_shown_pattern
 from tests.unit.operations.app.test_one_off import TOML
 

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from flightmode.config.derive_entry_site import site_of
+from flightmode.config.derived.derive_entry_site import site_of
 from flightmode.errors import RequestRefused
-from flightmode.model.entry import AppState, EntryReport, EntryRequests, MachineDrain
-from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, LatestEntryReport
+from flightmode.model.web.entry import AppState, EntryReport, EntryRequests, MachineDrain
+from flightmode.model.web.entry_overview import DRAIN_PATH, EntryOverview, LatestEntryReport
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
 from flightmode.parts.entry.operations import temporary_drain

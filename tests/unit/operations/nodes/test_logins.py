@@ -10,11 +10,11 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.derived_values import login_of
-from flightmode.config.machine_logins import render_config_files, update_machines
+from flightmode.config.derived.derived_values import login_of
+from flightmode.config.text.machine_logins import render_config_files, update_machines
 from flightmode.errors import ConfigInvalid, HostUnreachable
-from flightmode.model.machine_login import LOGINS_FILE, MachineLogin, parse_destination
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.hosts.machine_login import LOGINS_FILE, MachineLogin, parse_destination
 from flightmode.operations import init
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.local import new_machines
@@ -26,7 +26,7 @@ from flightmode.operations.nodes.move_cluster import move_cluster
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.operations.nodes.replace import NodeReplacer
 from flightmode.operations.nodes.replacement_plan import plan_replacement
-from flightmode.provision.desired_state import ETC, list_unwanted_files
+from flightmode.provision.desired.desired_state import ETC, list_unwanted_files
 from flightmode.remote.ssh_config import is_alias_of
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import World

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config.edit import replace_node
 from flightmode.config.schema import NodeSettings
+from flightmode.config.text.edit import replace_node
 from flightmode.errors import ConfigInvalid, HostUnfit, RequestRefused, RequestWrong, StepFailed
-from flightmode.model.member import NodeKind
-from flightmode.model.status import Status
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir, read_config_text
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.operations.local.unfinished_node_replacements import record_left_secrets

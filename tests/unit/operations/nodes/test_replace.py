@@ -11,8 +11,8 @@ from flightmode.config.schema import NodeSettings
 from flightmode.errors import CertificateInvalid, HostUnfit, HostUnreachable, RequestRefused, RequestWrong, StepFailed
 from flightmode.health.finding import Finding
 from flightmode.health.preflight import show_finding
-from flightmode.model.member import NodeKind
-from flightmode.model.status import Status
+from flightmode.model.cluster.member import NodeKind
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.checks import cluster_health
 from flightmode.operations.checks.left_secrets import judge_left_secrets
 from flightmode.operations.checks.missing_locales import plan_locales
@@ -28,7 +28,7 @@ from flightmode.operations.nodes.replace import NodeReplacer
 from flightmode.operations.nodes.replacement_plan import plan_replacement, plan_third_database
 from flightmode.pki import CertificateAuthority, check_certificate
 from flightmode.pki.private_files import replace_file_text
-from flightmode.provision.desired_state import FENCE
+from flightmode.provision.desired.desired_state import FENCE
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
 from flightmode.provision.rollout.reconcile_etcd_members import build_join_drop_in
 from flightmode.provision.step import HostPlan, ProvisionStep

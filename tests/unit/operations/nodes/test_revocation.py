@@ -19,8 +19,8 @@ from flightmode.pki.certificate_checks import read_certificate
 from flightmode.pki.postgres_and_proxy_certificates import read_service_certificates
 from flightmode.pki.revocation import revoke_at_etcd
 from flightmode.provision.apply import plan_all_hosts
-from flightmode.provision.desired_state import ETCD, UNITS, DesiredFile
-from flightmode.provision.host_facts import render_facts_script
+from flightmode.provision.desired.desired_state import ETCD, UNITS, DesiredFile
+from flightmode.provision.facts.host_facts import render_facts_script
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import Cut, Machine, World
 from tests.unit.operations.nodes.test_replace import by, exchanging

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import HostUnfit, HostUnreachable, RequestWrong
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
 from flightmode.operations import runbook_lookup
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
 from flightmode.operations.local.progress_events import Caution

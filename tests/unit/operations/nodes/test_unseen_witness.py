@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from flightmode.errors import RequestRefused
-from flightmode.model.status import Status, StatusWitnessWal
+from flightmode.model.monitoring.status import Status, StatusWitnessWal
 from tests.unit.operations.fake_cluster import World
 from tests.unit.operations.nodes.test_replace import by, exchanging
 

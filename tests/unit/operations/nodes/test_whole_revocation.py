@@ -18,8 +18,8 @@ from flightmode.operations.rollout.revoke_departed_apps import refuse_blank_apps
 from flightmode.pki import CertificateAuthority
 from flightmode.pki.certificate_checks import read_certificate
 from flightmode.pki.revocation import list_certified_apps, read_issued_certificates
-from flightmode.provision.desired_state import AUTHORITY
-from flightmode.provision.detect_missed_revocation import CERTIFICATE_ON_HOST
+from flightmode.provision.desired.desired_state import AUTHORITY
+from flightmode.provision.facts.detect_missed_revocation import CERTIFICATE_ON_HOST
 from flightmode.provision.plan import HostPlan
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.operations.fake_cluster import World

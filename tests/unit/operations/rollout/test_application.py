@@ -11,10 +11,10 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.errors import AppChangeFailed, BuildFailed, DeployUnfinished, ReleaseUnhealthy
-from flightmode.model.app_paths import WEB_UNIT
-from flightmode.model.durable_shell import render_flushed
-from flightmode.model.entry_controller_settings import HAPROXY
-from flightmode.model.status import Status
+from flightmode.model.app.app_paths import WEB_UNIT
+from flightmode.model.hosts.durable_shell import render_flushed
+from flightmode.model.monitoring.status import Status
+from flightmode.model.web.entry_controller_settings import HAPROXY
 from flightmode.operations.clients.api import StatusAnswer
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
@@ -25,13 +25,13 @@ from flightmode.parts.app.operations.apply_app_settings import AppUpdate
 from flightmode.parts.app.operations.restart import Act
 from flightmode.parts.app.provision import firewall, unit_change_commands, worker_monitoring
 from flightmode.parts.entry.operations import remove_entries
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import AppWork, ProvisionStep
 from flightmode.remote.port import RemoteCommandResult
-from tests.unit.config.test_entry_edit import TEXT
+from tests.unit.config.text.test_entry_edit import TEXT
 from tests.unit.provision.test_plan import BUNDLE
 
 CONFIG = parse_config(f'{TEXT}[app]\ncommand = "serve"\n')

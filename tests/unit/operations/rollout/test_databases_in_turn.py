@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.operations.rollout import apply_config, create_databases, provision

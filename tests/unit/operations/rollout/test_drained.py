@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.derive_entry_site import site_of
+from flightmode.config.derived.derive_entry_site import site_of
 from flightmode.errors import EntryUnfinished, RequestRefused, StepFailed
-from flightmode.model.entry import AppState, EntryReport, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
-from flightmode.model.entry_controller_settings import DIRECTORY, EntrySettings
-from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, LatestEntryReport
+from flightmode.model.web.entry import AppState, EntryReport, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
+from flightmode.model.web.entry_controller_settings import DIRECTORY, EntrySettings
+from flightmode.model.web.entry_overview import DRAIN_PATH, EntryOverview, LatestEntryReport
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
@@ -24,14 +24,14 @@ from flightmode.operations.rollout.provision import _report_what_is_left
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.parts.entry.operations import drain, remove_entries, temporary_drain
 from flightmode.parts.entry.rules import drain_requests
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.plan import HostPlan, ProvisionStep, agent_restart_step, plan_host_steps, proxy_takeover_step
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import AppWork
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.store import codec
-from tests.unit.config.test_entry_edit import TEXT
+from tests.unit.config.text.test_entry_edit import TEXT
 from tests.unit.provision.test_plan import BARE, BUNDLE, NOW_S, RELEASE
 
 AGAIN = "flightmode upgrade --system"

@@ -10,13 +10,13 @@ from typing import NoReturn
 import pytest
 
 from flightmode.errors import RequestRefused
-from flightmode.model.status import Status, StatusNode
+from flightmode.model.monitoring.status import Status, StatusNode
 from flightmode.operations.checks.extensions_before_switchover import UNLOADABLE
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.operations.rollout import rolling_update
 from flightmode.operations.rollout.apply_config import config_only_rollout
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.remote.port import RemoteCommandResult
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.host_process_releases import CURRENT
+from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.operations.rollout.initial_os_updates import IS_FRESH, describe_pending_updates, list_fresh_candidates
 from flightmode.provision.apt_upgrade import OutdatedSoftware
 from tests.unit.provision.test_plan import want

@@ -8,7 +8,7 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.errors import RequestRefused
-from flightmode.model.cache import SERVER
+from flightmode.model.app.cache import SERVER
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.operations.rollout import apply_config, rolling_update
 from flightmode.operations.rollout.rolling_update import RollingUpdate

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.signing_keys import ORDER_KEY, OrderKeys, parse_order_keys
+from flightmode.model.cluster.signing_keys import ORDER_KEY, OrderKeys, parse_order_keys
 from flightmode.operations.init import reissue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress_events import ignore_progress

@@ -25,10 +25,10 @@ from flightmode.pki.certificate_checks import read_certificate
 from flightmode.pki.revocation import revoke_node_certificates
 from flightmode.process import durable_write
 from flightmode.provision.apply import plan_all_hosts
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.commands.rename_together import FINISH_RENAMES
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.plan import HostPlan
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
-from flightmode.provision.rename_together import FINISH_RENAMES
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import Cut, Machine, World

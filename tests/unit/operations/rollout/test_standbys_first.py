@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.rollout import provision, rolling_restarts
 from flightmode.provision.step import HostPlan, ProvisionStep

@@ -12,8 +12,8 @@ from flightmode.errors.base import ErrorCase
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.rollout import provision
 from flightmode.operations.rollout import take_over_old_witness as module
-from flightmode.provision.old_nodes_probe import NONE_FOUND
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
+from flightmode.provision.service_probes.old_nodes_probe import NONE_FOUND
 from flightmode.provision.uninstall import DELETION, KEPT
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.remote.ssh import SshHost

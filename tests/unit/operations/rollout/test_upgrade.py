@@ -5,13 +5,13 @@ from dataclasses import dataclass, replace
 import pytest
 
 from flightmode.cli.commands.provision import show_rolling_plan
-from flightmode.model.host_process_releases import HostProcess
+from flightmode.model.hosts.host_process_releases import HostProcess
 from flightmode.operations.checks.verify_running_releases import list_release_warnings
 from flightmode.operations.rollout.close_etcd_to_apps import find_reasons_to_keep_etcd
 from flightmode.operations.upgrade_release_or_os import plan_proxy_takeovers
-from flightmode.provision.desired_state import AGENT, FENCE, PROXY
+from flightmode.provision.desired.desired_state import AGENT, FENCE, PROXY
+from flightmode.provision.facts.probe_process_releases import HostProcesses
 from flightmode.provision.plan import HostPlan, ProvisionStep, summarize_plans
-from flightmode.provision.probe_process_releases import HostProcesses
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.provision.test_plan import BARE, planned, titles, want
 

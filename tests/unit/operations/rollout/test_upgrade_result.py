@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import StepFailed
-from flightmode.model.durable_shell import render_flushed
+from flightmode.model.hosts.durable_shell import render_flushed
 from flightmode.operations import upgrade_release_or_os as upgrade
 from flightmode.operations.checks import verify_running_releases
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import Caution, Report, ignore_progress
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.pki import CertificateAuthority, app_certificates, check_certificate
-from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.plan import HostPlan, proxy_takeover_step
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.remote.port import RemoteCommandResult

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from flightmode.model.cache import CacheServerState, SentinelState
+from flightmode.model.app.cache import CacheServerState, SentinelState
 from flightmode.parts.cache.redis_admin_client import parse_sentinel_info, parse_server_info, read_reply
 
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cache import CacheObservation, CacheServerState
+from flightmode.model.app.cache import CacheObservation, CacheServerState
 from flightmode.parts.cache.rules.planned_stop import list_lagging_replicas, list_stop_needs
 from tests.unit.caches import AMS, CACHE, FRA, PRIMARY, REPLICA, THREE_SERVERS, WHOLE, seen
 

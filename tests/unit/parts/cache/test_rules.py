@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cache import CacheObservation, CacheServerState, CacheSettings
+from flightmode.model.app.cache import CacheObservation, CacheServerState, CacheSettings
 from flightmode.parts.cache.rules.startup_role import (
     DelayCacheStart,
     StartCacheServer,

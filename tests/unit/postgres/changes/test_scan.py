@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flightmode import process
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.parts.undo.changes import wal_scan
 from flightmode.parts.undo.changes.table_name_history import CatalogHistory
 from flightmode.parts.undo.changes.waldump_parser import CommittedTransaction

@@ -2,8 +2,8 @@
 
 from typing import NoReturn
 
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.parts.undo.changes.ranking import ChangesQuery, TransactionRanking
 from flightmode.parts.undo.changes.table_name_history import CatalogHistory, PgClassRow
 from flightmode.parts.undo.changes.waldump_parser import TransactionTally

@@ -3,7 +3,7 @@
 from pathlib import Path
 from unittest.mock import Mock
 
-from flightmode.model.postgres_state import PostgresRunState, PostgresView
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
 from flightmode.postgres.datadir.ahead_mark import AheadMark
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 

@@ -3,8 +3,8 @@
 import pytest
 
 from flightmode.errors import DataUnreadable
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import DataDirectory
+from flightmode.model.postgres.postgres_state import DataDirectory
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.conf import standby_minimums
 from flightmode.postgres.datadir import controldata
 

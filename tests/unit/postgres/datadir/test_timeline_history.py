@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.postgres.datadir import timeline_history
 from flightmode.postgres.settings import PostgresConfig
 from tests.unit.postgres.sample_node import CONFIG

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.postgres_state import PhysicalSlot, PostgresRunState
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.postgres.postgres_state import PhysicalSlot, PostgresRunState
+from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.postgres.health import parse_status
 from flightmode.postgres.settings import peer_conninfo
 from tests.unit.postgres.sample_node import CONFIG

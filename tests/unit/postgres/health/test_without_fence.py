@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.postgres_state import FenceView, PostgresRunState
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRunState
 from flightmode.postgres.server import PostgresServer
 from tests.unit.postgres.sample_node import CONFIG
 from tests.wait import WAIT_S

@@ -20,7 +20,7 @@ from flightmode.parts.imports.postgres.locales import ImportLocale, choose_local
 from flightmode.parts.imports.postgres.search_path_dependents import CodeDefinition
 from flightmode.parts.imports.postgres.source_address_and_provider import detect_provider
 from flightmode.parts.imports.postgres.temporary_target_database import sort_by_dependencies
-from flightmode.provision.locale_generation import find_localedef_recipe
+from flightmode.provision.commands.locale_generation import find_localedef_recipe
 
 GIB = 2**30
 ORDERS = ImportedTable("public", "orders", 2 * GIB)

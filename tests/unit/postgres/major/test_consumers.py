@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import UpgradeFailed
-from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeStage
+from flightmode.model.postgres.upgrade_disk_state import UpgradeDiskState, UpgradeStage
 from flightmode.postgres.major_upgrade.pg_upgrade import PgUpgrade
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
 from flightmode.postgres.major_upgrade.workspace import MajorUpgradeNotes, UpgradeWorkspace

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import DataUnreadable, UpgradeFailed
-from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeStage
+from flightmode.model.postgres.upgrade_disk_state import UpgradeDiskState, UpgradeStage
 from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
 from flightmode.postgres.major_upgrade.workspace import MajorUpgradeNotes, UpgradeWorkspace, find_data_dir_major

@@ -3,7 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
-from flightmode.model.stanza import StanzaUpgrade
+from flightmode.model.backups.stanza import StanzaUpgrade
 from flightmode.postgres import settings
 from flightmode.postgres.major_upgrade.copy_config_files import copy_config_and_user_files
 from flightmode.postgres.settings import ReplicationSettings

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.model.upgrade_disk_state import UpgradeObstacle
+from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle
 from flightmode.postgres.major_upgrade.probe_verdict import (
     UpgradeProbe,
     UpgradeProbeKind,

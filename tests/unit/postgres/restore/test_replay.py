@@ -3,8 +3,8 @@
 import pytest
 
 from flightmode.errors import MomentUnreachable
-from flightmode.model.backup_archive import RecoveryTarget
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import RecoveryTarget
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.restore.recovery_target import has_run_out_of_wal, last_commit_wall_s, recovery_settings
 
 LOG = """\

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import PostgresPortTaken
-from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system.port_check import check_port_free
 from tests.unit.postgres.sample_node import CONFIG

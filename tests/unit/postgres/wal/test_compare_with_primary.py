@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import SourceNotReady
-from flightmode.model.lsn import Lsn
-from flightmode.model.postgres_state import WalReceiver, WalRetention
-from flightmode.model.timeline import TimelineHistory
-from flightmode.model.wal_samples import SampleVerdict, WalSample
+from flightmode.model.postgres.postgres_state import WalReceiver, WalRetention
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
+from flightmode.model.wal.wal_samples import SampleVerdict, WalSample
 from flightmode.postgres.datadir.ahead_mark import AheadMark
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 from flightmode.postgres.wal import compare_with_primary

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from flightmode.errors import ArchiveError, ArchiveUnreachable, FlightmodeError, PostgresError
-from flightmode.model.backup_archive import StoredFile, WalSegment
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import StoredFile, WalSegment
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import password_files
 from flightmode.postgres.wal.fetch_from_backup import BackupWalRefiller

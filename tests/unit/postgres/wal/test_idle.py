@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.detect_idle_primary import WalChangeTracker
 
 PROBE = ("LogicalMessage", 7, 'MESSAGE transactional, prefix "flightmode"; payload (0 bytes): ')

@@ -3,7 +3,7 @@
 import struct
 from pathlib import Path
 
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.spanning_record import WalTail, find_wal_tail
 
 PAGE = 8192

@@ -3,8 +3,8 @@
 import struct
 from pathlib import Path
 
-from flightmode.model.lsn import WAL_PAGE_BYTES, Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.wal.lsn import WAL_PAGE_BYTES, Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.postgres.wal.read_samples import take_sample
 
 SIZE = 1 << 20

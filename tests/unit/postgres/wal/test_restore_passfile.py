@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from flightmode.model.postgres_state import FenceView, PostgresRunState, PostgresView
+from flightmode.model.postgres.postgres_state import FenceView, PostgresRunState, PostgresView
 from flightmode.postgres import server
 from flightmode.postgres.health.detect_overridden_settings import SettingsAudit
 from flightmode.postgres.system import nonblocking_reads

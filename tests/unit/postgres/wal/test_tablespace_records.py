@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.tablespace_records import TablespaceGate, read_replay_start
 
 PAGE = 8192

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import PostgresCommandFailed
-from flightmode.model.backup_archive import WalCommit
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import WalCommit
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.waldump import SegmentReader
 from tests.unit.postgres.sample_node import CONFIG
 

@@ -14,7 +14,7 @@ from flightmode.config import parse_config
 from flightmode.config.backup import Backup, BackupStorage
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import ArchiveError, ClusterUnclear, StepFailed
-from flightmode.model.config_referenced_file import FileReader, NamedFile
+from flightmode.model.hosts.config_referenced_file import FileReader, NamedFile
 from flightmode.parts.drills.disaster.provision_steps import (
     RESTORE,
     ROOM,
@@ -23,11 +23,11 @@ from flightmode.parts.drills.disaster.provision_steps import (
     render_firewall_rules,
 )
 from flightmode.provision.apply import _run_step
-from flightmode.provision.desired_state import FENCE, HostBundle
+from flightmode.provision.commands.symlink_safe_commands import render_in_data_parent
+from flightmode.provision.desired.desired_state import FENCE, HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
 from flightmode.provision.step import HostPlan, ProvisionStep
-from flightmode.provision.symlink_safe_commands import render_in_data_parent
 from tests.unit.provision.disaster.production import COPY, HOSTS, PRODUCTION
 
 USUAL = (ProvisionStep("install"), ProvisionStep("enable at boot"), ProvisionStep(f"start {FENCE}", starts=FENCE))

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.app_paths import PRODUCTION
+from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.provision.release.build_swap import SWAP_MB, render_lend_swap
 from flightmode.provision.release.compile_on_host import DISK_MB, BuildHost
 from tests.unit.provision.release.parts import INTEL

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.host_process_releases import CURRENT, RELEASES
-from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
+from flightmode.model.hosts.host_process_releases import CURRENT, RELEASES
+from flightmode.provision.facts.host_facts import HostFacts, parse_facts, render_facts_script
 from flightmode.provision.release.install import LOCK, unpack_command
 from tests.unit.provision.test_plan import RELEASE, want
 from tests.wait import WAIT_S

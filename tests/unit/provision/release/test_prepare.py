@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import HostUnfit, HostUnreachable, StepFailed
-from flightmode.model.durable_shell import render_flushed
-from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.hosts.durable_shell import render_flushed
+from flightmode.model.hosts.provision_progress import ProvisionProgress
 from flightmode.provision.apply import prepare_release_for_plans, run_plans
-from flightmode.provision.desired_state import HostRole
+from flightmode.provision.desired.desired_state import HostRole
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.cargo import compile_locally
 from flightmode.provision.release.compile_on_host import BUILDS, JOB_MB, LEAST_MB, LOOK, BuildHost, inspect_build_host

@@ -16,8 +16,8 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from flightmode.errors import WheelRefused
-from flightmode.model.provision_progress import ProvisionProgress
-from flightmode.provision.desired_state import HostRole
+from flightmode.model.hosts.provision_progress import ProvisionProgress
+from flightmode.provision.desired.desired_state import HostRole
 from flightmode.provision.release.binaries_and_platforms import FENCE, WAL, Binaries
 from flightmode.provision.release.compile_on_host import LOOK
 from flightmode.provision.release.published_wheel import compute_pin, fetch_binaries, locate_wheel, name_wheel

@@ -12,7 +12,7 @@ import pytest
 from flightmode import _native
 from flightmode.daemon.fence_launcher import find_fence_binary
 from flightmode.errors import RequestWrong, StepFailed
-from flightmode.provision.desired_state import HostRole
+from flightmode.provision.desired.desired_state import HostRole
 from flightmode.provision.release import cache
 from flightmode.provision.release.binaries_and_platforms import Binaries, untar
 from flightmode.provision.release.cargo import PROFILE

@@ -10,9 +10,9 @@ from typing import cast
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.etcd_command import etcd_argv
+from flightmode.config.derived.etcd_command import etcd_argv
 from flightmode.errors import RequestUnfinished, RequestWrong, StoreUnknown
-from flightmode.model.etcd_start import EtcdSeat
+from flightmode.model.cluster.etcd_start import EtcdSeat
 from flightmode.operations.nodes.reinstall import check_replaceable
 from flightmode.provision.rollout.reconcile_etcd_members import (
     DROP_IN,

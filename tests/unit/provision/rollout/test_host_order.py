@@ -11,9 +11,10 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.errors import FlightmodeError, HostUnreachable, RequestUnfinished, StepFailed
-from flightmode.model.status import Status
+from flightmode.model.monitoring.status import Status
+from flightmode.provision.commands.restart_commands import NOT_YET, TAKEN_OVER_S
+from flightmode.provision.desired.systemd_units import PROGRAM
 from flightmode.provision.plan import HostPlan, agent_restart_step, proxy_takeover_step
-from flightmode.provision.restart_commands import NOT_YET, TAKEN_OVER_S
 from flightmode.provision.rollout.host_restart_order import (
     list_new_problems,
     order_nodes,
@@ -22,7 +23,6 @@ from flightmode.provision.rollout.host_restart_order import (
     split_off_etcd_restart,
     split_off_restarts,
 )
-from flightmode.provision.systemd_units import PROGRAM
 from tests.unit.provision.test_plan import BARE, CONFIG, TEXT, done, planned, want
 from tests.unit.provision.test_service_check import node, status, with_node
 from tests.unit.statuses import status_of

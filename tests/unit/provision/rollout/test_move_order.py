@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import RequestWrong
-from flightmode.model.member import NodeKind
+from flightmode.model.cluster.member import NodeKind
 from flightmode.provision.rollout.node_replacement_order import NodeExchange, next_exchange
 
 DATABASE, WITNESS = NodeKind.DATABASE, NodeKind.WITNESS

@@ -12,8 +12,8 @@ from flightmode.alert.availability_periods import ServiceLevel
 from flightmode.alert.finding_signals import signals_from_findings
 from flightmode.health.finding import Finding
 from flightmode.health.finding_codes import StatementsFail
-from flightmode.model.drill import DRILL_DUTY, DrillKind, DrillPhase, DrillsRecord, DrillVerdict
-from flightmode.model.status import Status
+from flightmode.model.drills.drill import DRILL_DUTY, DrillKind, DrillPhase, DrillsRecord, DrillVerdict
+from flightmode.model.monitoring.status import Status
 from flightmode.parts.drills.hooks.steward import DrillAlertSource
 from flightmode.parts.drills.rules.alerts import OVERDUE_S, WARNS_FOR_S, check_drills
 from flightmode.parts.drills.steward.local_drill_record import DrillCopy

@@ -13,7 +13,7 @@ from flightmode.alert.alert_book import AlertBook, add_alert
 from flightmode.alert.due_messages import EscalationPlan
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.config import parse_config
-from flightmode.daemon.alert_duties import build_ack_link_maker
+from flightmode.daemon.duties.alert_duties import build_ack_link_maker
 from flightmode.errors import NotDelivered, ReachTested
 from flightmode.notify.port import Notification
 from flightmode.parts.drills.hooks.steward import DrillAlertSource

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
 from flightmode.errors import ArchiveError, ArchiveRefused, PostgresError
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     BackupCatalog,
     BackupKind,
     BaseBackup,
@@ -26,8 +26,8 @@ from flightmode.model.backup_archive import (
     WalCommit,
     WalSegment,
 )
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.duty import DutyContext
 

@@ -9,7 +9,7 @@ from flightmode.alert.signal import AlertLevel
 from flightmode.api.routes.backups import request_rehearsal
 from flightmode.cli.output import render_backup_status
 from flightmode.errors import ArchiveError, ArchiveUnreachable
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     REHEARSAL_DUTY,
     ArchiveGap,
@@ -18,8 +18,8 @@ from flightmode.model.backup_archive import (
     StoredFile,
     WalSegment,
 )
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name, render_history_file
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch, history_file_name, render_history_file
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.repository import MemoryArchive

@@ -8,8 +8,8 @@ import pytest
 
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.health.machine_load_history import MachineReadings
-from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupReport, WalReport
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupReport, WalReport
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.backups.base_backup import BaseBackupDuty
 from flightmode.steward.duty import DutyContext

@@ -6,8 +6,8 @@ import pytest
 
 from flightmode.cli.output import render_backup_status
 from flightmode.errors import ArchiveError, PagesDamaged
-from flightmode.model.backup_archive import BACKUP_DUTY, BackupKind, WalSegment
-from flightmode.model.damaged_pages import DamagedFile, PageReport, page_report_name
+from flightmode.model.backups.backup_archive import BACKUP_DUTY, BackupKind, WalSegment
+from flightmode.model.postgres.damaged_pages import DamagedFile, PageReport, page_report_name
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.backup.restore_plan import plan_restore
 from flightmode.errors import MomentUnreachable
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.repository.catalog import read_catalog
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.unit.steward.test_duties import Server, Stage, World, leader

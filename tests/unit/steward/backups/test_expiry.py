@@ -9,9 +9,9 @@ from flightmode.api.routes.backups import BackupBody, request_backup
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.cli.commands import backup as command
 from flightmode.cli.output import out, render_backup_status
-from flightmode.model.backup_archive import REHEARSAL_DUTY, BackupKind, RehearsalReport, WalSegment
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import REHEARSAL_DUTY, BackupKind, RehearsalReport, WalSegment
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.steward.backups.base_backup import BaseBackupDuty
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.store import codec, keys

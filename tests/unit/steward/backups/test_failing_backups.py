@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.errors import ArchiveUnreachable
-from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupKind, RepositoryContents
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupKind, RepositoryContents
 from flightmode.steward.backups.back_up_to_second_storage import SecondStorageBackups
 from flightmode.steward.backups.base_backup import BaseBackupDuty
 from flightmode.steward.backups.copy_to_second_storage import SecondStorageProgress

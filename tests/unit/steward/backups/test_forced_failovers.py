@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.backup_archive import ARCHIVE_DUTY, WalReport
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, WalReport
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch, history_file_name
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.loop import Steward

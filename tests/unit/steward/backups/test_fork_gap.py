@@ -8,9 +8,9 @@ import pytest
 from structlog.testing import capture_logs
 
 from flightmode.errors import ArchiveUnreachable, PostgresCommandFailed, StoreError
-from flightmode.model.backup_archive import ArchiveGapCause
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import ArchiveGapCause
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from simulator.memory.repository import MemoryArchive
 from simulator.memory.store import MemoryStore
 from tests.unit.steward.backups.test_audit import alarms, gaps, name

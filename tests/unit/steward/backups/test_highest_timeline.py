@@ -2,9 +2,9 @@
 
 from functools import partial
 
-from flightmode.model.backup_archive import ARCHIVE_DUTY, Lineage, LineageBranch, WalReport
-from flightmode.model.lsn import NOWHERE
-from flightmode.model.timeline import StoredTimeline, TimelineHistory
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, Lineage, LineageBranch, WalReport
+from flightmode.model.wal.lsn import NOWHERE
+from flightmode.model.wal.timeline import StoredTimeline, TimelineHistory
 from flightmode.steward.backups import publish_highest_timeline
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.store import codec, keys

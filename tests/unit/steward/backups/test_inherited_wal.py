@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from flightmode.model.backup_archive import ARCHIVE_DUTY, WalSegment
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, WalSegment
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.duty import Duty, DutyPlacement
 from simulator.memory.repository import MemoryArchive, MemoryRepository

@@ -14,10 +14,10 @@ from flightmode.backup.stanza_naming import (
     stanzas_ended_by_upgrade,
 )
 from flightmode.errors import ArchiveUnreachable
-from flightmode.model.backup_archive import REHEARSAL_DUTY, Lineage, RehearsalReport, WalSegment
-from flightmode.model.lsn import Lsn
-from flightmode.model.major_upgrade import MajorUpgradeRecord, UpgradePhase
-from flightmode.model.stanza import ClusterOrigin, StanzaUpgrade, StoredCluster
+from flightmode.model.backups.backup_archive import REHEARSAL_DUTY, Lineage, RehearsalReport, WalSegment
+from flightmode.model.backups.stanza import ClusterOrigin, StanzaUpgrade, StoredCluster
+from flightmode.model.postgres.major_upgrade import MajorUpgradeRecord, UpgradePhase
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal, last_record_end
 from flightmode.repository.catalog import read_catalog
 from flightmode.steward.backups.archive_pre_upgrade_wal import NAME, OldVersionDuty

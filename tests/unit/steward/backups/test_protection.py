@@ -5,9 +5,9 @@ import pytest
 from flightmode.errors import ArchiveUnreachable
 from flightmode.health.flight_advice import check_stolen_key_risk
 from flightmode.health.preflight import FlightCheck, show_findings
-from flightmode.model.deletion_protection_report import PROTECTION_DUTY, StorageProtection
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.deletion_protection_report import PROTECTION_DUTY, StorageProtection
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.steward.backups.probe_deletion_protection import ProtectionCheckDuty
 from flightmode.steward.duty import Duty, DutyPlacement
 from tests.unit.daemon.test_check_backup_key import SAFE

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.alert.signal import AlertLevel
 from flightmode.errors import ArchiveError, ArchiveUnreachable
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     REHEARSAL_DUTY,
     BackupKind,
     BackupReadBack,

@@ -8,9 +8,9 @@ import pytest
 
 from flightmode.backup.restore_plan import RestorePlan, plan_restore
 from flightmode.errors import ArchiveError, ArchiveUnreachable, MomentUnreachable
-from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, LineageBranch
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import ArchiveGap, ArchiveGapCause, LineageBranch
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.steward.backups.restore_and_replay import Recoverer, Renew
 from tests.unit.steward.backups.fake_restore import DAMAGED, DROP, SIZE, Server, Storage, backup, name_of
 

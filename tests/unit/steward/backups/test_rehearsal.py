@@ -6,9 +6,15 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import ArchiveError
-from flightmode.model.backup_archive import BackupReport, LineageBranch, RehearsalReport, RehearsalRequest, WalReport
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.backups.backup_archive import (
+    BackupReport,
+    LineageBranch,
+    RehearsalReport,
+    RehearsalRequest,
+    WalReport,
+)
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
 from tests.unit.steward.backups.fake_restore import DAMAGED, SIZE, Reports, Server, Storage, backup, name_of
 

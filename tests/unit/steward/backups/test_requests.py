@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from flightmode.backup.schedule import BackupSchedule
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
@@ -22,7 +22,7 @@ from flightmode.model.backup_archive import (
     RehearsalReport,
     WalSegment,
 )
-from flightmode.model.lsn import Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.position_and_retention_slot import WalReplayPosition
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups.archive_from_standby import StandbyArchiveDuty

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from flightmode.backup.schedule import BackupSchedule
 from flightmode.backup.second_storage_plan import choose_direct_backup
-from flightmode.model.backup_archive import (
+from flightmode.model.backups.backup_archive import (
     ArchiveGap,
     BackupKind,
     BackupReport,
@@ -14,9 +14,9 @@ from flightmode.model.backup_archive import (
     LineageBranch,
     WalReport,
 )
-from flightmode.model.lsn import Lsn
-from flightmode.model.restorable_wal import RestorableWal
-from flightmode.model.timeline import TimelineHistory
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.restorable_wal import RestorableWal
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.steward.backups.backup_priority import BackupPriority
 from flightmode.steward.backups.publish_restorable_wal import summarize_storages
 from flightmode.store import codec

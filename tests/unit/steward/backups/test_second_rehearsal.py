@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from flightmode.errors import ArchiveError
-from flightmode.model.backup_archive import RehearsalReport, RehearsalRequest, WalReport
-from flightmode.model.second_storage import SecondStorageReport
+from flightmode.model.backups.backup_archive import RehearsalReport, RehearsalRequest, WalReport
+from flightmode.model.backups.second_storage import SecondStorageReport
 from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
 from flightmode.steward.backups.second_rehearsal import AlternatingRehearsals
 from flightmode.store import codec

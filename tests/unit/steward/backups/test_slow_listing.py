@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from flightmode.model.backup_archive import StoredFile, WalSegment
+from flightmode.model.backups.backup_archive import StoredFile, WalSegment
 from simulator.memory.repository import MemoryArchive
 from tests.unit.steward.test_duties import SIZE, Stage, stage
 from tests.wait import until

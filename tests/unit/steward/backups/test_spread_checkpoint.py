@@ -8,8 +8,8 @@ import pytest
 
 from flightmode.api.routes.backups import BackupBody, request_backup
 from flightmode.backup.schedule import BackupSchedule, spread_checkpoint_wait_s
-from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, ArchiveGap, BackupKind
-from flightmode.model.lsn import Lsn
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, ArchiveGap, BackupKind
+from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.steward.backups.base_backup import HURRY, BaseBackupDuty
 from flightmode.steward.duty import Duty, DutyPlacement

@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass, field, replace
 
-from flightmode.model.backup_archive import UserArchiveReport
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.backups.backup_archive import UserArchiveReport
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.postgres.wal.user_archive_command import WalPosition
 from flightmode.steward.backups.complete_user_wal_archive import UserArchiveDuty
 from flightmode.steward.duty import DutyContext

@@ -4,9 +4,9 @@ from contextlib import aclosing
 from pathlib import Path
 
 from flightmode.backup.restore_plan import plan_restore
-from flightmode.model.backup_archive import LineageBranch
-from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name, parse_history_file
+from flightmode.model.backups.backup_archive import LineageBranch
+from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch, history_file_name, parse_history_file
 from flightmode.steward.backups.wal_prefetch import WalFeed
 from tests.unit.steward.backups.fake_restore import SIZE, Storage, name_of
 

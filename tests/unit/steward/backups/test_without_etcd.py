@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from flightmode.errors import StoreReadOnly, StoreUnknown
-from flightmode.model.backup_archive import WalSegment
+from flightmode.model.backups.backup_archive import WalSegment
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.store.port import Compare, StoreSnapshot
 from simulator.memory.store import MemoryStore

@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 import pytest
 
 from flightmode.errors import AcmeError, DutyLost, OrderFailed, StoreError, StoreUnknown
-from flightmode.model.entry import (
+from flightmode.model.text.time_units import DAY_S, HOUR_S
+from flightmode.model.web.entry import (
     CertificateSubject,
     ChallengeRecord,
     DnsDutyState,
@@ -16,7 +17,6 @@ from flightmode.model.entry import (
     SiteCertificate,
     strip_wildcard,
 )
-from flightmode.model.time_units import DAY_S, HOUR_S
 from flightmode.parts.entry.acme.port import RenewalAdvice
 from flightmode.parts.entry.rules.certificate_renewal import WEEK_S, IssuedCertificate, build_subject
 from flightmode.parts.entry.steward.certificate_duty import CertificateDuty

@@ -6,8 +6,15 @@ from dataclasses import replace
 import pytest
 
 from flightmode.errors import DnsError, DnsRefused
-from flightmode.model.entry import CertificateSubject, ChallengeRecord, DnsDutyState, DnsRecordSet, EntrySite, OpenOrder
-from flightmode.model.time_units import HOUR_S
+from flightmode.model.text.time_units import HOUR_S
+from flightmode.model.web.entry import (
+    CertificateSubject,
+    ChallengeRecord,
+    DnsDutyState,
+    DnsRecordSet,
+    EntrySite,
+    OpenOrder,
+)
 from flightmode.parts.entry.rules.certificate_renewal import IssuedCertificate, build_subject
 from flightmode.parts.entry.steward.certificate_duty import CertificateDuty
 from flightmode.parts.entry.steward.dns_challenge import DnsChallenge

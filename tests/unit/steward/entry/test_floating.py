@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any, cast
 
 from flightmode.config import parse_config
-from flightmode.config.derive_entry_site import site_of
-from flightmode.model.entry import AddressProbe, EntryProbes
+from flightmode.config.derived.derive_entry_site import site_of
+from flightmode.model.web.entry import AddressProbe, EntryProbes
 from flightmode.parts.entry.hooks.steward import build_entry_duties
 from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore

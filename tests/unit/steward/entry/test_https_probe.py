@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 import pytest
 import trustme
 
-from flightmode.model.entry import EntrySite
+from flightmode.model.web.entry import EntrySite
 from flightmode.parts.entry.rules.probe_streaks import ProbeResult
 from flightmode.parts.entry.steward.https_probe import PROBES_A_CONNECTION, HttpsProbe
 from tests.wait import NEVER_S

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from flightmode.model.entry import EntrySite, SiteCertificate
+from flightmode.model.web.entry import EntrySite, SiteCertificate
 from flightmode.parts.entry.rules.probe_streaks import ProbeResult
 from flightmode.parts.entry.steward.probe_duty import EntryProbeDuty
 from flightmode.parts.entry.steward.state_cache import EntryStateCache

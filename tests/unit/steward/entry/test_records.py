@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from flightmode.errors import DnsRefused, DutyLost
-from flightmode.model.entry import AddressProbe, DnsDutyState, DnsRecordSet, EntryMachine, EntryProbes, EntrySite
+from flightmode.model.web.entry import AddressProbe, DnsDutyState, DnsRecordSet, EntryMachine, EntryProbes, EntrySite
 from flightmode.parts.entry.steward.dns_duty import DnsWriter
 from flightmode.parts.entry.steward.state_cache import EntryStateCache
 from flightmode.parts.entry.store.records import EntryRecords

@@ -9,10 +9,10 @@ from ports import free_port
 
 from chaos.knot import ZONE, real_knot
 from flightmode.config import parse_config
-from flightmode.config.derive_entry_site import site_of
+from flightmode.config.derived.derive_entry_site import site_of
 from flightmode.config.entry import Dns
 from flightmode.errors import DnsError, DnsRefused
-from flightmode.model.entry import DnsDutyState, DnsProviderTrial, DnsRecordSet, EntryRequests
+from flightmode.model.web.entry import DnsDutyState, DnsProviderTrial, DnsRecordSet, EntryRequests
 from flightmode.parts.entry.dns.authoritative_servers import AuthoritativeServers
 from flightmode.parts.entry.dns.build_provider import ReloadingDnsProvider
 from flightmode.parts.entry.dns.port import NameServer
@@ -24,7 +24,7 @@ from flightmode.pki import write_private
 from flightmode.steward.duty import DutyPlacement
 from flightmode.steward.loop import StewardClocks
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.config.test_entry_rules import with_entry
+from tests.unit.config.rules.test_entry_rules import with_entry
 from tests.wait import WAIT_S
 
 SHOP = f"shop.{ZONE}"

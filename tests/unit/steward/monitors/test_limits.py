@@ -10,7 +10,13 @@ from typing import Any, cast
 from flightmode.errors import ServerRefusedConnection
 from flightmode.health.preflight import show_finding
 from flightmode.health.resource_shortages import check_resource_limits, find_shortages
-from flightmode.model.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport, UncheckedKeys
+from flightmode.model.monitoring.resource_limits import (
+    LimitGauge,
+    LimitKind,
+    LimitMeasurements,
+    LimitsReport,
+    UncheckedKeys,
+)
 from flightmode.postgres.limits import inodes_and_temp_files
 from flightmode.steward.duty import DutyContext, DutyReports
 from flightmode.steward.monitors.resource_limits import DatabaseLimitsDuty, FileLimitsDuty

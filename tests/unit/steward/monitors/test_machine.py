@@ -9,8 +9,8 @@ from flightmode.health.machine_load_history import MachineReadings
 from flightmode.machine.debian_load_and_updates import DebianMachine
 from flightmode.machine.pending_update_queries import count_security_updates
 from flightmode.machine.port import MachineLoad, PendingUpdates
-from flightmode.model.cluster_state import ClusterState, CommitMode
-from flightmode.model.failover_readiness_results import NodeReadiness
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
+from flightmode.model.cluster.failover_readiness_results import NodeReadiness
 from flightmode.steward.duty import DutyContext, DutyReports
 from flightmode.steward.monitors.machine_load import MachineReadingsDuty
 from flightmode.store import codec, keys

@@ -11,8 +11,8 @@ from flightmode.api.routes.backups import build_backups_answer
 from flightmode.errors import ArchiveUnreachable, ServerSilent
 from flightmode.health.judge_reports import judge_reports
 from flightmode.health.reported_facts import BackupPace
-from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport
-from flightmode.model.member import MemberRecord
+from flightmode.model.backups.backup_archive import BACKUP_DUTY, BackupReport
+from flightmode.model.cluster.member import MemberRecord
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.monitors.damaged_pages import PageCheckDuty
 from flightmode.store import codec, keys

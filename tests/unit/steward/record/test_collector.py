@@ -17,12 +17,12 @@ from flightmode.api.state.agent_state_interface import DecisionSummary
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import StoreError
 from flightmode.health.customer_evidence import ExpectedReporters
-from flightmode.model import drill
-from flightmode.model.audit_log import AuditEntry, AuditLogRecord
-from flightmode.model.cluster_state import CommitMode, LeaderChange, LeaderStopReason
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_feed_messages import NEWS_PATH, RecordNews, RecordNewsRequest, ReportedTotals
-from flightmode.model.history_record import (
+from flightmode.model.cluster.audit_log import AuditEntry, AuditLogRecord
+from flightmode.model.cluster.cluster_state import CommitMode, LeaderChange, LeaderStopReason
+from flightmode.model.cluster.view import StoreView
+from flightmode.model.drills import drill
+from flightmode.model.monitoring.history_feed_messages import NEWS_PATH, RecordNews, RecordNewsRequest, ReportedTotals
+from flightmode.model.monitoring.history_record import (
     ClusterSample,
     HistoryEvent,
     HistoryEventKind,
@@ -30,9 +30,9 @@ from flightmode.model.history_record import (
     RecorderStatus,
     sum_counts,
 )
-from flightmode.model.proxy_traffic import ProxyTraffic
-from flightmode.model.traffic_totals import ProxyPause, TrafficTotals
-from flightmode.model.view import StoreView
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
+from flightmode.model.traffic.proxy_traffic import ProxyTraffic
+from flightmode.model.traffic.traffic_totals import ProxyPause, TrafficTotals
 from flightmode.parts.history.api.routes import RecordRoutes
 from flightmode.parts.history.api.state_change_buffer import ChangeTracker
 from flightmode.parts.history.hooks.health import HOOKS

@@ -4,7 +4,7 @@ import re
 from typing import Final
 
 from flightmode.errors import ProjectUnfit
-from flightmode.model.app_report import remove_beat_schedule
+from flightmode.model.app.app_report import remove_beat_schedule
 from flightmode.parts.app.project.committed_files import ProjectFiles
 from flightmode.parts.app.project.detect import platform_files
 from flightmode.parts.app.project.detect.description import ProjectDescription

@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from flightmode.model.entry import is_wildcard
+from flightmode.model.web.entry import is_wildcard
 from flightmode.parts.app.project.detect.description import ProjectDescription
 from flightmode.parts.app.project.detect.env_variables import EnvVariableUse
 

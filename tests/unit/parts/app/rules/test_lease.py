@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.model.worker_lease import LeaseMemory, LeaseRow
+from flightmode.model.app.worker_lease import LeaseMemory, LeaseRow
 from flightmode.parts.app.rules.worker_lease import find_holder, record_lease_row
 
 

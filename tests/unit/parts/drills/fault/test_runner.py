@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import FaultRefused, FaultUnknown
-from flightmode.model.drill_fault import LONGEST_S, SOCKET_VARIABLE, DrillFaultKind, FaultOrder, Obstacles
+from flightmode.model.drills.drill_fault import LONGEST_S, SOCKET_VARIABLE, DrillFaultKind, FaultOrder, Obstacles
 from flightmode.parts.drills.fault.ledger import BUSY, FaultLedger
 from flightmode.parts.drills.fault.runner import LONGEST_LINE, serve_request
 from flightmode.parts.drills.fault.runner_client import FaultRunnerClient, local_fault_client

@@ -12,9 +12,9 @@ import pytest
 
 from flightmode.daemon.fault_runner import parse_scope_args
 from flightmode.errors import FaultRefused
-from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
+from flightmode.model.drills.drill_fault import DrillFaultKind, FaultOrder
 from flightmode.parts.drills.fault.systemd_target import SystemdTarget, kill_postmaster
-from flightmode.provision.desired_state import WAL_UNITS
+from flightmode.provision.desired.desired_state import WAL_UNITS
 
 GOLDEN = Path(__file__).parents[3] / "provision" / "golden"
 UNITS = {

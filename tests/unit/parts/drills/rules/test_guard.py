@@ -8,9 +8,9 @@ import pytest
 from flightmode.health.entry_finding_codes import DnsUnmanaged
 from flightmode.health.external_service_checks import ServiceOutOfReach, ServiceUnproved
 from flightmode.health.finding_codes import DiskFills
-from flightmode.model.backup_archive import RehearsalReport
-from flightmode.model.cluster_state import ClusterPause, CommitMode, Handover
-from flightmode.model.drill import ALL, DrillKind, DrillResultRecord, DrillsRecord, DrillVerdict
+from flightmode.model.backups.backup_archive import RehearsalReport
+from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode, Handover
+from flightmode.model.drills.drill import ALL, DrillKind, DrillResultRecord, DrillsRecord, DrillVerdict
 from flightmode.parts.drills.rules.cluster_snapshot import (
     BackupSnapshot,
     DrillEntrySnapshot,

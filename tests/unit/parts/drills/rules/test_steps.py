@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from flightmode.alert.finding_signals import signals_from_findings
-from flightmode.model.backup_archive import RehearsalReport
-from flightmode.model.drill import (
+from flightmode.model.backups.backup_archive import RehearsalReport
+from flightmode.model.drills.drill import (
     DrillKind,
     DrillRequest,
     DrillResultHistory,

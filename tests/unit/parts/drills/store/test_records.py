@@ -1,6 +1,6 @@
 """The writers' reports do not pile up in etcd."""
 
-from flightmode.model.drill import DrillKind, DrillResultRecord, DrillVerdict, WriterReport
+from flightmode.model.drills.drill import DrillKind, DrillResultRecord, DrillVerdict, WriterReport
 from flightmode.parts.drills.rules.state_machine import DrillStep
 from flightmode.parts.drills.store.records import DrillRecords
 from simulator.memory.store import MemoryCluster, MemoryStore

@@ -4,8 +4,8 @@ import asyncio
 from dataclasses import dataclass, field
 
 from flightmode.errors import FaultRefused
-from flightmode.model.drill_fault import DrillFaultKind, FaultOrder, Obstacles
-from flightmode.model.entry import EntryOrders, EntryReport
+from flightmode.model.drills.drill_fault import DrillFaultKind, FaultOrder, Obstacles
+from flightmode.model.web.entry import EntryOrders, EntryReport
 from flightmode.parts.entry.controller.drill_fault_relay import LOOKS_AGAIN_S, DrillFaultRelay
 from flightmode.parts.entry.rules.order_acceptance import have_orders_changed
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from structlog.testing import capture_logs
 
-from flightmode.model.entry import EntryOrders, EntryReport
+from flightmode.model.web.entry import EntryOrders, EntryReport
 from flightmode.parts.entry.controller.report_sender import EntryReportSender
 from flightmode.pki import CertificateAuthority
 from flightmode.pki.entry_certificates import issue_entry_certificate

@@ -7,7 +7,7 @@ import requests
 from lexicon.exceptions import AuthenticationError
 
 from flightmode.errors import DnsError, DnsRefused
-from flightmode.model.entry import DnsRecordSet
+from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.lexicon_apis import LexiconApi
 from flightmode.parts.entry.dns.provider_safety_wrapper import CheckedDnsProvider
 

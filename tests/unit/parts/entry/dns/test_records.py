@@ -3,7 +3,7 @@
 import pytest
 
 from flightmode.errors import DnsRefused
-from flightmode.model.entry import DnsRecordSet
+from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation, build_record_set, locate_in_zone
 
 ZONES = ("example.test", "eu.example.test")

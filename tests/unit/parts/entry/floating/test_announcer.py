@@ -1,8 +1,15 @@
 """When an entry announces the anycast address."""
 
 from flightmode.errors import HookFailed
-from flightmode.model.entry import EntryMachine, EntryReport, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
-from flightmode.model.floating_address import FloatingSettings
+from flightmode.model.web.entry import (
+    EntryMachine,
+    EntryReport,
+    EntryRequests,
+    EntrySite,
+    MachineDrain,
+    MaintenanceMode,
+)
+from flightmode.model.web.floating_address import FloatingSettings
 from flightmode.parts.entry.floating.anycast_announcer import EVERY_S, AnycastAnnouncer
 
 MACHINES = tuple(EntryMachine(name, name, ("192.0.2.1",)) for name in ("ams", "fra"))

@@ -13,8 +13,8 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from flightmode.errors import HookFailed
-from flightmode.model.entry import EntryMachine
-from flightmode.model.floating_address import FloatingSettings
+from flightmode.model.web.entry import EntryMachine
+from flightmode.model.web.floating_address import FloatingSettings
 from flightmode.parts.entry.floating import cloud_hook_helpers, digitalocean, hetzner
 from flightmode.parts.entry.floating.run_address_hook import HookProgram
 

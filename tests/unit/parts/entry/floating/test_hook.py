@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import HookFailed
-from flightmode.model.entry import EntryMachine
-from flightmode.model.floating_address import FloatingSettings
+from flightmode.model.web.entry import EntryMachine
+from flightmode.model.web.floating_address import FloatingSettings
 from flightmode.parts.entry.floating.run_address_hook import HookProgram
 from tests.wait import NEVER_S
 

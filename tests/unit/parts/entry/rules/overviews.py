@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import Any
 
-from flightmode.model.entry import (
+from flightmode.model.web.entry import (
     AddressProbe,
     AppState,
     DnsChange,
@@ -15,7 +15,7 @@ from flightmode.model.entry import (
     EntrySite,
     SiteCertificate,
 )
-from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
+from flightmode.model.web.entry_overview import EntryOverview, LatestEntryReport
 from tests.unit.views import WALL_S
 
 DOMAIN, ONE, TWO = "shop.example.org", "203.0.113.1", "203.0.113.2"

@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
-from flightmode.model.entry import DnsChange, DnsDutyState, DnsRecordSet, EntryMachine, EntrySite
-from flightmode.model.entry_overview import EntryOverview
-from flightmode.model.floating_address import FloatingRecord, FloatingSettings
+from flightmode.model.web.entry import DnsChange, DnsDutyState, DnsRecordSet, EntryMachine, EntrySite
+from flightmode.model.web.entry_overview import EntryOverview
+from flightmode.model.web.floating_address import FloatingRecord, FloatingSettings
 from flightmode.parts.entry.rules.removal_preconditions import list_removal_waits
 
 NOW_S, NAME, STAYS, GOES = 10_000.0, "shop.example.org", "203.0.113.1", "203.0.113.2"

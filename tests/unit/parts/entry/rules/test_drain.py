@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.entry import (
+from flightmode.model.web.entry import (
     AddressProbe,
     AppState,
     DnsProviderTrial,
@@ -14,7 +14,7 @@ from flightmode.model.entry import (
     MaintenanceMode,
     SiteCertificate,
 )
-from flightmode.model.floating_address import FloatingRecord, FloatingSettings
+from flightmode.model.web.floating_address import FloatingRecord, FloatingSettings
 from flightmode.parts.entry.rules.drain_progress import (
     list_drain_caveats,
     list_drain_waits,

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.entry import (
+from flightmode.model.web.entry import (
     AddressEjection,
     AddressProbe,
     DnsProviderTrial,

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.entry import (
+from flightmode.model.web.entry import (
     AddressProbe,
     EntryMachine,
     EntryProbes,
@@ -13,8 +13,8 @@ from flightmode.model.entry import (
     EntrySite,
     MachineDrain,
 )
-from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
-from flightmode.model.floating_address import FloatingRecord, FloatingSettings
+from flightmode.model.web.entry_overview import EntryOverview, LatestEntryReport
+from flightmode.model.web.floating_address import FloatingRecord, FloatingSettings
 from flightmode.parts.entry.rules import floating_holder_choice
 from flightmode.parts.entry.rules.drain_progress import list_drain_waits, list_undrain_waits
 

@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from flightmode.errors import HaproxyRefuses
-from flightmode.model.entry import EntryMachine, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
-from flightmode.model.entry_controller_settings import EntrySettings
-from flightmode.model.haproxy import HaproxyPlan, HaproxySetup
+from flightmode.model.web.entry import EntryMachine, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
+from flightmode.model.web.entry_controller_settings import EntrySettings
+from flightmode.model.web.haproxy import HaproxyPlan, HaproxySetup
 from flightmode.parts.entry.rules.haproxy_config import plan_marker_backend, render_haproxy_config
 
 MACHINES = tuple(EntryMachine(name, f"2001:db8::{name}", ()) for name in "abc")

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.model.entry import AppState, EntryOrders, EntryReport, EntryRequests, MachineDrain
+from flightmode.model.web.entry import AppState, EntryOrders, EntryReport, EntryRequests, MachineDrain
 from flightmode.parts.entry.rules.order_acceptance import OrdersRevision, have_orders_changed, report_interval_s
 
 

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.entry import AppState, EntryMachine, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
-from flightmode.model.entry_controller_settings import EntrySettings
-from flightmode.model.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
+from flightmode.model.web.entry import AppState, EntryMachine, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
+from flightmode.model.web.entry_controller_settings import EntrySettings
+from flightmode.model.web.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
 from flightmode.parts.entry.rules.haproxy_state import (
     RequestCounts,
     plan_runtime_commands,

@@ -1,6 +1,6 @@
 """Which probes count, and for which address."""
 
-from flightmode.model.entry import AddressProbe, EntryMachine, EntryProbes, EntrySite
+from flightmode.model.web.entry import AddressProbe, EntryMachine, EntryProbes, EntrySite
 from flightmode.parts.entry.rules.address_health import FRESH_S, ProbeFreshness, health_by_address
 
 V4, V6 = "192.0.2.1", "2001:db8::1"

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.model.entry import AddressProbe, DnsDutyState, DnsRecordSet, DnsRemoval, EntryMachine, EntrySite
+from flightmode.model.web.entry import AddressProbe, DnsDutyState, DnsRecordSet, DnsRemoval, EntryMachine, EntrySite
 from flightmode.parts.entry.rules.address_health import AddressHealth
 from flightmode.parts.entry.rules.dns_change_ledger import (
     drop_settled_removals,

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.model.entry import (
+from flightmode.model.web.entry import (
     AddressEjection,
     AddressProbe,
     DnsDutyState,

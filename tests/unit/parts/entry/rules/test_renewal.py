@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.entry import (
+from flightmode.model.text.time_units import DAY_S, HOUR_S
+from flightmode.model.web.entry import (
     DnsChange,
     DnsDutyState,
     DnsRecordSet,
@@ -13,7 +14,6 @@ from flightmode.model.entry import (
     OpenOrder,
     SiteCertificate,
 )
-from flightmode.model.time_units import DAY_S, HOUR_S
 from flightmode.parts.entry.rules import certificate_renewal
 from flightmode.parts.entry.rules.certificate_renewal import (
     WEEK_S,

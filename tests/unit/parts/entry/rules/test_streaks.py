@@ -1,6 +1,6 @@
 """How long an address has had its result."""
 
-from flightmode.model.entry import AddressProbe
+from flightmode.model.web.entry import AddressProbe
 from flightmode.parts.entry.rules.probe_streaks import ProbeResult, ProbeStreaks, should_publish
 
 UP, DOWN = ProbeResult(True), ProbeResult(False, "refused")

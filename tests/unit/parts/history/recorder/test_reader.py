@@ -6,8 +6,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.api.server.auth import AccessControl
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import (
+from flightmode.model.monitoring.history_record import (
     ClusterSample,
     HistoryEvent,
     HistoryEventKind,
@@ -18,6 +17,7 @@ from flightmode.model.history_record import (
     latency_quantile_s,
     sum_counts,
 )
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.api.routes import RecordRoutes
 from flightmode.parts.history.recorder.reader import PAGE_ROWS, RecordReader
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter

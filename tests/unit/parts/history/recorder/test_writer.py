@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import RecordUnavailable, RecordUnwritable
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import (
+from flightmode.model.monitoring.history_record import (
     ClusterSample,
     HistoryEvent,
     HistoryEventKind,
@@ -18,6 +17,7 @@ from flightmode.model.history_record import (
     VerdictDay,
     VerdictSpan,
 )
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.recorder import writer as of_writer
 from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import (
+from flightmode.model.cluster.policy import Policy
+from flightmode.model.monitoring.history_record import (
     HistoryEvent,
     HistoryEventKind,
     HistoryPage,
@@ -13,7 +13,7 @@ from flightmode.model.history_record import (
     TrafficCount,
     VerdictSpan,
 )
-from flightmode.model.policy import Policy
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.incident_summary import IncidentSummary, summarize_incident
 from flightmode.parts.history.rules.incidents import find_incidents
 from flightmode.parts.history.rules.merge_records import MergedRecord, merge_records

@@ -8,8 +8,8 @@ import pytest
 
 from flightmode.backup.time_parsing import parse_last_occurrence
 from flightmode.errors import MomentUnclear
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import UptimePage, VerdictSpan
+from flightmode.model.monitoring.history_record import UptimePage, VerdictSpan
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.availability import (
     Availability,
     availability_by_day,

@@ -9,8 +9,8 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from flightmode.model import history_record
-from flightmode.model.history_record import HistoryEventKind, HistoryPage, TrafficCount
+from flightmode.model.monitoring import history_record
+from flightmode.model.monitoring.history_record import HistoryEventKind, HistoryPage, TrafficCount
 from flightmode.operations.clients.https import HttpsConnection
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.history.recorder import reader

@@ -6,8 +6,14 @@ from datetime import UTC
 import pytest
 
 from flightmode.backup.time_parsing import parse_last_occurrence
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import HistoryEventKind, HistoryPage, TrafficCount, UptimePage, VerdictSpan
+from flightmode.model.monitoring.history_record import (
+    HistoryEventKind,
+    HistoryPage,
+    TrafficCount,
+    UptimePage,
+    VerdictSpan,
+)
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.availability import Availability, availability_by_month
 from flightmode.parts.history.rules.customer_impact import measure_impact
 from flightmode.parts.history.rules.detect_trouble_periods import TroubleKind

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind, HistoryPage
-from flightmode.model.old_sentences import DISK_FULL
+from flightmode.model.cluster.old_sentences import DISK_FULL
+from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind, HistoryPage
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.customer_impact import measure_impact
 from flightmode.parts.history.rules.incidents import Incident, find_incidents, find_nearest
 from flightmode.parts.history.rules.timeline import build_timeline

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import HistoryEventKind, RecordedClockOffset, VerdictSpan
+from flightmode.model.monitoring.history_record import HistoryEventKind, RecordedClockOffset, VerdictSpan
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.clock_correction import NodeClock
 from flightmode.parts.history.rules.merge_records import merge_records
 from flightmode.parts.history.rules.up_down_periods import ServicePeriod

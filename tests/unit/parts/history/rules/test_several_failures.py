@@ -9,8 +9,8 @@ from rich.console import Console
 
 from flightmode.cli.incident_story import fit_story_to_screen, render_story
 from flightmode.cli.terminal import HangingText
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import HistoryEvent, HistoryEventKind, HistoryPage
+from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind, HistoryPage
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.incident_summary import IncidentSummary
 from flightmode.parts.history.rules.incidents import find_incidents, find_latest
 from tests.unit.parts.history.rules.records import LOST, T, at, last_story, merged, power_loss, record, term

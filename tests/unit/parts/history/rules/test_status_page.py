@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import HistoryEvent, UptimePage, VerdictSpan
-from flightmode.model.status import Status
+from flightmode.model.monitoring.history_record import HistoryEvent, UptimePage, VerdictSpan
+from flightmode.model.monitoring.status import Status
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.status_page_html import current_verdict, first_day_start_s, render_status_page
 
 DAY_S = 86400

@@ -12,9 +12,9 @@ from flightmode import decide
 from flightmode.cli.verbs import VERBS
 from flightmode.errors.jobs import JobError
 from flightmode.health.finding_codes import Shortfall
-from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.history_record import HistoryEventKind, TrafficCount
-from flightmode.model.old_sentences import WAITED_LONGER
+from flightmode.model.cluster.old_sentences import WAITED_LONGER
+from flightmode.model.monitoring.history_record import HistoryEventKind, TrafficCount
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.event_descriptions import RULES, describe_event
 from flightmode.parts.history.rules.incident_summary import add_day_and_time
 from flightmode.parts.history.rules.postmortem import escape_markdown, render_postmortem

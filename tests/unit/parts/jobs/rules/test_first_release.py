@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.model.jobs import JobHistory, JobRun, JobRunState, JobsSnapshot, ScheduledJob
+from flightmode.model.app.jobs import JobHistory, JobRun, JobRunState, JobsSnapshot, ScheduledJob
 from flightmode.node_client import NodeApiClient, NodeReply
 from flightmode.parts.jobs.rules.scheduling import needs_first_release
 from flightmode.parts.jobs.steward import build_duty as job_duty

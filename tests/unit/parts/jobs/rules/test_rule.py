@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.model.jobs import KEPT_RUNS, SILENT_S, DueJobRun, JobHistory, JobRun, JobRunState, ScheduledJob
+from flightmode.model.app.jobs import KEPT_RUNS, SILENT_S, DueJobRun, JobHistory, JobRun, JobRunState, ScheduledJob
 from flightmode.parts.jobs.rules.scheduling import (
     find_latest_bad_run,
     find_run_to_start,

@@ -13,13 +13,13 @@ from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.cli.commands import jobs as verb
 from flightmode.config import parse_config
-from flightmode.config.derived_values import jobs_of
+from flightmode.config.derived.derived_values import jobs_of
 from flightmode.config.plain_objects import to_plain_config
-from flightmode.daemon.alert_duties import build_alert_duties
+from flightmode.daemon.duties.alert_duties import build_alert_duties
 from flightmode.daemon.steward import build_duties
 from flightmode.errors import ConfigInvalid
-from flightmode.model.app_paths import JOB_SETTINGS
-from flightmode.model.jobs import (
+from flightmode.model.app.app_paths import JOB_SETTINGS
+from flightmode.model.app.jobs import (
     JobHistory,
     JobRun,
     JobRunnerSettings,
@@ -37,7 +37,7 @@ from flightmode.parts.jobs.provision import units
 from flightmode.parts.jobs.rules.findings import list_job_findings
 from flightmode.parts.jobs.steward.job_upkeep_duty import JobsDuty
 from flightmode.pki import CertificateAuthority, write_private
-from flightmode.provision.host_facts import render_facts_script
+from flightmode.provision.facts.host_facts import render_facts_script
 from flightmode.provision.uninstall import plan_uninstall
 from flightmode.steward.duty import DutyContext, DutyPlacement, DutyReports
 from flightmode.store import codec, keys

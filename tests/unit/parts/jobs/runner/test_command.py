@@ -8,7 +8,7 @@ import psutil
 import pytest
 
 from flightmode.daemon.jobs import wait_for_file_change
-from flightmode.model.jobs import OUTPUT_BYTES, DueJobRun, JobRunnerSettings, ScheduledJob
+from flightmode.model.app.jobs import OUTPUT_BYTES, DueJobRun, JobRunnerSettings, ScheduledJob
 from flightmode.parts.app.provision.units import RUN_SCRIPT
 from flightmode.parts.jobs.runner.command import JobShellCommand, start_job_command
 from tests.wait import until

@@ -1,0 +1,1 @@
+"""The rules of flightmode.toml that a setting's type can't express."""

@@ -1,0 +1,1 @@
+"""What the agent's process needs around its loop."""

@@ -1,0 +1,92 @@
+"""Builds a database node's duties that concern the backups."""
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from flightmode.backup.schedule import BackupSchedule
+from flightmode.config import locations_of
+from flightmode.config.derived.backup_places import name_storage
+from flightmode.daemon.duties.rehearsal_duty import build_rehearsal_duty
+from flightmode.daemon.duties.second_storage_duties import build_second_storage_duties
+from flightmode.daemon.factories import archive_config, postgres_config
+from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY
+from flightmode.model.backups.deletion_protection_report import PROTECTION_DUTY
+from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal
+from flightmode.postgres.wal.detect_idle_primary import IdleAwarePrimary
+from flightmode.postgres.wal.gradual_segment_padding import pad_segment
+from flightmode.postgres.wal.position_and_retention_slot import LocalWal
+from flightmode.postgres.wal.waldump import SegmentReader
+from flightmode.repository import stanza_ancestry_file
+from flightmode.repository.copy_previous_stanza_wal import copy_wal_from_old_stanza
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.steward.backups import (
+    archive_from_standby,
+    archive_pre_upgrade_wal,
+    archive_wal,
+    base_backup,
+    pad_wal,
+    probe_deletion_protection,
+    publish_highest_timeline,
+    publish_restorable_wal,
+    retain_wal,
+)
+from flightmode.steward.backups.find_legacy_forced_failovers import read_forced_failovers
+from flightmode.steward.duty import Duty, DutyPlacement
+from flightmode.store.port import Store
+
+if TYPE_CHECKING:
+    from flightmode.config import Config
+
+
+def build_backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
+    """Build them.  Raises FlightmodeError, for example without a key for the storage."""
+    own = postgres_config(config, node)
+    server, old_wal = LocalWal(own), OldWal(own)
+    if config.backup.kind is None:
+        release = retain_wal.ReleaseWalDuty(server)
+        delete = partial(archive_pre_upgrade_wal.delete_old_wal, old_wal)
+        return (
+            Duty(retain_wal.NAME, DutyPlacement.EVERYWHERE, 60.0, release.work),
+            Duty(archive_pre_upgrade_wal.NAME, DutyPlacement.EVERYWHERE, 60.0, delete),
+        )
+    storage = archive_config(config, node)
+    archive = PgBackRest(storage)
+    section, room = config.backup, locations_of(config, node).restored_dir
+    plan = BackupSchedule(section.full_every_days * 86400, section.every_hours * 3600, section.keep_full)
+    reader = SegmentReader(own, room.with_name(f"{room.name}.wal"))
+    primary = IdleAwarePrimary(own)
+    forced = partial(read_forced_failovers, store, config.cluster.name)
+    keep = archive_wal.WalArchiveDuty(
+        primary,
+        archive,
+        reader,
+        every_s=section.archive_every_s,
+        place=name_storage(section),
+        read_forced=forced,
+        try_write=partial(archive.write_test_file, node),
+        inherit=partial(copy_wal_from_old_stanza, storage),
+    )
+    back_up = base_backup.BaseBackupDuty(server, archive, plan)
+    hold = retain_wal.RetainWalDuty(server)
+    lend = archive_from_standby.StandbyArchiveDuty(server, archive)
+    highest = partial(publish_highest_timeline.publish_highest_timeline, config.cluster.name, store)
+    restorable = partial(publish_restorable_wal.publish_restorable_wal, config.cluster.name, store)
+    ancestry = partial(stanza_ancestry_file.read_full_ancestry, storage)
+    old = archive_pre_upgrade_wal.OldVersionDuty(old_wal, archive, archive.old_stanza_client, ancestry, plan)
+    alone = partial(old.run_if_upgrade_final, keep.work_without_etcd)
+    padding = partial(pad_wal.pad_ending_segment, lambda: keep.ending, partial(pad_segment, own))
+    trial = probe_deletion_protection.ProtectionCheckDuty(archive.check_delete_protection)
+    return (
+        build_rehearsal_duty(config, node, store),
+        Duty(ARCHIVE_DUTY, DutyPlacement.LEADER, 5.0, keep.work, alone=alone, urgent=back_up.is_awaiting_proof),
+        Duty(pad_wal.NAME, DutyPlacement.EVERYWHERE, 5.0, padding),
+        Duty(archive_pre_upgrade_wal.NAME, DutyPlacement.EVERYWHERE, 5.0, old.work),
+        Duty(BACKUP_DUTY, DutyPlacement.LEADER, 5.0, back_up.work, urgent=back_up.is_awaiting_proof),
+        Duty(publish_highest_timeline.NAME, DutyPlacement.EVERYWHERE, publish_highest_timeline.EVERY_S, highest),
+        Duty(publish_restorable_wal.NAME, DutyPlacement.EVERYWHERE, publish_restorable_wal.EVERY_S, restorable),
+        Duty(base_backup.HURRY, DutyPlacement.EVERYWHERE, 5.0, back_up.checkpoint_if_urgent),
+        Duty(retain_wal.NAME, DutyPlacement.EVERYWHERE, 10.0, hold.work),
+        Duty(archive_from_standby.NAME, DutyPlacement.EVERYWHERE, archive_from_standby.EVERY_S, lend.work),
+        Duty(PROTECTION_DUTY, DutyPlacement.LEADER, probe_deletion_protection.EVERY_S, trial.work),
+        *build_second_storage_duties(config, node, store, plan, old.run_if_upgrade_final, back_up.priority),
+    )

@@ -1,0 +1,1 @@
+"""What the proxy's process does beside its data path."""

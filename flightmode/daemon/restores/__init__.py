@@ -1,0 +1,1 @@
+"""Builds what a restore needs on a node."""

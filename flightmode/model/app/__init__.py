@@ -1,0 +1,1 @@
+"""The application, with its workers, jobs and cache."""

@@ -1,0 +1,101 @@
+"""What a machine reports about its release, its workers, and the files that only it has."""
+
+import re
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from flightmode.model.app import app_paths
+
+SCRIPT: Final = f"{app_paths.DIRECTORY}/worker"
+"""Records each exit of a worker, and holds back a worker that runs once."""
+RUNTIME: Final = "flightmode-workers"
+"""Below /run.  It has a directory for each worker's unit, with these two files."""
+EXITS: Final = "exits"
+RUNNING: Final = "running"
+"""Exists while a worker that runs once does run here."""
+LEASES_AT_BOOT: Final = "/etc/tmpfiles.d/flightmode-leases.conf"
+LEASES: Final = "/run/flightmode-leases"
+"""The proxy writes a file here for each worker that runs once.  The application only reads it."""
+RESTART_ASKED: Final = f"{LEASES}/web.restart"
+"""The proxy asks for a restart of the web server with this file, which holds the uptime."""
+RESTART_BEGUN: Final = f"{LEASES}/web.restarted"
+"""The unit that restarts the server moves the request here."""
+SCAN_RUNTIME: Final = "flightmode-app-files"
+"""Below /run.  It holds the result of the last scan of the application's home."""
+SCAN: Final = "scan.json"
+_WORD: Final = r"""(?:'[^']*'|"[^"]*"|[^\s;&|'"])+"""
+_CELERY: Final = re.compile(rf"(?<![\w-])celery(?:[ \t]+{_WORD})+")
+_VALUED: Final = r"-A|--app|-b|--broker|--result-backend|--loader|--config|--workdir"
+"""The options before celery's subcommand whose value is the next word."""
+_RUNS_BEAT: Final = re.compile(
+    rf"celery(?:\s+(?:(?:{_VALUED})\s+|(?!(?:{_VALUED})\s)(?=-)){_WORD})*"
+    r"\s+(?:beat|(?:worker|multi)\s(?:.*\s)?(?:-E?BE?|--beat))(?!\S)"
+)
+_ARGUMENT: Final = re.compile(rf"[ \t]+(?P<option>-s[ \t]*|--schedule(?:=|[ \t]+))?{_WORD}")
+
+
+class WorkerState(StrEnum):
+    """What a worker does on one machine."""
+
+    RUNNING = "running"
+    STARTING = "starting"
+    WAITING = "waiting"
+    """It runs once, and this machine does not have its lease."""
+    CRASHING = "crashing"
+    STOPPED = "stopped"
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerReport:
+    """One worker on one machine."""
+
+    name: str
+    state: str
+    """A `WorkerState`.  It is text, so that a node can read the report of a newer release."""
+    runs_once: bool = False
+    why: str = ""
+    """How it has crashed, or that it was killed a moment ago."""
+
+
+@dataclass(frozen=True, slots=True)
+class LocalFiles:
+    """The files in the application's home that look like data."""
+
+    count: int = 0
+    size_bytes: int = 0
+    example: str = ""
+    """An SQLite file, or else the directory with the most files."""
+    has_sqlite: bool = False
+    is_partial: bool = False
+    """Whether the scan has left something out."""
+
+
+@dataclass(frozen=True, slots=True)
+class AppReport:
+    """The application on one machine."""
+
+    release: str = ""
+    """Empty before the first deploy."""
+    workers: tuple[WorkerReport, ...] = ()
+    files: LocalFiles | None = None
+    """The result of the last scan.  None: there is no recent one."""
+    problem: str = ""
+    """Why the machine can't see its application.  Then the other fields mean nothing."""
+    was_web_restarted: bool = False
+    """Whether the web server has hung and was restarted a short while ago."""
+
+
+def remove_beat_schedule(command: str) -> str:
+    """Return a worker's command without a schedule file that it names for `celery beat`.
+
+    Such a file outlasts a move of the worker, and makes beat repeat tasks when it comes back.
+    """
+
+    def remove_option(found: re.Match[str]) -> str:
+        return "" if found["option"] and "CELERY_BEAT_SCHEDULE" not in found[0] else found[0]
+
+    def clean_call(call: re.Match[str]) -> str:
+        return _ARGUMENT.sub(remove_option, call[0]) if _RUNS_BEAT.search(call[0]) else call[0]
+
+    return _CELERY.sub(clean_call, command)

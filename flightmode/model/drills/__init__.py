@@ -1,0 +1,1 @@
+"""Drills, and the faults that they make."""

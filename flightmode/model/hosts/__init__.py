@@ -1,0 +1,1 @@
+"""The machines: how people reach them, and what `provision` finds and does there."""

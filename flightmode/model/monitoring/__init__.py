@@ -1,0 +1,1 @@
+"""What the cluster finds, records and reports about itself."""

@@ -1,0 +1,1 @@
+"""One PostgreSQL server and its data directory."""

@@ -1,0 +1,1 @@
+"""What customers got, as the proxies and the web entries report it."""

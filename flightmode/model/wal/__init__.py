@@ -1,0 +1,1 @@
+"""The write-ahead log: positions, timelines, and what its copies hold."""

@@ -1,0 +1,1 @@
+"""The web entry, and the sites behind it."""

@@ -1,0 +1,1 @@
+"""Makes an existing Debian PostgreSQL the first node."""

@@ -1,0 +1,1 @@
+"""What `provision` judges before it changes a host."""

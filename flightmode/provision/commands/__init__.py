@@ -1,0 +1,1 @@
+"""The commands that steps are made of."""

@@ -1,0 +1,77 @@
+"""Shell commands that run psql and pg_dump on a database node, as root.  Pure.
+
+Names go through the environment, where libpq never reads them as connection strings.
+"""
+
+import shlex
+from collections.abc import Sequence
+
+from flightmode.config import Config, locations_of
+from flightmode.config.rules.database_owner_rules import password_file_name
+from flightmode.postgres.settings import SUPERUSER
+from flightmode.postgres.sql.connection import session_options_for_major
+from flightmode.postgres.sql.login import FOR_OPERATOR
+from flightmode.provision.desired.desired_state import ETC
+
+
+def sql_script_command(config: Config, node: str, database: str) -> str:
+    """Return a command that runs the SQL of its input as the superuser, until the first error.
+
+    A database's owner can change its `search_path`, so the session overrides the database's
+    settings.  Commits wait for the standby, so that a failover loses none.
+    """
+    options = session_options_for_major(config.cluster.postgres_major)
+    variables = _connection_variables(config, node, database, SUPERUSER) | {
+        "PGOPTIONS": f"{options} -c synchronous_commit=on -c lock_timeout=10s",
+        "PGCLIENTENCODING": "UTF8",
+        # First aid never signals a session with such a name.
+        "PGAPPNAME": "flightmode script",
+    }
+    return _render_exec_with_env("psql", variables, ("-XqAtw", "-vON_ERROR_STOP=1", "-f-"))
+
+
+def interactive_psql_command(config: Config, node: str, database: str, role: str, arguments: Sequence[str]) -> str:
+    """Return the command for the operator's own psql.  The node reads the password itself.
+
+    The superuser gets an empty `search_path`.  In any other, a database's owner could put a
+    function in the place of a built-in one, such as `lower(varchar)`.
+    """
+    variables = _connection_variables(config, node, database, role) | {"LC_ALL": "C.UTF-8"}
+    if role == SUPERUSER:
+        return _render_exec_with_env("psql", variables | {"PGOPTIONS": FOR_OPERATOR}, arguments)
+    command = _render_exec_with_env("psql", variables, arguments)
+    path = shlex.quote(f"{ETC}/secrets/{password_file_name(role)}")
+    missing = shlex.quote(f"{node} has no password for {role} yet: run `flightmode provision`")
+    return (
+        f"[ -s {path} ] || {{ echo {missing} >&2; exit 2; }}; "
+        f"export PGPASSWORD=\"$(tr -d ' \\r\\n' < {path})\"; {command}"
+    )
+
+
+def pg_dump_command(config: Config, node: str, database: str, encoding: str) -> str:
+    """Return a command that writes a gzipped SQL dump, which needs none of our roles.
+
+    Without `encoding`, pg_dump would use a `client_encoding` that the database has stored.
+    """
+    major = config.cluster.postgres_major
+    spelling = "-c lc_monetary=C -c quote_all_identifiers=off"
+    variables = _connection_variables(config, node, database, SUPERUSER) | {
+        "PGOPTIONS": f"{session_options_for_major(major)} {spelling}",
+        "PGAPPNAME": "flightmode export",
+    }
+    program = f"{config.postgres.bin_dir or f'/usr/lib/postgresql/{major}/bin'}/pg_dump"
+    without = ("owner", "acl", "tablespaces", "publications", "subscriptions", "password")
+    options = ("--compress=3", f"--encoding={encoding}", *(f"--no-{each}" for each in without))
+    return _render_exec_with_env(program, variables, options)
+
+
+def _connection_variables(config: Config, node: str, database: str, role: str) -> dict[str, str]:
+    """Only the superuser may use the socket.  Other roles log in as a proxy on that node would."""
+    me = config.nodes[node]
+    host = str(locations_of(config, node).socket_dir) if role == SUPERUSER else me.host
+    return {"PGHOST": host, "PGPORT": str(me.postgres_port), "PGUSER": role, "PGDATABASE": database}
+
+
+def _render_exec_with_env(program: str, variables: dict[str, str], arguments: Sequence[str]) -> str:
+    assigned = (f"{name}={value}" for name, value in variables.items())
+    return shlex.join(["exec", "env", *assigned, program, *arguments])

@@ -1,0 +1,75 @@
+"""Renders the command that replaces files which only work together, such as a key and its certificate.  Pure.
+
+A power cut may come between two renames.  So the renames are first written into a unit, which finishes them early in
+the next boot.  The unit deletes itself, and needs only the shell, so the host may run any release.
+"""
+
+import os.path
+from collections.abc import Sequence
+from shlex import join, quote
+from typing import Final
+
+from flightmode.model.hosts.durable_shell import render_durable_write, render_flush_directories
+from flightmode.provision.desired.desired_state import UNITS
+from flightmode.provision.desired.systemd_units import quote_argument
+
+_NAME: Final = "flightmode-renames.service"
+_WANTS: Final = f"{UNITS}/sysinit.target.wants"
+RENAMES_UNIT: Final = f"{UNITS}/{_NAME}"
+RENAMES_FILES: Final = (RENAMES_UNIT, f"{RENAMES_UNIT}~", f"{_WANTS}/{_NAME}")
+"""What a cut may leave."""
+FINISH_RENAMES: Final = f"""[ ! -e {RENAMES_UNIT} ] || sh -c "$(sed -n 's/^# //p' {RENAMES_UNIT})" """.strip()
+"""Does what the next boot would, after a shell was killed.  The unit's comment has the script without escapes."""
+_REMOVE_UNIT: Final = f"rm -f {join(RENAMES_FILES)} && {render_flush_directories(f'{UNITS} {_WANTS}')}"
+
+
+def locate_draft(path: str) -> str:
+    """Return where a file's next content waits."""
+    return f"{path}.flightmode-draft"
+
+
+def render_renames(paths: Sequence[str]) -> str:
+    """Render the command that puts the drafts of these paths in place.  They must be on the disk already.
+
+    A service's user may own a file's directory, but none above it.  Root opens no file there.
+    """
+    commands = (
+        f"mkdir -p {_WANTS}",
+        f"ln -sfT {RENAMES_UNIT} {_WANTS}/{_NAME}",
+        render_flush_directories(_WANTS),
+        render_durable_write(f"printf %s {quote(render_renames_unit(paths))}", RENAMES_UNIT),
+        _render_moves(paths),
+        _REMOVE_UNIT,
+    )
+    return f"({' && '.join(commands)})"
+
+
+def render_renames_unit(paths: Sequence[str]) -> str:
+    """Render the unit that renames the remaining drafts, before any ordinary service or socket starts.
+
+    A failed command leaves the unit without a boot.  So it renames nothing if one of the files was written after it.
+    """
+    later = join(("find", *paths, *map(locate_draft, paths), "-maxdepth", "0", "-newer", RENAMES_UNIT))
+    moves = "".join(f"[ ! -e {quote(locate_draft(path))} ] || {_render_moves([path])} || exit 1; " for path in paths)
+    script = f"if ! {later} 2>/dev/null | grep -q .; then {moves}fi; {_REMOVE_UNIT}"
+    return f"""# {script}
+[Unit]
+Description=Flightmode: finishes an interrupted change of files
+DefaultDependencies=no
+After=local-fs.target systemd-remount-fs.service
+Before=sysinit.target
+ConditionPathExists={RENAMES_UNIT}
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+TimeoutStartSec=60
+ExecStart=/bin/sh -c {quote_argument(script)}
+"""
+
+
+def _render_moves(paths: Sequence[str]) -> str:
+    """No flush comes between the renames, because a running etcd reads its pair at each handshake."""
+    moves = (f"mv -fT {quote(locate_draft(path))} {quote(path)}" for path in paths)
+    directories = join(dict.fromkeys(map(os.path.dirname, paths)))
+    return f"({' && '.join(moves)} && {render_flush_directories(directories)})"

@@ -1,0 +1,121 @@
+"""Shell commands that reload PostgreSQL, or replace the agent or the proxy as they serve.  Pure."""
+
+from shlex import quote
+
+from flightmode.model.hosts.durable_shell import render_durable_write
+from flightmode.provision.commands.symlink_safe_commands import render_as_user
+from flightmode.provision.desired.desired_state import AGENT, PROXY, STAND_IN, DesiredHost
+from flightmode.provision.desired.systemd_units import PROGRAM
+
+TAKEN_OVER_S = 60
+"""The time limit of a takeover.  The new proxy first finds the primary, which may take 15 s."""
+
+NOT_YET = 75
+"""The status that asks for another try, as EX_TEMPFAIL of sysexits(3) does."""
+_ASKS_S = 10
+_COMES_WITHIN_S = 120
+
+_FUNCTIONS = f"""
+agent={AGENT}
+stand_in={STAND_IN}
+is() {{ [ "$(systemctl show --property="$1" --value "$stand_in")" = "$2" ]; }}
+told() {{
+    text=$(systemctl show --property=StatusText --value "$stand_in")
+    echo "${{text:-$stand_in is loading}}" >&2
+}}
+"""
+
+
+def restart_agent_command() -> str:
+    """Return a shell command that restarts the agent,
+    with a stand-in meanwhile (daemon/agent_process/agent_lock.py).
+
+    It ends when the new agent has the lock.  The status `NOT_YET` means that the machine is too
+    slow right now, and nothing has changed.  An older release has no stand-in (it exits with 2), so
+    there the agent simply restarts.
+    """
+    comes = f'until systemctl is-active --quiet {AGENT} && [ "$(systemctl show --property='
+    comes += f'ActiveState --value {STAND_IN})" = inactive ]; do sleep 0.1; done'
+    late = f"the new agent did not start; the stand-in keeps running: journalctl -u {AGENT}"
+    return f"""{_FUNCTIONS}
+if ! is LoadState loaded; then
+    systemctl restart "$agent"
+    exit
+fi
+systemctl start --no-block "$stand_in"
+tries=0
+while ! is ActiveState active; do
+    if is ActiveState failed; then
+        if is ExecMainStatus 2; then
+            systemctl reset-failed "$stand_in"
+            systemctl restart "$agent"
+            exit
+        fi
+        echo "the agent was not restarted, as nothing can stand in: journalctl -u $stand_in" >&2
+        exit 1
+    fi
+    tries=$((tries + 1))
+    [ $tries -lt {_ASKS_S * 5} ] || {{ told; exit {NOT_YET}; }}
+    sleep 0.2
+done
+systemctl restart "$agent"
+timeout {_COMES_WITHIN_S} sh -c {quote(comes)} || {{ echo {quote(late)} >&2; exit 1; }}
+"""
+
+
+def render_postgres_reload(wanted: DesiredHost) -> str:
+    """Render a command that signals a running postmaster, with no more than its user's rights."""
+    home, user = quote(wanted.data_dir), wanted.postgres_user
+    read = render_as_user(user, f"head -n 1 {home}/postmaster.pid")
+    # The pid file outlives a killed postmaster, and another process may have that pid by now.
+    return f"""pid=$( {read} 2>/dev/null) || exit 0
+[ "$(readlink "/proc/$pid/cwd")" != "$(realpath {home})" ] ||
+    {{ export pid; {render_as_user(user, 'kill -HUP "$pid"')}; }}"""
+
+
+_REEXEC = (
+    "import os, pathlib, sys; own = pathlib.Path(__file__).read_text().split()[0][2:]; "
+    "sys.executable == own or os.execv(own, [own, *sys.argv])"
+)
+
+
+def render_python_reexec(script: str) -> str:
+    """A shell command that makes a release's script switch to that release's own Python.
+
+    The proxy of the first release starts its successor as `OLD/bin/python3 current/bin/flightmode`,
+    which imports the old release again.  The script is the only new file that it runs.  The line is
+    added here and not at installation, because the installed release may be an earlier one.
+    It takes the Python from the script's `#!` line: a resolved path would name no release where
+    /opt is a link.
+    """
+    line, path = quote(_REEXEC), quote(script)
+    edit = render_durable_write(f"cp -p {path} {path}~ && sed {quote(f'1a {_REEXEC}')} {path}", path)
+    return f"{{ grep -qxF {line} {path} || {edit}; }}"
+
+
+def proxy_takeover_command() -> str:
+    """A shell command that ends when a proxy of the installed release is the service."""
+    main = f"$(systemctl show --property=MainPID --value {PROXY})"
+    begin = (
+        f'if [ "$(systemctl show --property=CanReload --value {PROXY})" = yes ]; '
+        f"then systemctl reload {PROXY}; "
+        f"else systemctl kill --kill-whom=main --signal=USR2 {PROXY}; fi"
+    )
+    wait = f'until [ "{main}" != "$0" ]; do sleep 0.1; done'
+    told = f"no new proxy took over; the old one keeps running: journalctl -u {PROXY}"
+    return (
+        f"{render_python_reexec(PROGRAM)} && "
+        f'old="{main}" && {begin} && timeout {TAKEN_OVER_S} sh -c {quote(wait)} "$old" || '
+        f"{{ echo '{told}' >&2; false; }}"
+    )
+
+
+def takeover_or_restart_command(directory: str) -> str:
+    """Like `proxy_takeover_command`, but restart a proxy whose sandbox closes this directory.
+
+    A successor inherits the sandbox.  Only a restart applies the one of the new unit.
+    """
+    path = quote(directory)
+    inside = f'"/proc/$(systemctl show --property=MainPID --value {PROXY})/root"{path}'
+    is_open = f"[ {inside} -ef {path} ] && [ -w {inside} ]"
+    return f"if {is_open}; then {proxy_takeover_command()}; else systemctl restart {PROXY}; fi"

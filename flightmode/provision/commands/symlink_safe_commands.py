@@ -1,0 +1,93 @@
+"""Renders root's commands for the places where PostgreSQL's user can put links.  Pure."""
+
+import os.path
+from pathlib import PurePosixPath
+from shlex import join, quote
+from typing import Final
+
+from flightmode.provision.desired.desired_state import STATE, Ownership
+
+_OF_POSTGRES: Final = ("/var/lib/postgresql", STATE)
+
+
+def render_as_user(user: str, script: str) -> str:
+    """Render a command that runs the script with only that user's rights."""
+    who = ("setpriv", "--reuid", user, "--regid", user, "--init-groups")
+    return f"(cd / && {join((*who, '--', 'sh', '-c', script))})"
+
+
+def render_probe_functions(user: str) -> str:
+    """Render shell functions with which root looks at absolute paths where `user` can put links.
+
+    - `run_for PATH COMMAND` runs as that user if the user can change a part of the path.
+    - `run_in DIRECTORY COMMAND` runs there, and keeps root's rights if no link leads there.
+    - `read_file PATH` prints a file by the same rule.
+    """
+    name = quote(user)
+    theirs = f"-maxdepth 0 '(' -user {name} -o -group {name} -perm -020 ')'"
+    return f"""run_for() (
+    at=$1; shift; cd /
+    while [ "$at" != "${{at%/*}}" ]; do
+        [ -z "$(find -H "$at" {theirs} 2>/dev/null)" ] ||
+            exec setpriv --reuid {name} --regid {name} --init-groups -- "$@"
+        at=${{at%/*}}
+    done
+    exec "$@"
+)
+run_in() (
+    at=$1; shift; cd -P "$at" 2>/dev/null || exit 1
+    [ "$PWD" != "$at" ] || exec "$@"
+    run_for "$at" env -C "$at" "$@"
+)
+read_file() {{
+    if [ -L "$1" ]; then run_for "$1" dd if="$1" iflag=nonblock bs=64k status=none
+    else run_in "${{1%/*}}" dd if="${{1##*/}}" iflag=nofollow,nonblock bs=64k status=none; fi
+}}"""
+
+
+def render_enter_directory(path: str, user: str) -> str:
+    """Render commands that create the directory if it is missing, and enter it, or else exit.
+
+    They trust a link only in a directory that nobody but root can change.  Behind any other link
+    they work only in directories of `user`.  What follows must use relative paths.
+    """
+    told = "$path leads through a link to a directory that $owner does not own: check that link"
+    return f"""path={quote(path)} owner={quote(user)}
+check_owner() {{
+    [ -z "$linked" ] || [ "$(stat -c %U .)" = "$owner" ] ||
+        {{ printf '%s\\n' "{told}" >&2; exit 1; }}
+}}
+umask 022; cd /; linked=; rest=$path/
+while rest=${{rest#*/}}; [ -n "$rest" ]; do
+    part=${{rest%%/*}} at=$(pwd -P) closed=$(find . -maxdepth 0 -user root ! -perm /022)
+    [ -e "./$part" ] || {{ check_owner; mkdir -p "./$part"; }}
+    cd -P "./$part" || exit 1
+    [ -n "$closed" ] || [ "$(pwd -P)" = "${{at%/}}/$part" ] || linked=yes
+done
+check_owner"""
+
+
+def render_in_data_parent(data_dir: str, user: str, script: str) -> str:
+    """Render a command that runs the script in the data directory's parent, if that exists.
+
+    `$data` is the data directory's name there.
+    """
+    above, name = os.path.split(data_dir)
+    enter = render_enter_directory(above, user)
+    return f"[ ! -d {quote(above)} ] || ({enter}\ndata=./{quote(name)}\n{script})"
+
+
+def render_make_directory(path: str, owned: Ownership) -> str:
+    """Render a shell command that creates a directory, or sets its owner and mode if it exists."""
+    user, _, group = owned.owner.partition(":")
+    if any(PurePosixPath(home) in PurePosixPath(path).parents for home in _OF_POSTGRES):
+        return render_safe_chown_dir(path, owned)
+    # Without the slash, the Rust coreutils change the owner of a link, and not of the directory behind it.
+    return join(["install", "-d", "-m", f"{owned.mode:04o}", "-o", user, "-g", group, f"{path}/"])
+
+
+def render_safe_chown_dir(path: str, owned: Ownership) -> str:
+    """Like `render_make_directory`, for a path on which the new owner may have put a link."""
+    user, _, group = owned.owner.partition(":")
+    give = f"chown {quote(user)}:{quote(group)} . && chmod {owned.mode:04o} ."
+    return f"({render_enter_directory(path, user)}\n{give})"

@@ -1,0 +1,1 @@
+"""The roles, databases and extensions of [databases]."""

@@ -1,0 +1,1 @@
+"""The files and units that a host should have."""

@@ -1,0 +1,485 @@
+"""A host's current state: a read-only script, and the parser of its output.  Pure."""
+
+import base64
+import hashlib
+import shlex
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from functools import partial
+
+from flightmode.config.schema import Postgres
+from flightmode.model.app.app_paths import JOB_SETTINGS
+from flightmode.model.cluster.etcd_start import GUARD_DIR
+from flightmode.model.hosts.host_process_releases import AGAIN, CURRENT, release_from_path
+from flightmode.model.hosts.optional_part_host_facts import AppFacts, CacheFacts, EntryHostFacts
+from flightmode.process.landlock import CREATE_RULESET, LEAST_VERSION
+from flightmode.provision.commands.symlink_safe_commands import render_probe_functions
+from flightmode.provision.desired import memory_requirements, referenced_files_plan
+from flightmode.provision.desired.desired_state import (
+    AGENT_S,
+    APP_EDITED,
+    AUTHORITY,
+    CONGESTION,
+    KERNEL,
+    SERVER_ENV,
+    TOML,
+    UNITS,
+    WAL_UNITS,
+    DesiredFile,
+    DesiredHost,
+    HostRole,
+    list_unwanted_files,
+)
+from flightmode.provision.facts import probe_process_releases
+from flightmode.provision.facts.detect_missed_revocation import CERTIFICATE_ON_HOST, REVOKED_ON_HOST
+from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE
+from flightmode.provision.facts.probe_files import render_file_probe
+from flightmode.provision.facts.probe_process_releases import HostProcesses
+from flightmode.provision.facts.probe_units import render_unit_probe
+from flightmode.provision.hooks import load_host_hooks
+from flightmode.provision.network import nat, ufw_and_firewalld
+from flightmode.provision.network.ufw_and_firewalld import HostFirewalls
+from flightmode.provision.packages.block_automatic_restarts import REBOOT_SCRIPT, REBOOTS
+from flightmode.provision.packages.install_postgres_packages import AptSimulation
+
+COMPLETE = ".complete"
+"""The file that marks a complete release.  It is written after all else is on the disk."""
+ADOPTION = "flightmode-adoption.service"
+"""The unit that is starting during an adoption's cutover, and stopping during its rollback."""
+CLOCKS = ("systemd-timesyncd", "chrony", "ntpsec", "ntp", "openntpd")
+"""Packages that synchronize the clock.  We install the first if there is none."""
+
+
+@dataclass(frozen=True, slots=True)
+class FileState:
+    """The current state of a file or directory."""
+
+    mode: int
+    owner: str
+    digest: str
+    """SHA-256 of a file; empty for a directory."""
+
+
+class ParentDirState(StrEnum):
+    """The state of the data directory's parent, for PostgreSQL's user."""
+
+    THEIRS = "theirs"
+    """The user can write there."""
+    BARE = "bare"
+    """It is missing or not writable, but empty, as on a new volume."""
+    ROOT_S = "root_s"
+    """It is not writable and has other files, like /srv, which belongs to no one user."""
+    CLOSED = "closed"
+
+
+@dataclass(frozen=True, slots=True)
+class UnitState:
+    """A unit's state in systemd."""
+
+    enabled: str
+    active: str
+
+
+@dataclass(frozen=True, slots=True)
+class DebianCluster:
+    """A PostgreSQL cluster that Debian's own tools manage."""
+
+    major: str
+    name: str
+    start: str
+    """What `start.conf` says: auto, manual, disabled."""
+    active: bool
+    data_dir: str
+    """Empty if its package was removed but not purged, so that only its settings are left."""
+
+    @property
+    def unit_name(self) -> str:
+        return f"postgresql@{self.major}-{self.name}.service"
+
+
+@dataclass(frozen=True, slots=True)
+class HostFacts:
+    """The current state of one host."""
+
+    distribution: str = ""
+    version: str = ""
+    machine: str = ""
+    python: str = ""
+    """`3.11`; empty: none yet."""
+    free_mb: int = 0
+    free_in: str = "/var/lib"
+    """The directory whose file system has `free_mb`."""
+    memory_mb: int | None = None
+    behind_nat: bool = False
+    """Whether it is a node whose address is on none of its interfaces."""
+    fsync_ms: float = 0.0
+    clock_s: float = 0.0
+    """Its wall clock, unix time."""
+    release: str = ""
+    """The release that `/opt/flightmode/current` points to.  Empty if there is no complete one."""
+    fence: str = ""
+    """The release of the running fence.  Empty if none runs."""
+    running: HostProcesses = field(default_factory=HostProcesses)
+    packages: frozenset[str] = frozenset()
+    backrest: str = ""
+    """The version of pgBackRest's package, if it is installed."""
+    extensions: tuple[str, ...] = ()
+    """`postgres.extensions` in the host's own flightmode.toml."""
+    predates_extensions: bool = False
+    """Whether the installed release refuses that key."""
+    trial: AptSimulation = field(default_factory=AptSimulation)
+    """What apt says about the PostgreSQL packages that it lacks.  `postgres_package_check.py` asks."""
+    users: frozenset[str] = frozenset()
+    held: Mapping[str, FileState] = field(default_factory=dict)
+    units: Mapping[str, UnitState] = field(default_factory=dict)
+    unread: frozenset[str] = frozenset()
+    """The units for which systemd still uses an older file."""
+    began_s: Mapping[str, float] = field(default_factory=dict)
+    """When each unit's process started, in Unix time.  Without a process, its last state change."""
+    written_s: Mapping[str, float] = field(default_factory=dict)
+    """When each file was written, and `CURRENT` made, unix time."""
+    listeners: Mapping[int, str] = field(default_factory=dict)
+    """Port to what listens on it."""
+    clusters: tuple[DebianCluster, ...] = ()
+    changes_over: bool = False
+    """Whether an adoption's cutover is running right now."""
+    has_data: bool = False
+    """Whether the data directory is not empty."""
+    serves: tuple[str, str] | None = None
+    """The major version and path of the data that the host's own flightmode.toml names,
+    if it exists."""
+    member_of: tuple[str, int] | None = None
+    """The cluster name and PostgreSQL port in the host's own flightmode.toml, if it has one."""
+    toml: bytes = field(default=b"", repr=False)
+    """The host's own flightmode.toml."""
+    authority: bytes = b""
+    """The PEM certificate of the CA that the host trusts.  Empty if it has none."""
+    password_change: str = ""
+    """The last change of a password that the host has got.  Empty if there was none."""
+    certificate: bytes = b""
+    """A node's own certificate, in PEM."""
+    revoked: bytes = b""
+    """The host's list of revoked serial numbers."""
+    predates_replay: bool = False
+    """Whether the installed release refuses the key `proxy.replay`."""
+    predates_server_library: bool = False
+    predates_tune: bool = False
+    """Whether the installed release refuses the key `postgres.tune`."""
+    predates_access: bool = False
+    """Whether the installed release refuses the table `[api]`."""
+    predates_node_group: bool = False
+    """Whether the installed release needs PostgreSQL to read the node's own certificate."""
+    predates_wal: bool = False
+    """Whether the installed release lacks `flightmode-wal`, and refuses its settings and `[backup.second]`."""
+    has_stored_wal: bool = False
+    has_etcd_markers: bool = False
+    lacks_landlock: bool = False
+    proxy_user: str = ""
+    """The user of the running proxy.  Empty if none runs."""
+    above_data: ParentDirState = ParentDirState.THEIRS
+    forwards: bool = True
+    """Whether its sshd allows port forwarding."""
+    firewall: bool = False
+    """Whether our rules are loaded.  The state of their unit doesn't show that."""
+    kernel: Mapping[str, str] = field(default_factory=dict)
+    """The kernel settings that can be changed there.  In a container they can't."""
+    entry: EntryHostFacts = field(default_factory=EntryHostFacts)
+    cache: CacheFacts = field(default_factory=CacheFacts)
+    app: AppFacts = field(default_factory=AppFacts)
+    front: HostFirewalls = field(default_factory=HostFirewalls)
+    lacks_universe: bool = False
+    """Whether it is an Ubuntu without the part of its archive that has etcd and pgBackRest."""
+    reboots_by_itself: bool = False
+    """Whether apt.conf overrides our file, and lets unattended-upgrades reboot."""
+
+    def lacks_file(self, file: DesiredFile) -> bool:
+        """Whether the file is missing, or has another content, mode or owner."""
+        digest = hashlib.sha256(file.content).hexdigest()
+        return self.held.get(file.path) != FileState(file.owned.mode, file.owned.owner, digest)
+
+    def lacks_content(self, file: DesiredFile) -> bool:
+        """Whether the file is missing, or has another content."""
+        held = self.held.get(file.path)
+        return held is None or held.digest != hashlib.sha256(file.content).hexdigest()
+
+    def is_unit_active(self, unit: str) -> bool:
+        """Whether the unit is active.  Only the units that the script asked about are known."""
+        return unit in self.units and self.units[unit].active == "active"
+
+
+_IN_MEMORY = "-o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache="
+"""Without these options, apt-cache rewrites its files in /var/cache/apt when they are stale."""
+
+_UNIVERSE = f"""[ "${{ID:-}}" != ubuntu ] ||
+    apt-get indextargets --no-release-info --format '$(COMPONENT)' | grep -qx universe ||
+    apt-cache {_IN_MEMORY} show etcd-server >/dev/null 2>&1 || echo nouniverse"""
+
+# A container can't load the module, and may use only what its host allows.
+_HAS_BBR = "grep -qsw bbr /proc/sys/net/ipv4/tcp_allowed_congestion_control || modprobe -nq tcp_bbr 2>/dev/null"
+_DEBIAN_CLUSTERS = """for home in /etc/postgresql/*/*/; do
+    [ -f "$home/postgresql.conf" ] || continue
+    name=$(basename "$home") major=$(basename "$(dirname "$home")")
+    start=$(read_file "${home}start.conf" 2>/dev/null | sed 's/#.*//' |
+        grep -owEm1 'auto|manual|disabled')
+    active=$(systemctl is-active "postgresql@$major-$name.service" 2>/dev/null || true)
+    data=$(run_for "$home" pg_conftool -s "$major" "$name" show data_directory 2>/dev/null)
+    echo "cluster $major $name ${start:-auto} ${active:-unknown} $data"
+done"""
+
+_OF_TOML = """
+import os, pathlib, sys, tomllib
+toml, default, node = sys.argv[1:]
+told = tomllib.loads(pathlib.Path(toml).read_text())
+mine = told.get("nodes", {}).get(node, {})
+print("member", told["cluster"]["name"], mine.get("postgres_port", 5432))
+print("extensions", *told.get("postgres", {}).get("extensions", []))
+home = pathlib.Path(told.get("postgres", {}).get("data_dir", default).replace("{node}", node))
+version = os.read(os.open(home / "PG_VERSION", os.O_NOFOLLOW | os.O_NONBLOCK), 8).strip()
+print("serves", version.decode() if version.replace(b".", b"").isdigit() else "?", home)
+"""
+
+
+def render_facts_script(wanted: DesiredHost) -> str:
+    """A shell script that prints a line for each fact.  It makes no lasting change."""
+    of_parts = "\n".join(part.render_facts(wanted) for part in load_host_hooks() if part.render_facts)
+    return f"""
+{render_probe_functions(wanted.postgres_user or "postgres")}
+. /etc/os-release
+echo "os ${{ID:-?}} ${{VERSION_ID:-?}}"
+echo "machine $(uname -m)"
+echo "clock $(date +%s.%N)"
+python3 -c 'import sys; print("python %d.%d" % sys.version_info[:2])' 2>/dev/null
+[ ! -e {CURRENT}/{COMPLETE} ] || echo "release $(readlink {CURRENT})"
+pid=$(systemctl show --property=MainPID --value flightmode-fence.service 2>/dev/null)
+echo "fence $(head -zn1 "/proc/${{pid:-0}}/cmdline" 2>/dev/null | tr -d '\\0')"
+{probe_process_releases.render_process_probe(wanted)}
+{_render_disk_probe(wanted)}
+! /usr/sbin/sshd -T -C "user=${{SUDO_USER:-root}},host=x,addr=127.0.0.1" 2>/dev/null |
+    grep -qixE 'allowtcpforwarding (no|remote)|disableforwarding yes' || echo "forwards no"
+dpkg-query -W -f '${{db:Status-Status}} ${{Package}}\\n' {_shell_join((*wanted.packages, *CLOCKS))} 2>/dev/null |
+    awk '$1 == "installed" {{ print "package " $2 }}'
+dpkg-query -W -f 'backrest ${{Version}}\\n' pgbackrest 2>/dev/null
+cut -d: -f1 /etc/passwd | sed 's/^/user /'
+{render_file_probe(_paths_to_probe(wanted))}
+[ ! -L {CURRENT} ] || echo "written $(stat -c %.Y {CURRENT}) {CURRENT}"
+[ ! -e {APP_EDITED} ] || echo "written $(stat -c %.Y {APP_EDITED}) {APP_EDITED}"
+{render_unit_probe([*wanted.units, *wanted.masked, nat.UNIT])}
+for port in {_shell_join(str(port) for port in wanted.ports)}; do
+    ss -Hltnp "sport = :$port" 2>/dev/null |
+        sed -n "s/.*users:((\\"\\([^\\"]*\\)\\".*/listener $port \\1/p" | head -n 1
+done
+for name in {_shell_join(wanted.kernel)}; do
+    [ "$name" != {CONGESTION} ] || {_HAS_BBR} || continue
+    [ ! -w "/proc/sys/$(echo "$name" | tr . /)" ] || echo "kernel $name $(sysctl -n "$name")"
+done
+{_DEBIAN_CLUSTERS}
+! systemctl is-active {ADOPTION} 2>/dev/null | grep -q activating || echo changing
+{_render_data_dir_probe(wanted)}
+{_render_config_probe(wanted)}
+{of_parts}
+{memory_requirements.SCRIPT}
+{nat.render_nat_probe(wanted)}
+{ufw_and_firewalld.render_firewall_probe(wanted)}
+{_UNIVERSE}
+{REBOOT_SCRIPT}
+{_UNKNOWN_KEYS}
+{_USERS}
+[ ! -e {GUARD_DIR} ] || echo etcdmarkers
+! nft list table inet flightmode_firewall >/dev/null 2>&1 || echo firewall
+[ ! -s {TOML} ] || echo "toml $(read_file {TOML} | base64 -w 0)"
+[ ! -s {AUTHORITY} ] || echo "authority $(read_file {AUTHORITY} | base64 -w 0)"
+[ ! -s {CERTIFICATE_ON_HOST} ] || echo "certificate $(read_file {CERTIFICATE_ON_HOST} | base64 -w 0)"
+[ ! -s {REVOKED_ON_HOST} ] || echo "revoked $(read_file {REVOKED_ON_HOST} | base64 -w 0)"
+echo "password $({LAST_CHANGE})"
+echo "end"
+"""
+
+
+_PROXY_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/proxy.py"
+_API_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/api.py"
+_NODE_USERS = f"{CURRENT}/lib/python3*/site-packages/flightmode/model/node_users.py"
+_EXTENSIONS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/extensions.py"
+_TUNING = f"{CURRENT}/lib/python3*/site-packages/flightmode/model/postgres_tuning.py"
+_UNKNOWN_KEYS = f"""\
+[ ! -e {CURRENT} ] || grep -qs ReplayMode {_PROXY_KEYS} || echo unreplayed
+[ ! -e {CURRENT} ] || grep -qs server_library {_PROXY_KEYS} || echo no_library_key
+[ ! -e {CURRENT} ] || ls {_EXTENSIONS} >/dev/null 2>&1 || echo unextended
+[ ! -e {CURRENT} ] || ls {_TUNING} >/dev/null 2>&1 || echo untuned
+[ ! -e {CURRENT} ] || ls {_API_KEYS} >/dev/null 2>&1 || echo unguarded
+[ ! -e {CURRENT} ] || [ -e {CURRENT}/bin/flightmode-wal ] || echo unwitnessed"""
+_USERS = f"""\
+[ ! -e {CURRENT} ] || ls {_NODE_USERS} >/dev/null 2>&1 || echo ungrouped
+perl -e 'exit(syscall({CREATE_RULESET}, 0, 0, 1) < {LEAST_VERSION})' || echo nolandlock
+pid=$(systemctl show --property=MainPID --value flightmode-proxy.service 2>/dev/null)
+echo "pooler $(stat -c %U "/proc/${{pid:-0}}" 2>/dev/null)" """
+
+
+def _paths_to_probe(wanted: DesiredHost) -> Iterable[str]:
+    """The files and directories whose state matters."""
+    files = (file.path for file in (*wanted.files, *wanted.app_files))
+    unwanted = (*wanted.unwanted, *list_unwanted_files(wanted), *nat.PATHS, *(f"{UNITS}/{n}" for n in WAL_UNITS))
+    named = referenced_files_plan.list_paths_to_probe(wanted)
+    return dict.fromkeys([*wanted.directories, *files, *unwanted, *named, KERNEL, AGENT_S, JOB_SETTINGS, SERVER_ENV])
+
+
+def _render_disk_probe(wanted: DesiredHost) -> str:
+    """Measure free space and fsync time on the disks of etcd and PostgreSQL.
+
+    The worse one counts.  Only a new machine is judged by its fsync time.
+    """
+    data = wanted.data_dir or "/var/lib"
+    return f"""set -- /var/lib
+above={shlex.quote(data)}
+while [ ! -d "$above" ]; do above=$(dirname "$above"); done
+[ "$(stat -c %d "$above")" = "$(stat -c %d "$1")" ] || set -- "$1" "$above"
+for at; do
+    echo "free $(df -PB1M "$at" | awk 'NR==2 {{ print $4 }}') $at"
+    [ -e {CURRENT}/{COMPLETE} ] || run_in "$at" sh -c 'began=$(date +%s%N); probe=.flightmode-fsync.$$.$began
+        dd if=/dev/zero of="$probe" bs=8k count=100 oflag=dsync conv=excl 2>/dev/null
+        ended=$(date +%s%N)
+        rm -f "$probe"
+        echo "fsync $(( (ended - began) / 100 ))"'
+done"""
+
+
+def _render_data_dir_probe(wanted: DesiredHost) -> str:
+    """Check whether the data directory or a witness's store has content, and whether the data's parent is usable."""
+    if not wanted.data_dir:
+        return f'[ -z "$(ls -A {shlex.quote(wanted.wal_dir)} 2>/dev/null)" ] || echo wal' if wanted.wal_dir else ""
+    data, user = shlex.quote(wanted.data_dir), shlex.quote(wanted.postgres_user)
+    return f"""[ ! -d {data} ] || [ -z "$(run_in {data} ls -A 2>&1)" ] || echo data
+above=$(dirname {data})
+if runuser -u {user} -- sh -c '[ -w "$0" ]' "$above" 2>/dev/null; then
+    echo "above {ParentDirState.THEIRS}"
+elif [ -z "$(run_in "$above" ls -A 2>&1 | grep -vx 'lost+found')" ]; then echo "above {ParentDirState.BARE}"
+elif [ "$above" != / ] && [ "$(stat -c '%a %U' "$above")" = "755 root" ]; then
+    echo "above {ParentDirState.ROOT_S}"
+else echo "above {ParentDirState.CLOSED}"; fi"""
+
+
+def _render_config_probe(wanted: DesiredHost) -> str:
+    if wanted.role is HostRole.APP:
+        return ""
+    default = Postgres.model_fields["data_dir"].default
+    look = shlex.join(["python3", "-c", _OF_TOML, TOML, str(default), wanted.name])
+    return f"[ ! -e {TOML} ] || {look} 2>/dev/null"
+
+
+def _shell_join(words: Iterable[str]) -> str:
+    return " ".join(shlex.quote(word) for word in words)
+
+
+def _split_rows(found: Mapping[str, list[str]], kind: str, columns: int) -> list[list[str]]:
+    """Split the lines of one kind.  Missing columns are empty; the last may have spaces."""
+    split = (rest.split(None, columns - 1) for rest in found.get(kind, []))
+    return [[*words, *[""] * (columns - len(words))] for words in split]
+
+
+def _find_fullest_disk(rows: Iterable[Sequence[str]]) -> tuple[int, str]:
+    disks = ((int(free), at or "/var/lib") for free, at in rows)
+    return min(disks, default=(0, "/var/lib"))
+
+
+def parse_facts(answer: str) -> HostFacts | None:
+    """Parse the script's output.  Returns None if it was truncated."""
+    lines = [line.strip() for line in answer.splitlines() if line.strip()]
+    if not lines or lines[-1] != "end":
+        return None
+    facts = _build_facts(_group_by_first_word(lines), answer)
+    for part in load_host_hooks():
+        facts = part.parse_facts(facts, answer)
+    return facts
+
+
+def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
+    rows = partial(_split_rows, found)
+
+    def one(kind: str, default: str) -> str:
+        return next((word for (word, _) in rows(kind, 2)), "") or default
+
+    free_mb, free_in = _find_fullest_disk(rows("free", 2))
+    return HostFacts(
+        distribution=one("os", "?"),
+        version=next((version for _, version in rows("os", 2)), ""),
+        machine=one("machine", ""),
+        python=one("python", ""),
+        free_mb=free_mb,
+        free_in=free_in,
+        memory_mb=int(one("memory", "0")) or None,
+        behind_nat="nat" in found,
+        fsync_ms=max((int(took) for (took,) in rows("fsync", 1)), default=0) / 1e6,
+        clock_s=float(one("clock", "0")),
+        release=one("release", "").rpartition("/")[2].removesuffix(AGAIN),
+        fence=release_from_path(one("fence", "")),
+        running=probe_process_releases.parse_process_probe(answer),
+        packages=frozenset(found.get("package", [])),
+        backrest=one("backrest", ""),
+        extensions=tuple(" ".join(found.get("extensions", [])).split()),
+        predates_extensions="unextended" in found,
+        users=frozenset(found.get("user", [])),
+        held={path: _parse_file_state(*words) for *words, path in rows("held", 4)},
+        units={name: _parse_unit_state(states.split()) for name, states in rows("unit", 2)},
+        unread=frozenset(found.get("unread", [])),
+        began_s={name: float(at_s) for at_s, name in rows("began", 2)},
+        written_s={path: float(at_s) for at_s, path in rows("written", 2)},
+        listeners={int(port): name for port, name in rows("listener", 2)},
+        clusters=tuple(_parse_debian_cluster(*row) for row in rows("cluster", 5)),
+        changes_over="changing" in found,
+        has_data="data" in found,
+        serves=next(((major, home) for major, home in rows("serves", 2)), None),
+        member_of=next(((name, int(port)) for name, port in rows("member", 2)), None),
+        toml=_decode_base64(one("toml", "")),
+        authority=_decode_base64(one("authority", "")),
+        password_change="".join(found.get("password", [])),
+        certificate=_decode_base64(one("certificate", "")),
+        revoked=_decode_base64(one("revoked", "")),
+        predates_replay="unreplayed" in found,
+        predates_server_library="no_library_key" in found,
+        predates_tune="untuned" in found,
+        predates_access="unguarded" in found,
+        predates_node_group="ungrouped" in found,
+        predates_wal="unwitnessed" in found,
+        has_stored_wal="wal" in found,
+        has_etcd_markers="etcdmarkers" in found,
+        lacks_landlock="nolandlock" in found,
+        proxy_user=one("pooler", ""),
+        above_data=ParentDirState(one("above", ParentDirState.THEIRS)),
+        forwards="forwards" not in found,
+        firewall="firewall" in found,
+        kernel=dict(rows("kernel", 2)),
+        front=ufw_and_firewalld.parse_firewall_probe(answer),
+        lacks_universe="nouniverse" in found,
+        reboots_by_itself=REBOOTS in found,
+    )
+
+
+def _parse_file_state(mode: str, owner: str, digest: str) -> FileState:
+    return FileState(int(mode, 8), owner, "" if digest == "-" else digest)
+
+
+def _parse_debian_cluster(major: str, name: str, start: str, active: str, data_dir: str) -> DebianCluster:
+    return DebianCluster(major, name, start, active == "active", data_dir)
+
+
+def _group_by_first_word(lines: Iterable[str]) -> dict[str, list[str]]:
+    """Group the lines by their first word."""
+    found: dict[str, list[str]] = {}
+    for line in lines:
+        kind, _, rest = line.partition(" ")
+        found.setdefault(kind, []).append(rest)
+    return found
+
+
+def _decode_base64(text: str) -> bytes:
+    try:
+        return base64.b64decode(text, validate=True)
+    except ValueError:
+        return b""
+
+
+def _parse_unit_state(words: list[str]) -> UnitState:
+    """Parse a unit's states.  `is-enabled` prints nothing for a unit that doesn't exist."""
+    if len(words) == 2:
+        return UnitState(words[0], words[1])
+    return UnitState("", words[0] if words else "")

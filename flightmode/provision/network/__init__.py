@@ -1,0 +1,1 @@
+"""A host's addresses, ports and other firewalls."""

@@ -1,0 +1,196 @@
+"""Installs major versions of PostgreSQL, their extensions, and a pgBackRest that accepts them.
+
+They come from the host's own apt sources if those have them all.  Otherwise the host gets PGDG, the
+PostgreSQL project's repository, with the copy of its key that the distribution has signed.
+The trial and the installation run the same script, so they decide alike.
+"""
+
+import shlex
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.model.hosts.durable_shell import render_durable_move
+from flightmode.model.postgres.extension_catalog import extension_packages
+from flightmode.provision.commands.apt_install import OPTIONS, UPDATE, render_update_retry, render_with_dpkg_lock
+from flightmode.provision.step import ProvisionStep
+from flightmode.remote.port import RemoteHost
+from flightmode.repository.pgbackrest_settings import PROGRAM
+
+ADDRESS: Final = "https://apt.postgresql.org/pub/repos/apt"
+KEYS: Final = "/usr/share/postgresql-common/pgdg"
+"""Has the repository's key.  Its package is one of `_WITH_THE_KEY`, depending on the release."""
+_WITH_THE_KEY: Final = "postgresql-common postgresql-client-common"
+_SOURCE: Final = "sources.list.d/flightmode-pgdg.sources"
+_PIN: Final = "preferences.d/flightmode-pgdg.pref"
+FILES: Final = (f"/etc/apt/{_SOURCE}", f"/etc/apt/{_PIN}")
+_TAKEN: Final = (
+    "/^postgresql-(.+-)?[0-9]+(-.+)?$/ postgresql-common postgresql-common-dev "
+    f"postgresql-client-common /^lib/ src:gdal src:proj {PROGRAM}"
+)
+"""The packages that PGDG may replace.  Not `postgresql`, which would bring each new major.
+
+Its extensions need its own builds of libraries, such as GEOS, GDAL and PROJ for PostGIS.
+"""
+_RENAMED: Final = "libgeos-c1v5"
+"""Debian 12's library, which PGDG's build replaces under another name."""
+_BACKREST: Final = {16: "2.50", 17: "2.54", 18: "2.55.1"}
+"""The oldest pgBackRest that we use for each major version.  Debian 12's refuses all three."""
+_CLUSTERS: Final = "/etc/postgresql-common/createcluster.d"
+NO_DEFAULT_CLUSTER: Final = f"mkdir -p {_CLUSTERS} && echo 'create_main_cluster = false' > {_CLUSTERS}/flightmode.conf"
+"""A drop-in, because a host with another package source already has createcluster.conf."""
+_ADDED: Final = "PGDG is added"
+_TRIAL_WITHIN_S: Final = 600.0
+_TAIL: Final = 1200
+
+
+@dataclass(frozen=True, slots=True)
+class RequiredPackages:
+    """What a database node must have installed."""
+
+    packages: tuple[str, ...]
+    backrest: str = "0"
+    """The oldest version of pgBackRest that will do, if it is among the packages."""
+
+
+@dataclass(frozen=True, slots=True)
+class AptSimulation:
+    """What an installation would do."""
+
+    adds_source: bool = False
+    problem: str = ""
+    """Why it would fail, as a sentence that continues after the host's name."""
+
+
+def required_packages(config: Config, majors: Sequence[int] = ()) -> RequiredPackages:
+    """Return the packages of these major versions, by default of the one in flightmode.toml."""
+    majors = majors or (config.cluster.postgres_major,)
+    packages = [
+        package
+        for major in majors
+        for package in (f"postgresql-{major}", *extension_packages(config.postgres.extensions, major))
+    ]
+    packages += [] if config.backup.kind is None else [PROGRAM]
+    return RequiredPackages(tuple(packages), min_pgbackrest_version(max(majors)))
+
+
+def min_pgbackrest_version(major: int) -> str:
+    """Return the oldest version of pgBackRest that will do for this PostgreSQL."""
+    return _BACKREST.get(major, "0")
+
+
+def install_step(needs: RequiredPackages, *, adds_source: bool = False, has: Collection[str] = ()) -> ProvisionStep:
+    """Install what is missing.  `adds_source` and the packages that it `has` only change the title.
+
+    It removes no package but `_RENAMED`, and upgrades an installed one only if another needs that.
+    """
+    prepare = f"""etc=/etc/apt
+get() {{ apt-get {OPTIONS} "$@"; }}
+policy() {{ apt-cache policy "$@"; }}
+update() {{ {render_update_retry(f"get {UPDATE}")}; }}
+fetch_key() {{ get install -q -y --no-install-recommends postgresql-common; }}
+keys={KEYS} dry=
+{NO_DEFAULT_CLUSTER}"""
+    source = ", from the PostgreSQL project's apt repository" if adds_source else ""
+    new = [name for name in needs.packages if name not in has] or needs.packages
+    title = f"install {' '.join(new)}{source}"
+    return ProvisionStep(
+        title, render_with_dpkg_lock(f"{prepare}\n{_render_shared_apt_script(needs)}"), debian=True, standbys_first=True
+    )
+
+
+async def simulate_install(remote: RemoteHost, needs: RequiredPackages) -> AptSimulation:
+    """Find out whether the host could install these.  Changes nothing.  Raises HostUnreachable."""
+    done = await remote.run(simulate_install_command(needs), within_s=_TRIAL_WITHIN_S)
+    if done.status == 0:
+        return AptSimulation(adds_source=_ADDED in done.out.splitlines())
+    said = " ".join(done.err.split())[-_TAIL:] or f"status {done.status}"
+    return AptSimulation(problem=f"can't get its packages: {said}")
+
+
+def simulate_install_command(needs: RequiredPackages) -> str:
+    """Return a command that simulates the installation, on a copy of apt's sources and lists."""
+    return f"""set -e
+etc=$(mktemp -d /var/tmp/flightmode-apt.XXXXXX)
+trap 'rm -rf "$etc"' EXIT
+cd "$etc"
+chmod 755 .
+mkdir lists sources.list.d preferences.d
+cp -a /var/lib/apt/lists/. lists || true
+for each in sources.list.d preferences.d; do cp -RL /etc/apt/$each/. $each 2>/dev/null || true; done
+cat > apt.conf <<END
+Dir::State::Lists "$etc/lists";
+Dir::Cache "$etc";
+Dir::Etc::SourceParts "$etc/sources.list.d";
+Dir::Etc::PreferencesParts "$etc/preferences.d";
+#clear APT::Update;
+END
+get() {{ apt-get -c "$etc/apt.conf" "$@"; }}
+policy() {{ apt-cache -c "$etc/apt.conf" policy "$@"; }}
+update() {{ get {UPDATE}; }}
+fetch_key() {{
+    get download -q {_WITH_THE_KEY} 2>/dev/null
+    for each in ./*.deb; do dpkg-deb -x "$each" unpacked; done
+    keys=$etc/unpacked{KEYS}
+}}
+keys={KEYS} dry=--simulate
+{_render_shared_apt_script(needs)}"""
+
+
+def _render_shared_apt_script(needs: RequiredPackages) -> str:
+    """The part that the trial and the installation share.
+
+    A PGDG source that is there already is used as it is: apt refuses a second one with another key.
+    """
+    return f"""export LC_ALL=C
+. /etc/os-release
+will_do() {{
+    least=0
+    [ "$1" != {PROGRAM} ] || least={needs.backrest}
+    [ -n "$2" ] && [ "$2" != "(none)" ] && dpkg --compare-versions "$2" ge "$least~"
+}}
+missing=
+for name in {shlex.join(needs.packages)}; do
+    has=$(dpkg-query -W -f '${{db:Status-Status}} ${{Version}}\\n' "$name" 2>/dev/null |
+        sed -n 's/^installed //p')
+    will_do "$name" "$has" || missing="$missing $name"
+done
+[ -n "$missing" ] || exit 0
+look() {{
+    said=$(update 2>&1 >/dev/null) || {{ echo "apt-get update failed: $said" >&2; exit 1; }}
+    lacking=
+    for name in $missing; do
+        offered=$(policy "$name" | sed -n "/^$name:/{{n;n;s/ *Candidate: //p;}}")
+        will_do "$name" "$offered" || lacking="$lacking $name${{offered:+ (it has $offered)}}"
+    done
+}}
+look
+suite=$VERSION_CODENAME-pgdg
+if [ -n "$lacking" ] && ! get indextargets --no-release-info | grep -qx "Release: $suite"; then
+    ls "$keys"/*.asc >/dev/null 2>&1 || fetch_key
+    key=$(ls "$keys"/*.asc | head -n 1)
+    [ -n "$key" ] || {{ echo "postgresql-common lacks the key of PGDG" >&2; exit 1; }}
+    write() {{
+        to=$etc/$1; shift
+        printf '%s\\n' '# Made by flightmode provision.' "$@" > "$to~"
+        chmod 644 "$to~"; {render_durable_move('"$to~"', '"$to"')}
+    }}
+    write {_PIN} 'Package: *' "Pin: release n=$suite" 'Pin-Priority: 100' '' \\
+        'Package: {_TAKEN}' "Pin: release n=$suite" 'Pin-Priority: 500'
+    write {_SOURCE} 'Types: deb' 'URIs: {ADDRESS}' "Suites: $suite" \\
+        'Components: main' "Signed-By: $key"
+    echo '{_ADDED}'
+    look
+fi
+if [ -n "$lacking" ]; then
+    echo "apt finds no suitable$lacking, not even in the PostgreSQL project's repository." >&2
+    if [ -n "$said" ]; then echo "Fix what apt-get update reports: $said"
+    else echo "Check cluster.postgres_major and postgres.extensions in flightmode.toml"; fi >&2
+    exit 1
+fi
+set -- -q -y --no-install-recommends
+gone=$(get install --simulate "$@" $missing 2>/dev/null | awk '$1 == "Remv" {{ print $2 }}')
+[ "$gone" = {_RENAMED} ] || set -- "$@" --no-remove
+get install $dry "$@" $missing
+"""

@@ -1,0 +1,1 @@
+"""Asks the running services of a host whether they work."""

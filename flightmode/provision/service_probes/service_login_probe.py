@@ -1,0 +1,93 @@
+"""A program that tries secrets at the nodes' ports, and what its answers mean.  Pure.
+
+It runs on a database node, because the firewall closes most of these ports to the operator.  It
+needs only Python's own library, and gets the secrets on its input.
+"""
+
+import json
+import shlex
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from enum import StrEnum
+from typing import Final
+
+from flightmode.provision.service_probes.service_health_scripts import PYTHON
+
+PROGRAM: Final = """
+import json, os, socket, ssl, sys
+from concurrent.futures import ThreadPoolExecutor
+
+def ask(probe):
+    try:
+        link = socket.create_connection((probe["host"], probe["port"]), 10)
+    except OSError as wrong:
+        return f"no connection: {wrong}"
+    try:
+        if probe["trusted"]:
+            context = ssl.create_default_context(cadata=probe["trusted"])
+            context.check_hostname = False
+            if probe["identity"]:
+                with open(os.memfd_create("identity"), "w") as file:
+                    print(probe["identity"], file=file, flush=True)
+                    context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+            link = context.wrap_socket(link)
+        link.sendall(probe["request"].encode())
+        link.settimeout(probe["within_s"])
+        return link.makefile("rb").readline(200).decode(errors="replace").strip() or "closed"
+    except ssl.SSLCertVerificationError as wrong:
+        return f"an unknown certificate: {wrong.verify_message}"
+    except TimeoutError:
+        return "silent"
+    except OSError:
+        return "closed"
+    finally:
+        link.close()
+
+with ThreadPoolExecutor(4) as threads:
+    print(json.dumps(list(threads.map(ask, json.load(sys.stdin)))))
+"""
+COMMAND: Final = shlex.join([PYTHON, "-I", "-c", PROGRAM])
+
+
+class PortProtocol(StrEnum):
+    """What a port speaks."""
+
+    HTTP = "http"
+    CACHE = "cache"
+    HEARTBEAT = "heartbeat"
+
+
+@dataclass(frozen=True, slots=True)
+class LoginProbe:
+    """One attempt to get in."""
+
+    protocol: PortProtocol
+    host: str
+    port: int
+    request: str
+    trusted: str = ""
+    """The CAs of the server, in PEM.  Empty: no TLS."""
+    identity: str = ""
+    """The client's certificate and key, in PEM."""
+    within_s: float = 15.0
+
+
+def encode_probes(probes: Sequence[LoginProbe]) -> bytes:
+    """Return the program's input."""
+    return json.dumps([asdict(each) for each in probes]).encode()
+
+
+def was_login_accepted(protocol: PortProtocol, answer: str) -> bool | None:
+    """Whether the answer shows that the probe got in.  None: it shows nothing."""
+    match protocol, answer.split()[:2]:
+        case PortProtocol.HEARTBEAT, ["silent"]:
+            # An agent never answers.  It hangs up on a wrong signature.
+            return True
+        case PortProtocol.HEARTBEAT | PortProtocol.HTTP, ["closed"]:
+            return False
+        case PortProtocol.HTTP, [version, status] if version.startswith("HTTP/"):
+            return {"200": True, "401": False, "403": False}.get(status)
+        case PortProtocol.CACHE, [word, *_]:
+            return {"+OK": True, "-WRONGPASS": False}.get(word)
+        case _:
+            return None

@@ -1,0 +1,65 @@
+"""The steward's part in acknowledgements: whose count, and their copy in the audit log."""
+
+from pathlib import Path
+
+import pytest
+
+from flightmode.alert.ack_and_flight_records import Acknowledgement
+from flightmode.alert.alert_book import AlertBook, apply_signals, record_acknowledgement
+from flightmode.config import Config, parse_config
+from flightmode.daemon.duties.alert_duties import build_ack_validator, build_alert_duties
+from flightmode.pki import CertificateAuthority
+from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, write_admissions
+from flightmode.store.audit_log import read_audit_log
+from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.contract.test_alerting import Cluster, no_waiting
+from tests.unit.api.routes.test_ack_page import DOWN
+from tests.unit.operations.test_people import TOML
+from tests.unit.steward.alerts.test_several_failures import Night
+
+__all__ = ["no_waiting"]
+
+PLACES = '[tls]\ndirectory = "tls"\n[secrets]\ndirectory = "secrets"\n[paths]\nstate_dir = "state"\n'
+JO = '[people.jo]\nname = "Jo"\n'
+ANNA = '[people.anna]\nname = "Anna"\ndeputy = true\n'
+
+
+def config_with(people: str, home: Path) -> Config:
+    return parse_config(TOML + PLACES + people, base=home)
+
+
+def test_an_acknowledgement_counts_while_its_author_is_admitted(tmp_path: Path) -> None:
+    write_admissions(tmp_path, {"anna": DeputyAdmission((), 100.0)})
+    counts = build_ack_validator(config_with(JO + ANNA, tmp_path), tmp_path)
+    assert all(counts(each, 50.0) for each in ("Jo", "operator", "ams", "token from 10.0.0.9"))
+    for name in ("Anna", "deputy.anna"):
+        assert (counts(name, 50.0), counts(name, 150.0)) == (False, True)
+    assert not counts("deputy.bo", 150.0)
+
+
+@pytest.mark.parametrize("by", ["deputy.anna", "Anna"])
+async def test_an_alarm_that_a_removed_person_has_silenced_rings_again(tmp_path: Path, by: str) -> None:
+    night = Night(tmp_path)
+    before = night.steward()
+    await night.outage(before)
+    theirs = night.cluster.wish = Acknowledgement("A1", by, night.cluster.wall)
+    await night.looks(before, after_s=301)
+    assert (night.book.alerts[0].acknowledged_by, len(night.jo.notes)) == (by, 1)
+    after = night.steward(people=("jo",))
+    after.counts = build_ack_validator(config_with(JO, tmp_path), tmp_path)
+    await night.looks(after)
+    assert len(night.jo.notes) == 2
+    night.cluster.wish = Acknowledgement("A1", "operator", night.cluster.wall).merge_with_previous(theirs)
+    await night.looks(after)
+    assert night.book.alerts[0].acknowledged_by == "operator"
+
+
+async def test_a_phone_s_acknowledgement_is_copied_to_the_audit_log(tmp_path: Path) -> None:
+    CertificateAuthority.create("shop").issue_node("wit", ["10.0.0.3"]).save(tmp_path / "tls", "node")
+    store, cluster = MemoryStore(MemoryCluster()), Cluster()
+    duties = {each.name: each for each in build_alert_duties(config_with(JO, tmp_path), "wit", store)}
+    cluster.book = record_acknowledgement(apply_signals(AlertBook(), [DOWN], 1.0), "A1", "Jo", 2.0)
+    for _ in range(2):
+        await duties["acknowledgements"].work(cluster.scene())
+    (deed,) = (await read_audit_log(store, "shop")).deeds.deeds
+    assert (deed.who, deed.what, deed.wall_s) == ("Jo", "acknowledge A1 (FM652)", 2.0)
