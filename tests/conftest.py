@@ -15,6 +15,8 @@ from tests.tiers import durations
 from tests.tiers.marks import CORE, EXTENDED, PARALLEL, file_of, is_parallel, only_core_programs, tier_of
 
 pytest_plugins = ["tests.failure_logs"]
+# A failed assertion of a shared module shows its values too.
+pytest.register_assert_rewrite("tests.unit", "tests.contract", "tests.integration", "tests.hosts")
 
 reset_signals()
 # Under `nohup` the tests outlive the terminal.  But children don't inherit a handler, so the

@@ -236,3 +236,9 @@ def test_the_reference_knows_the_routes_of_each_part() -> None:
     ]
     assert with_routes
     assert [part for part in with_routes if f"parts.{part}.hooks.api" not in known] == []
+
+
+def test_no_file_imports_from_a_test_file() -> None:
+    """What tests share is in a module of its own, so that a test file can change or go."""
+    imports = re.compile(r"^\s*(?:from|import) tests\b.*\btest_\w+", re.MULTILINE)
+    assert [f"{path}: {line}" for path in SOURCES for line in imports.findall(path.read_text())] == []

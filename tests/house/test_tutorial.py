@@ -1,7 +1,6 @@
 """Checks that the story on real hosts runs exactly the commands of the tutorial."""
 
 import ast
-import inspect
 from pathlib import Path
 
 import pytest
@@ -9,9 +8,10 @@ import web_site
 
 from flightmode.config import parse_config
 from flightmode.config.text.reference_docs import render_sample_config
-from tests.hosts import shop_lab, test_three_servers, test_web_traffic, web_lab
+from tests.hosts import shop_lab, web_lab
 from tests.hosts.tutorial import PAGE, commands, settings
 
+STORIES = Path(__file__).parents[1] / "hosts"
 TYPED = ("types", "answers", "on_primary", "on_app", "in_shell")
 
 
@@ -25,7 +25,7 @@ def typed_by_the_story() -> list[str]:
     """Return the command lines that the story passes to the methods of `page`."""
     calls = [
         node
-        for node in ast.walk(ast.parse(inspect.getsource(test_three_servers)))
+        for node in ast.walk(ast.parse((STORIES / "test_three_servers.py").read_text()))
         if isinstance(node, ast.Call)
         and isinstance(node.func, ast.Attribute)
         and isinstance(node.func.value, ast.Name)
@@ -34,7 +34,7 @@ def typed_by_the_story() -> list[str]:
     # The story also passes these methods as arguments: `asyncio.to_thread(page.types, LINE)`.
     handed = [
         node
-        for node in ast.walk(ast.parse(inspect.getsource(test_three_servers)))
+        for node in ast.walk(ast.parse((STORIES / "test_three_servers.py").read_text()))
         if isinstance(node, ast.Call)
         and node.args
         and isinstance(node.args[0], ast.Attribute)
@@ -80,7 +80,7 @@ def test_a_block_of_no_known_kind_is_not_passed_over(block: str) -> None:
 
 
 def test_the_story_of_web_traffic_names_every_command_of_its_page() -> None:
-    source, found = inspect.getsource(test_web_traffic), web_lab.commands()
+    source, found = (STORIES / "test_web_traffic.py").read_text(), web_lab.commands()
     assert len(found) >= 12
     assert [line for line in found if f'"{line}"' not in source] == []
 
