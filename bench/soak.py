@@ -51,7 +51,7 @@ from flightmode.parts.cache.provision.credentials import cache_secrets, cache_ur
 from flightmode.pki import client_context
 from flightmode.pki.private_files import write_private
 from tests.integration.object_storage import ObjectStorage
-from tests.integration.test_status_page import give_key, section_of, stored
+from tests.integration.status_page_setup import give_key, section_of, stored
 
 _JOBS = """
 [databases.ledger]

@@ -30,7 +30,7 @@ from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from flightmode.repository.upload_small_file import upload
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, forget_what_was_made
-from tests.integration.test_storage_requests import Relay
+from tests.integration.storage_requests_setup import Relay
 
 DAY_S, KEPT_DAYS, DATABASE_NODES, IN_A_FOLDER = 86400, 28, 2, 1024
 SEGMENTS_A_DAY = {"idle": 24, "one write a minute": 1440, "the same, with archive_every_s = 300": 288}

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.contract.test_cli_over_https import Nodes, Shell, let_be_off
+from tests.contract.cli_over_https_setup import Nodes, Shell, let_be_off
 
 
 def test_status_needs_no_valid_settings_to_name_a_node_that_is_down(

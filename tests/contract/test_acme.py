@@ -40,7 +40,7 @@ from flightmode.parts.entry.hooks.steward import build_entry_duties
 from flightmode.parts.entry.steward.http_challenge_precheck import HttpChallengeCheck
 from flightmode.steward.duty import DutyPlacement
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.config.rules.test_entry_rules import with_entry
+from tests.unit.config.rules.entry_rules_setup import with_entry
 from tests.wait import NEVER_S, WAIT_S
 
 SHOP, WWW, LOST = "shop.example.test", "www.example.test", "lost.example.test"

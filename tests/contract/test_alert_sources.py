@@ -2,7 +2,7 @@
 
 from flightmode.health.reported_facts import BackupPace
 from flightmode.model.backups.backup_archive import BackupReport
-from tests.contract.test_alerting import OUTAGE, Bed, bed, no_waiting
+from tests.contract.alerting_setup import OUTAGE, Bed, bed, no_waiting
 
 __all__ = ["bed", "no_waiting"]
 

@@ -1,172 +1,27 @@
 """Alerts from the status to the phone, and acknowledgements back, through a fake ntfy server."""
 
 import os
-from collections.abc import AsyncIterator, Collection, Sequence
-from dataclasses import dataclass, field
-from datetime import UTC
-from pathlib import Path
-from typing import Any, TypeVar
 
-import pytest
 from aiohttp import web
 
-from flightmode.alert.ack_and_flight_records import LOOKS, Acknowledgement, OwnerFlight
+from flightmode.alert.ack_and_flight_records import LOOKS, Acknowledgement
 from flightmode.alert.alert_book import AlertBook, add_alert
 from flightmode.alert.due_messages import EscalationPlan
-from flightmode.alert.merge_offline_alerts import OfflineBook
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.daemon.duties.alert_duties import _LASTS_S
 from flightmode.errors import ReachTested
-from flightmode.health.finding_codes import NobodyServes
-from flightmode.health.machine_load_history import MachineReadings
 from flightmode.health.preflight import FlightCheck
-from flightmode.health.reported_facts import BackupPace
 from flightmode.health.weekly_preflight_results import WeekReadiness, add_check_results
-from flightmode.model.backups.backup_archive import BACKUP_DUTY, BackupReport
-from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
 from flightmode.model.monitoring.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport
-from flightmode.model.monitoring.status import Status
 from flightmode.notify.ntfy import Ntfy
-from flightmode.steward.alerts.deliver import AlertDelivery
 from flightmode.steward.alerts.evaluate_and_send import AlertsDuty
-from flightmode.steward.duty import DutyContext
 from flightmode.steward.loop import TICK_S
 from flightmode.store import codec
+from tests.contract.alerting_setup import OUTAGE, Bed, bed, no_waiting
 from tests.contract.notify_servers import NtfyServer
 
-OUTAGE = {
-    "level": "alarm",
-    "code": NobodyServes.code,
-    "what": "Nobody serves.",
-    "remedy": "x",
-    "node": None,
-}
-T = TypeVar("T")
-LED = ClusterState("7", 3, "ams", CommitMode.SYNC, ("fra",), 1, "bootstrap", 0.0)
-STATE = {"term": 3, "leader": "ams", "previous": "fra", "reason": "bootstrap"}
-
-
-@dataclass
-class Cluster:
-    """A fake of what the steward reads: the agents' status, the clock and etcd."""
-
-    findings: list[dict[str, Any]] = field(default_factory=list)
-    state: dict[str, Any] = field(default_factory=lambda: dict(STATE))
-    alive: set[str] = field(default_factory=set)
-    slow_until_s: float = 0.0
-    """Until this time, even live nodes don't answer in time."""
-    wall: float = 1.0e9
-    book: AlertBook | None = None
-    wish: Acknowledgement | OwnerFlight | None = None
-    answers: bool = True
-    first_release: bool = False
-    """The node that answers reports no findings."""
-    spoken: dict[str, OfflineBook] = field(default_factory=dict)
-    readings: tuple[MachineReadings, ...] = ()
-    week: WeekReadiness | None = None
-    backups: BackupReport | None = None
-    customers: str | None = None
-    """The verdict.  None: the node is too old to have one."""
-    copies: dict[str, Path] = field(default_factory=dict)
-    """The alert book of each steward whose node answers."""
-
-    async def put(self, name: str, said: bytes) -> None:
-        self.spoken[name] = codec.load(OfflineBook, said)
-
-    def wall_s(self) -> float:
-        """Return the time.  Each call advances it by a second."""
-        self.wall += 1.0
-        return self.wall
-
-    async def status(self) -> Status | None:
-        if not self.answers:
-            return None
-        answer = {
-            "findings": self.findings,
-            "customers": self.customers,
-            "store_reachable": True,
-            "state": self.state,
-            "writes": None if self.findings else "ams",
-            "nodes": [{"name": "ams", "heard": True}, {"name": "fra", "heard": False}],
-        }
-        if self.first_release:
-            del answer["findings"]
-        return codec.from_data(Status, answer)
-
-    async def is_sending(self, node: str) -> bool:
-        return node in self.alive and self.wall >= self.slow_until_s
-
-    async def fetch_alert_books(self, nodes: Collection[str]) -> Sequence[OfflineBook]:
-        books = {name: self.copies[name] for name in nodes if name in self.copies}
-        return [OfflineBook(name, self.wall, codec.load(AlertBook, path.read_bytes())) for name, path in books.items()]
-
-    def scene(self) -> DutyContext:
-        return DutyContext("wit", self.wall, LED, (), Desk(self))
-
-
-@dataclass
-class Desk:
-    """The reports and requests that the duties read from etcd."""
-
-    cluster: Cluster
-
-    async def read_report(self, kind: type[T], duty: str) -> T | None:
-        if kind is WeekReadiness:
-            return self.cluster.week  # type: ignore[return-value]
-        others = self.cluster.backups if duty == BACKUP_DUTY else self.cluster.book
-        found = self.cluster.spoken.get(duty, others)
-        return found if isinstance(found, kind) else None
-
-    async def read_request(self, kind: type[T], duty: str) -> T | None:
-        wish = self.cluster.wish
-        return wish if isinstance(wish, kind) else None
-
-    async def read_readings(self) -> tuple[MachineReadings, ...]:
-        return self.cluster.readings
-
-    async def publish(self, value: object) -> None:
-        assert isinstance(value, AlertBook)
-        self.cluster.book = value
-
-
-@dataclass
-class Bed:
-    cluster: Cluster
-    phone: NtfyServer
-    owner: Ntfy
-    copy: Path
-
-    def alerting(self, me: str = "wit", pace: BackupPace | None = None) -> AlertsDuty:
-        """Return the alert duty of a steward that has just started."""
-        telling = AlertDelivery(
-            cluster="shop",
-            plan=EscalationPlan(("jo",), escalate_after_s=600, repeat_every_s=300),
-            names={"jo": "Jo"},
-            channels={"jo": (self.owner,)},
-            zone=UTC,
-            digest_at=(8, 0),
-        )
-        nodes, one = ("ams", "fra", "wit"), self.cluster
-        return AlertsDuty(me, nodes, one, telling, self.copy / f"{me}.json", one.wall_s, pace)
-
-    def titles(self) -> list[str]:
-        return [each["title"] for each in self.phone.messages]
-
-
-@pytest.fixture
-async def bed(tmp_path: Path) -> AsyncIterator[Bed]:
-    phone = NtfyServer()
-    async with phone.serve() as url:
-        owner = Ntfy(url, "shop")
-        yield Bed(Cluster(), phone, owner, tmp_path)
-        await owner.close()
-
-
-@pytest.fixture(autouse=True)
-def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Skip the real pauses, because the fake clock advances whenever it is read."""
-    monkeypatch.setattr("flightmode.steward.alerts.evaluate_and_send._LOOK_AGAIN_S", 0.0)
+__all__ = ["bed", "no_waiting"]
 
 
 async def test_an_outage_reaches_the_phone_and_its_answer_comes_back(bed: Bed) -> None:

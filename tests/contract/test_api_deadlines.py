@@ -22,8 +22,8 @@ from flightmode.pki import CertificateAuthority, client_context, server_context
 from flightmode.store import keys
 from flightmode.store.etcd_messages import build_range_request, build_watch_request
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.app_setup import APPS, NAMES, Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.test_app import APPS, NAMES, Face
 from tests.wait import WAIT_S, until
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]

@@ -39,10 +39,10 @@ from flightmode.pki.entry_certificates import issue_entry_certificate
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.contract.test_api_over_https import ask
-from tests.contract.test_proxy_reports import toml
+from tests.contract.api_over_https_setup import ask
+from tests.contract.proxy_reports_setup import toml
 from tests.unit.caches import REPLICA, seen
-from tests.unit.daemon.test_drill_wiring import BACKUP, SCHEDULE
+from tests.unit.daemon.drill_wiring_setup import BACKUP, SCHEDULE
 from tests.unit.views import NOW_S, WALL_S, view
 from tests.wait import until
 

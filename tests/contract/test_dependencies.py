@@ -1,9 +1,8 @@
 """The checks of external services, against a website with TLS and an RDAP registry on loopback."""
 
-import socket
 import ssl
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -31,6 +30,7 @@ from flightmode.steward.monitors.domain_expiry import DomainExpiry, DomainExpiry
 from flightmode.steward.monitors.expiry_dates import build_dates_duty
 from flightmode.steward.monitors.external_services import DependenciesDuty, MonitoredService
 from flightmode.steward.website_probe import MonitoredPage
+from tests.contract.dependencies_setup import closed_port
 
 T = TypeVar("T")
 LED = ClusterState("7", 3, "ams", CommitMode.SYNC, ("fra",), 1, "bootstrap", 0.0)
@@ -200,14 +200,6 @@ async def website(authority: trustme.CA, days: float, status: int) -> AsyncItera
         yield str(server.make_url("/"))
     finally:
         await server.close()
-
-
-@contextmanager
-def closed_port() -> Iterator[str]:
-    """Yield the URL of a port that is bound, but refuses connections."""
-    with socket.socket() as held:
-        held.bind(("127.0.0.1", 0))
-        yield f"http://127.0.0.1:{held.getsockname()[1]}/"
 
 
 async def looked_at(*urls: str, own: bool = False) -> tuple[DependencyState, ...]:

@@ -34,10 +34,10 @@ from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.browser import browser
 from tests.dashboard_page import greens
 from tests.unit.activities import JAM
+from tests.unit.api.app_setup import NAMES, TOKEN, Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.asgi import call
-from tests.unit.health.test_customers import with_leader
+from tests.unit.health.customers_setup import with_leader
 from tests.unit.views import WALL_S, view
 from tests.wait import WAIT_S, until
 

@@ -28,7 +28,7 @@ from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation
 from flightmode.parts.entry.dns.rfc2136 import Rfc2136Api
 from flightmode.pki import write_private
 from tests.contract.dns_services import silent
-from tests.unit.operations.test_people import TOML
+from tests.unit.operations.people_setup import TOML
 from tests.wait import WAIT_S
 
 RECORDS = (

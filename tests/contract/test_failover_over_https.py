@@ -10,7 +10,7 @@ from flightmode.errors.base import LossPreview
 from flightmode.model.cluster.cluster_state import RequestKind
 from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.operations.failover import choose_best_candidate
-from tests.contract.test_cli_over_https import ALONE, Nodes, Shell, nodes, shell
+from tests.contract.cli_over_https_setup import ALONE, Nodes, Shell, nodes, shell
 from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, member, seen, store, view
 

@@ -18,7 +18,7 @@ from flightmode.pki import CertificateAuthority
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
-from tests.contract.test_cli_over_https import Nodes, Shell
+from tests.contract.cli_over_https_setup import Nodes, Shell
 from tests.unit.alert.watch import ERRORS, Watch
 from tests.unit.commands import flightmode as run_command
 from tests.unit.views import STATE, WALL_S

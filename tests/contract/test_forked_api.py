@@ -12,7 +12,7 @@ from ports import free_port
 
 from flightmode.config.text.reference_docs import render_sample_config
 from flightmode.pki import CertificateAuthority, client_context
-from tests.contract.test_api_over_https import ask
+from tests.contract.api_over_https_setup import ask
 from tests.wait import until
 
 pytestmark = pytest.mark.slow

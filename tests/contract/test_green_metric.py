@@ -24,7 +24,7 @@ from flightmode.pki import CertificateAuthority, client_context, server_context
 from flightmode.pki.passwords import BOTH
 from flightmode.pki.private_files import write_private
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.api.test_app import Face
+from tests.unit.api.app_setup import Face
 from tests.unit.asgi import call
 from tests.unit.views import view
 

@@ -8,7 +8,7 @@ import pytest
 from flightmode.model.monitoring.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
-from tests.contract.test_cli_over_https import Nodes
+from tests.contract.cli_over_https_setup import Nodes
 from tests.unit.commands import flightmode as run_command
 
 

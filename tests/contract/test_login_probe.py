@@ -26,9 +26,9 @@ from flightmode.pki import BEFORE, read_secret, server_context
 from flightmode.pki.passwords import generate_secret
 from flightmode.provision.service_probes.service_login_probe import PROGRAM, LoginProbe, PortProtocol, encode_probes
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.contract.test_node_heartbeats import running
+from tests.contract.node_heartbeats_setup import running
+from tests.unit.api.app_setup import Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.test_app import Face
 from tests.unit.operations.credentials.full_directory import make_full_directory
 from tests.unit.operations.fake_cluster import World
 from tests.wait import WAIT_S, until

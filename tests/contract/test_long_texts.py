@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from flightmode.notify.shorten import utf16_length
 from tests.contract.notify_servers import PushoverServer
-from tests.contract.test_notify import ALARM, Side, side
+from tests.contract.notify_setup import ALARM, Side, side
 
 __all__ = ["side"]
 

@@ -4,9 +4,7 @@ import asyncio
 import contextlib
 import gc
 import socket
-import time
-from collections.abc import AsyncIterator
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -18,56 +16,16 @@ from flightmode.heartbeat.last_heard import HeartbeatChannel
 from flightmode.heartbeat.network import NetworkHeartbeats
 from flightmode.heartbeat.tcp_connection import HANDSHAKES, HeartbeatConnection
 from flightmode.model.cluster.heartbeat import HeartbeatTimes, RoundTrip
-from flightmode.model.cluster.lease import PeerLease
 from flightmode.model.cluster.member import ClusterNode, NodeKind
+from tests.contract.node_heartbeats_setup import KEY, Leases, now_s, running
 from tests.integration.fence_process import FenceProcess
 from tests.wait import WAIT_S, until
-
-KEY = b"0123456789abcdef0123"
-
-
-def now_s() -> float:
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
-
-
-@dataclass
-class Leases:
-    """A fake node that asks for promises, gives them, and records those that it gets."""
-
-    wishes: tuple[int, tuple[str, ...]] | None = None
-    for_s: float | None = None
-    taken: list[PeerLease] = field(default_factory=list)
-
-    def promises_needed(self) -> tuple[int, tuple[str, ...]] | None:
-        return self.wishes
-
-    def give_promise(self, node: str, term: int) -> float | None:
-        return self.for_s if (node, term) == ("ams", 3) else None
-
-    def accept_promise(self, leased: PeerLease) -> None:
-        self.taken.append(leased)
 
 
 @pytest.fixture
 def nodes() -> tuple[ClusterNode, ...]:
     kinds = {"ams": NodeKind.DATABASE, "fra": NodeKind.DATABASE, "wit": NodeKind.WITNESS}
     return tuple(ClusterNode(name, kind, "127.0.0.1", heartbeat_port=free_port()) for name, kind in kinds.items())
-
-
-@contextlib.asynccontextmanager
-async def running(
-    node: ClusterNode,
-    nodes: tuple[ClusterNode, ...],
-    key: bytes = KEY,
-    leases: Leases | None = None,
-) -> AsyncIterator[NetworkHeartbeats]:
-    pulse = NetworkHeartbeats(node, nodes, key, now_s)
-    task = asyncio.create_task(pulse.run(leases or Leases()))
-    try:
-        yield pulse
-    finally:
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
 
 
 def heard(pulse: NetworkHeartbeats, name: str) -> HeartbeatTimes:

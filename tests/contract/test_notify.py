@@ -1,8 +1,7 @@
 """The contract of the notification channels, tested against fake servers of their providers."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import pytest
 from aiohttp import web
@@ -12,37 +11,14 @@ from flightmode.notify.apprise_channel import AppriseChannel
 from flightmode.notify.build_channels import build_channel
 from flightmode.notify.http_client import ProviderHttpClient
 from flightmode.notify.ntfy import Ntfy
-from flightmode.notify.port import Notification, NotificationChannel
+from flightmode.notify.port import Notification
 from flightmode.notify.pushover import Pushover
 from flightmode.notify.telegram import Telegram
-from tests.contract.notify_servers import NtfyServer, Provider, PushoverServer, TelegramServer
+from tests.contract.notify_servers import NtfyServer, PushoverServer, TelegramServer
+from tests.contract.notify_setup import ALARM, KINDS, SECRET, Side, side
 from tests.wait import WAIT_S, also_timed
 
-ALARM = Notification("Nothing can be saved", "since 14:03", loud=True, question="A1-5-alarm")
-SECRET = "s3cret-token"
-
-
-@dataclass
-class Side:
-    provider: Provider
-    channel: NotificationChannel
-
-
-KINDS: dict[str, tuple[Callable[[], Provider], Callable[[str], NotificationChannel]]] = {
-    "ntfy": (NtfyServer, lambda url: Ntfy(url, "shop", SECRET)),
-    "telegram": (TelegramServer, lambda url: Telegram(SECRET, "77", url)),
-    "pushover": (PushoverServer, lambda url: Pushover("user", SECRET, url)),
-}
-
-
-@pytest.fixture(params=KINDS)
-async def side(request: pytest.FixtureRequest) -> AsyncIterator[Side]:
-    make_provider, make_channel = KINDS[request.param]
-    provider = make_provider()
-    async with provider.serve() as url:
-        made = make_channel(url)
-        yield Side(provider, made)
-        await made.close()
+__all__ = ["side"]
 
 
 async def test_an_alarm_arrives_with_its_words_and_is_answered_from_the_phone(side: Side) -> None:

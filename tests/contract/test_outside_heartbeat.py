@@ -1,6 +1,6 @@
 """The heartbeat to an external monitor.  Only the node that sends the alerts sends it."""
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
 import pytest
 from aiohttp import web
@@ -21,6 +21,7 @@ from flightmode.store import codec, keys
 from flightmode.store.decode_api_reports import decode_readings
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.contract.outside_heartbeat_setup import Service
 
 LED = ClusterState("7", 3, "ams", CommitMode.SYNC, ("fra",), 1, "bootstrap", 0.0)
 SERVED = Status("ams", 0.1, True, writes="ams", customers="served", findings=())
@@ -82,28 +83,6 @@ async def test_it_comes_from_the_node_that_sends_the_alerts_and_ends_when_none_d
         assert set(await minute()) == {"ams"}
         speakers["ams"].is_it = False
         assert await minute() == []
-
-
-@dataclass
-class Service:
-    """Answers as Healthchecks does, and records each ping with its time."""
-
-    body: str = "OK"
-    status: int = 200
-    is_healthchecks: bool = True
-    now_s: float = 0.0
-    pings: list[tuple[float, str]] = field(default_factory=list)
-
-    def server(self) -> TestServer:
-        async def hear(request: web.Request) -> web.Response:
-            assert request.query_string == "key=s3cret"
-            self.pings.append((self.now_s, request.path))
-            headers = {"Ping-Body-Limit": "10000"} if self.is_healthchecks else {}
-            return web.Response(text=self.body, status=self.status, headers=headers)
-
-        app = web.Application()
-        app.router.add_get("/{path:.*}", hear)
-        return TestServer(app, host="127.0.0.1")
 
 
 async def pings(service: Service, trouble: Status | None, seconds: range) -> list[tuple[float, str]]:

@@ -18,7 +18,8 @@ from flightmode.model.traffic.proxy_traffic import IdleProbeResult
 from flightmode.pki import client_context
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.proxy.traffic_reporter import NodeReportClient, TrafficReporter
-from tests.contract.test_api_over_https import ask, tls, url
+from tests.contract.api_over_https_setup import ask, tls, url
+from tests.contract.proxy_reports_setup import toml
 from tests.integration.proxy.frames import (
     HOST,
     READY_IDLE,
@@ -150,17 +151,6 @@ async def test_an_idle_proxy_reports_that_its_probe_fails(
                 await serving
             await running.shut_down()
     assert "refused" in report["probed"]["why"]
-
-
-def toml(proxy_port: int, api_ports: dict[str, object]) -> str:
-    """Describe three nodes on this machine.  Nothing listens at their other ports."""
-    others = ("postgres_port", "etcd_client_port", "etcd_peer_port", "heartbeat_port")
-    lines = [f'[cluster]\nname = "main"\n[proxy]\nport = {proxy_port}\nstop_grace_s = 0']
-    for name, port in api_ports.items():
-        kind = "witness" if name == "wit" else "database"
-        lines.append(f'[nodes.{name}]\nkind = "{kind}"\nhost = "{HOST}"\napi_port = {port}')
-        lines += (f"{key} = {free_port()}" for key in others)
-    return "\n".join(lines)
 
 
 async def test_the_sums_of_only_some_threads_are_not_reported(here: InProcess, url: str, tls: Path) -> None:

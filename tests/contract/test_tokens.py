@@ -4,7 +4,7 @@ from flightmode.config import parse_config
 from flightmode.health.reported_facts import ExpiringToken
 from flightmode.notify.token_expiry import list_expiring_tokens
 from tests.contract.notify_servers import NtfyServer
-from tests.unit.config.test_parsing import GOOD
+from tests.unit.config.parsing_setup import GOOD
 
 S3 = '[backup]\nkind = "s3"\nbucket = "shop"\nendpoint = "s3.example"\n'
 KEY = "the key of the backup storage"

@@ -20,9 +20,9 @@ from flightmode.model.traffic.customer_verdict import SITES_PATH
 from flightmode.steward.duty import DutyPlacement
 from flightmode.steward.monitors.websites import WebsiteMonitor
 from flightmode.steward.website_probe import MonitoredPage, is_same_site, probe_page
-from tests.contract.test_dependencies import closed_port
-from tests.unit.config.test_parsing import GOOD
-from tests.unit.health.test_customers import status
+from tests.contract.dependencies_setup import closed_port
+from tests.unit.config.parsing_setup import GOOD
+from tests.unit.health.customers_setup import status
 
 
 @dataclass

@@ -22,7 +22,7 @@ from hosts.installation import CHECKOUT
 from hosts.machine import Machine
 from tests.hosts.machines import NODES, Ran
 from tests.hosts.shop_lab import PAGE, make_wheels_layer, types
-from tests.hosts.test_shop import retitle, visit
+from tests.hosts.shop_setup import retitle, visit
 from tests.hosts.web_lab import ENTRIES, Shop, lab
 from tests.wait import until_blocking
 

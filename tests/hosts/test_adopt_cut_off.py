@@ -8,9 +8,10 @@ from functools import partial
 
 import pytest
 
+from tests.hosts.adopt_cut_off_setup import OURS_CAN_T_START
+from tests.hosts.adopt_setup import DATA, Customer, a_server_as_people_have_it, connected, orders
+from tests.hosts.cut_off_setup import begun
 from tests.hosts.machines import Founder, founder, missing
-from tests.hosts.test_adopt import DATA, Customer, a_server_as_people_have_it, connected, orders
-from tests.hosts.test_cut_off import begun
 
 pytestmark = [
     pytest.mark.hosts,
@@ -18,9 +19,6 @@ pytestmark = [
     pytest.mark.timeout(1200),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
-
-OURS_CAN_T_START = "install -d /run/flightmode && touch /run/flightmode/postgres"
-"""Puts a file where Flightmode's PostgreSQL needs the directory for its socket."""
 CHANGES_OVER = "[ -e /run/flightmode-trial ] && ! systemctl is-active postgresql@15-main"
 OLD_IS_BACK = """
 [ ! -e /run/flightmode-trial ] && systemctl is-active postgresql@15-main &&

@@ -12,9 +12,9 @@ import psycopg
 import pytest
 
 from flightmode.pki import CertificateAuthority
+from tests.hosts.adopt_cut_off_setup import OURS_CAN_T_START
+from tests.hosts.adopt_setup import DEBIAN_S_SERVER, Customer
 from tests.hosts.machines import Founder, founder, missing
-from tests.hosts.test_adopt import DEBIAN_S_SERVER, Customer
-from tests.hosts.test_adopt_cut_off import OURS_CAN_T_START
 
 pytestmark = [
     pytest.mark.hosts,

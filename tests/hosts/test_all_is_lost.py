@@ -1,16 +1,14 @@
 """All machines are destroyed, and `provision --from-backup` restores the cluster on new ones."""
 
 import time
-from collections.abc import Sequence
 
 import pytest
 
-from chaos.storage import BUCKET
 from flightmode.demo.load.lost_commit_check import check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from tests.hosts.machines import MACHINES, Founder, acknowledged, founder, missing, told, writing
-from tests.integration.object_storage import SECRETS, ObjectStorage
-from tests.wait import until_blocking
+from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage, stored
+from tests.hosts.machines import MACHINES, acknowledged, founder, missing, told, writing
+from tests.integration.object_storage import ObjectStorage
 
 pytestmark = [
     pytest.mark.hosts,
@@ -18,40 +16,6 @@ pytestmark = [
     pytest.mark.timeout(1500),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
-
-STORAGE = "backups.example"
-AUTHORITY = "/usr/local/share/ca-certificates/backups.crt"
-_STORED_S = 180.0
-
-
-def knows_storage(me: Founder, storage: ObjectStorage, names: Sequence[str] = MACHINES) -> None:
-    """Make these hosts resolve the storage's name, and trust its CA."""
-    authority = (storage.home / "ca.crt").read_text()
-    for name in (each for each in names if each in me.hosts.machines):
-        entry = f"echo {me.hosts.entrance} {STORAGE} >> /etc/hosts"
-        trust = f"cat > {AUTHORITY} <<'END'\n{authority}END\nupdate-ca-certificates"
-        me.hosts.ssh(name, f"{entry}\n{trust}")
-
-
-def backs_up(me: Founder, storage: ObjectStorage) -> None:
-    """Configure backups to the storage: write its key, and fill in `[backup]`."""
-    for name, words in SECRETS.items():
-        path = me.home / "secrets" / name
-        path.write_text(words)
-        path.chmod(0o600)
-    place = f'kind = "s3"\nbucket = "{BUCKET}"\nendpoint = "{STORAGE}:{storage.port}"\n'
-    # With the default interval, `stored` would wait for up to a minute.
-    me.edits("\n[backup]\n", f"\n[backup]\n{place}archive_every_s = 10\n")
-
-
-def stored(me: Founder, since_s: float) -> None:
-    """Wait until the backups hold everything that was written before `since_s`, in Unix time."""
-    until_blocking(
-        lambda: (me.status() or {}).get("backups", {}),
-        "the newest restorable point is late enough",
-        _STORED_S,
-        holds=lambda backups: (backups.get("newest_wall_s") or 0) > since_s,
-    )
 
 
 async def test_a_new_cluster_has_every_row_that_was_stored() -> None:

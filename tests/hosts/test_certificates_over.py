@@ -8,8 +8,8 @@ import pytest
 
 from flightmode.model.cluster.member import OPERATOR
 from flightmode.pki import CertificateAuthority, app_certificates
+from tests.hosts.cut_off_setup import begun
 from tests.hosts.machines import APP, NODES, Founder, founder, missing
-from tests.hosts.test_cut_off import begun
 from tests.wait import until_blocking
 
 pytestmark = [

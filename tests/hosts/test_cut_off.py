@@ -1,12 +1,11 @@
 """`provision` continues after a kill, a lost connection and Ctrl-C."""
 
 import signal
-import subprocess
-import time
 
 import pytest
 
-from tests.hosts.machines import FLIGHTMODE, Founder, founder, missing
+from tests.hosts.cut_off_setup import begun
+from tests.hosts.machines import founder, missing
 
 pytestmark = [
     pytest.mark.hosts,
@@ -14,28 +13,6 @@ pytestmark = [
     pytest.mark.timeout(900),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
-
-
-def begun(
-    me: Founder, sign: str, verb: tuple[str, ...] = ("provision",), within_s: float = 240.0
-) -> subprocess.Popen[str]:
-    """Start `flightmode VERB`, and return the running process once it has printed `sign`."""
-    process = subprocess.Popen(
-        [*FLIGHTMODE, *verb, "--config", str(me.toml)],
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        env=me.environment,
-    )
-    assert process.stdout is not None
-    until_s = time.monotonic() + within_s
-    for line in process.stdout:
-        print(line, end="")
-        if sign in line:
-            return process
-        assert time.monotonic() < until_s, f"{sign!r} was not said in {within_s:.0f} s"
-    raise AssertionError(f"it ended ({process.wait()}) and never said {sign!r}")
 
 
 def test_a_run_that_is_cut_off_is_taken_up_by_the_next_one() -> None:

@@ -17,10 +17,10 @@ from hosts.installation import installation
 from hosts.machine import Disk
 from hosts.pgdg import pgdg
 from hosts.release_layer import release_layer
+from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.machines import MACHINES, Founder, acknowledged, booted, commits, missing, told, writing
-from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage, stored
-from tests.hosts.test_major_upgrade import noting, restores
-from tests.hosts.test_postgres_18 import sql
+from tests.hosts.major_upgrade_setup import noting, restores
+from tests.hosts.postgres_18_setup import sql
 from tests.integration.object_storage import ObjectStorage
 
 pytestmark = [

@@ -12,8 +12,8 @@ import pytest
 
 from chaos.storage import BUCKET
 from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, PASSPHRASE
+from tests.hosts.all_is_lost_setup import AUTHORITY, STORAGE, backs_up, stored
 from tests.hosts.machines import APP, NODES, Founder, founder, missing
-from tests.hosts.test_all_is_lost import AUTHORITY, STORAGE, backs_up, stored
 from tests.integration.object_storage import SECRETS, ObjectStorage
 
 pytestmark = [

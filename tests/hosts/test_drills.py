@@ -14,8 +14,8 @@ import pytest
 
 from flightmode.model.drills.drill_fault import NODE_RUNNER, fault_runner_socket
 from hosts.commands import HostsFailed
+from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage
 from tests.hosts.machines import NODES, Founder, missing
-from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage
 from tests.hosts.web_lab import ENTRIES, GENEROUS_S, Shop, new_shop
 from tests.integration.object_storage import ObjectStorage
 from tests.wait import until_blocking

@@ -19,7 +19,7 @@ from flightmode.store.port import Put
 from hosts.pgdg import unpacked
 from tests.integration import etcd_cluster
 from tests.integration.etcd_cluster import EtcdCluster
-from tests.integration.test_etcd_joining import NODES, config_of
+from tests.integration.etcd_joining_setup import NODES, config_of
 from tests.wait import WAIT_S, until
 
 pytestmark = [pytest.mark.story, pytest.mark.timeout(600)]

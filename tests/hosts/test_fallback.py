@@ -19,9 +19,9 @@ from hosts.commands import HostsFailed
 from hosts.image import image_with_packages
 from hosts.lab import Hosts
 from hosts.machine import Disk
+from tests.hosts.adopt_setup import DEBIAN_S_SERVER
 from tests.hosts.machines import booted, missing
-from tests.hosts.test_adopt import DEBIAN_S_SERVER
-from tests.unit.provision.test_plan import ADOPTING, DEBIAN_S, want
+from tests.unit.provision.plan_setup import ADOPTING, DEBIAN_S, want
 
 pytestmark = [
     pytest.mark.hosts,

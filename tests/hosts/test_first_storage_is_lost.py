@@ -9,8 +9,8 @@ from flightmode.demo.load.lost_commit_check import check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.errors import ClusterUnclear, StepFailed
 from flightmode.repository.pgbackrest_settings import SECOND_FILES
+from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage
 from tests.hosts.machines import MACHINES, Founder, acknowledged, founder, missing, writing
-from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.wait import until_blocking
 

@@ -2,22 +2,18 @@
 
 import asyncio
 import json
-import shlex
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import Any
 
 import pytest
 
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from flightmode.operations.backups.parse_time import format_utc
-from flightmode.provision.desired.systemd_units import PROGRAM
-from hosts.commands import HostsFailed
 from hosts.pgdg import pgdg
+from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage
 from tests.hosts.machines import Founder, Ran, acknowledged, commits, founder, missing, told, writing
-from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage
-from tests.hosts.test_postgres_18 import DATABASES, sql
+from tests.hosts.major_upgrade_setup import MAJOR, noting, restores
+from tests.hosts.postgres_18_setup import DATABASES, sql
 from tests.integration.object_storage import ObjectStorage
 from tests.wait import until
 
@@ -30,20 +26,9 @@ pytestmark = [
 
 UPGRADE = ("upgrade", "--postgres", "18")
 COMMENT = "# The upgrade must keep this line.\n"
-MAJOR = "SELECT current_setting('server_version_num')::int / 10000"
 FOR_AN_OLDER_18 = "UPDATE pg_attribute SET attoptions = NULL WHERE attrelid >= 16384"
 """15.20 gives each column the option `pg_attver`.  The archive's 18.6 is older, and refuses it."""
 Record = dict[str, Any]
-
-
-@contextmanager
-def noting(failures: list[Exception]) -> Iterator[None]:
-    """Go on after a failed part, so that one run of this long story shows all of its faults."""
-    try:
-        yield
-    except (AssertionError, HostsFailed) as failure:
-        print(f"FAILED: {failure!r}")
-        failures.append(failure)
 
 
 def upgrades(me: Founder, *more: str) -> Ran:
@@ -116,15 +101,6 @@ def everything_names_18(me: Founder) -> None:
     refused = me.types("config", "apply", "--config", str(me.toml))
     assert (refused.status, "upgrade --postgres 18" in refused.out) == (78, True)
     me.edits("postgres_major = 15", "postgres_major = 18")
-
-
-def restores(me: Founder, node: str, wall_s: float) -> list[int]:
-    """Restore that moment.  Return the copy's major, and the number of rows in its ledger."""
-    restore = f"{PROGRAM} restore --json --at {shlex.quote(format_utc(wall_s))}"
-    psql = json.loads(me.hosts.ssh(node, restore, within_s=300))["psql"][:-1]
-    asks = [*psql, "ledger", "-XqAt", "-c", MAJOR, "-c", "SELECT count(*) FROM ledger"]
-    found = me.hosts.ssh(node, f"runuser -u postgres -- {shlex.join(asks)}")
-    return [int(each) for each in found.split()]
 
 
 async def test_an_upgrade_survives_two_power_cuts_and_the_time_before_it_is_restorable() -> None:

@@ -11,8 +11,8 @@ import trustme
 from flightmode.model.app.cache import RUN_DIR, SERVER
 from flightmode.parts.cache.provision.plan import STEP_DOWN
 from flightmode.pki import write_private
+from tests.hosts.all_is_lost_setup import STORAGE, backs_up, stored
 from tests.hosts.machines import APP, NODES, Founder, founder, missing
-from tests.hosts.test_all_is_lost import STORAGE, backs_up, stored
 from tests.integration.object_storage import ObjectStorage
 
 pytestmark = [

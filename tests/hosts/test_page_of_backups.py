@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.demo.lab.loopback_lab import LoopbackLab
+from tests.integration.backups_setup import backed_up, listed
 from tests.integration.live_cluster import Live, live, needs_servers
-from tests.integration.test_backups import backed_up, listed
 
 pytestmark = [
     pytest.mark.hosts,

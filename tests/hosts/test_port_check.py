@@ -18,7 +18,7 @@ from flightmode.provision.network.port_check import PortRoundTrip
 from flightmode.remote.port import RemoteCommandResult
 from hosts import providers
 from hosts.commands import run
-from tests.unit.provision.test_plan import want
+from tests.unit.provision.plan_setup import want
 
 pytestmark = [
     pytest.mark.hosts,

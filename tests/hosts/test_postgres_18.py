@@ -10,8 +10,9 @@ import pytest
 from flightmode.provision.packages.install_postgres_packages import FILES
 from hosts.commands import HostsFailed
 from hosts.pgdg import pgdg
+from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.machines import Founder, acknowledged, founder, missing, told, writing
-from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage, stored
+from tests.hosts.postgres_18_setup import DATABASES, sql
 from tests.integration.object_storage import ObjectStorage
 
 pytestmark = [
@@ -20,8 +21,6 @@ pytestmark = [
     pytest.mark.timeout(900),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
-
-DATABASES = ("ams", "fra")
 LEDGER = '\n[databases.ledger]\nextensions = ["vector", "citext"]\n'
 ITEMS = "CREATE TABLE items AS SELECT i, ARRAY[i, 0]::vector AS at FROM generate_series(1, 9) AS i"
 NEAREST = "SELECT i FROM items ORDER BY at <-> '[4.2,0]' LIMIT 1"
@@ -36,11 +35,6 @@ def noted(failures: list[Exception]) -> Iterator[None]:
     except (AssertionError, HostsFailed) as failure:
         print(f"failed: {failure!r}")
         failures.append(failure)
-
-
-def sql(me: Founder, node: str, query: str) -> str:
-    psql = "runuser -u postgres -- psql -h /run/flightmode/postgres ledger -XqAt -vON_ERROR_STOP=1"
-    return me.hosts.ssh(node, f"{psql} -f - <<'END'\n{query}\nEND").strip()
 
 
 def refusal(me: Founder, *words: str) -> str:

@@ -20,6 +20,7 @@ from ports import free_port
 from web_site import DOMAIN
 
 from flightmode.pki import write_private
+from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.cache_load import use_cache
 from tests.hosts.machines import MACHINES, Founder, missing
 from tests.hosts.principals import check_order_key, check_sandboxes, read_table, try_cells
@@ -27,8 +28,7 @@ from tests.hosts.proxy_files import check_host_files
 from tests.hosts.released import environment_of
 from tests.hosts.secrets_renewal import Stolen, check_old_secrets, renew_secrets
 from tests.hosts.shop_lab import make_wheels_layer
-from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage, stored
-from tests.hosts.test_upgrade import PAUSE_S, under_load
+from tests.hosts.upgrade_setup import PAUSE_S, under_load
 from tests.hosts.web_lab import ENTRIES, GENEROUS_S, TTL_S, Shop, lab
 from tests.integration.object_storage import ObjectStorage
 from tests.unit.operations.app.projects import commit

@@ -33,7 +33,7 @@ from hosts.lab import Hosts
 from hosts.machine import Disk
 from hosts.release_layer import release_layer
 from tests.hosts.machines import FLIGHTMODE, booted, missing
-from tests.unit.operations.app.test_one_off import STAGING_TABLES
+from tests.unit.operations.app.one_off_setup import STAGING_TABLES
 from tests.wait import WAIT_S, until_blocking
 
 pytestmark = [

@@ -15,6 +15,7 @@ from web_customers import Customers, Orders, send, summary
 
 from tests.hosts.machines import Ran, missing
 from tests.hosts.shop_lab import WEBS, bare_hosts, killed, running, types
+from tests.hosts.shop_setup import retitle, visit
 from tests.hosts.web_lab import GENEROUS_S, Shop, undisturbed, until_served
 from tests.wait import until_blocking
 
@@ -37,11 +38,6 @@ def application(environ, start_response):
 """The release builds, migrates and listens, but answers each request with an error."""
 
 
-def visit(method: str, number: int) -> tuple[str, str | None]:
-    """Look at the catalogue, or place the order with that number."""
-    return ("/", None) if method == "GET" else ("/orders", f"key={UUID(int=number)}&product=1")
-
-
 def catalogues(site: Shop) -> list[str]:
     """Return the catalogue of each machine's own application."""
     pages = []
@@ -54,11 +50,6 @@ def catalogues(site: Shop) -> list[str]:
 
 def titles(site: Shop) -> set[str]:
     return {title for text in catalogues(site) for title in re.findall("<title>(.*)<", text)}
-
-
-def retitle(site: Shop, title: str) -> None:
-    path = site.me.home.parent / "shop/catalogue/templates/base.html"
-    path.write_text(re.sub("<title>.*<", f"<title>{title}<", path.read_text()))
 
 
 def sql(site: Shop, statement: str) -> list[str]:

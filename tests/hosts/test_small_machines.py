@@ -20,9 +20,9 @@ from hosts.logs import keep_logs
 from hosts.machine import Disk
 from hosts.providers import Gateway, Memory
 from hosts.release_layer import release_layer
+from tests.hosts.all_is_lost_setup import backs_up, knows_storage, stored
 from tests.hosts.machines import APP, MACHINES, NODES, Founder, acknowledged, founder, missing, told, writing
-from tests.hosts.test_all_is_lost import backs_up, knows_storage, stored
-from tests.hosts.test_staging import lets_in
+from tests.hosts.staging_setup import lets_in
 from tests.integration.object_storage import ObjectStorage
 
 pytestmark = [

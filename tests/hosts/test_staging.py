@@ -6,8 +6,9 @@ import time
 import psycopg
 import pytest
 
+from tests.hosts.all_is_lost_setup import backs_up, knows_storage, stored
 from tests.hosts.machines import Founder, founder, missing
-from tests.hosts.test_all_is_lost import backs_up, knows_storage, stored
+from tests.hosts.staging_setup import lets_in
 from tests.integration.object_storage import ObjectStorage
 from tests.wait import until
 
@@ -27,12 +28,6 @@ PEOPLE = "SELECT count(*), count(*) FILTER (WHERE email LIKE '%@example.org') FR
 ROOM = "/var/lib/flightmode/postgres.staging"
 USER = "flightmode-staging"
 READ = "GRANT SELECT ON customers TO app"
-
-
-def lets_in(me: Founder) -> None:
-    """Admit the founder's own machine.  A client that may reach the database may reach the copy."""
-    rule = f'[[postgres.hba]]\ntype = "hostssl"\naddress = "{me.hosts.entrance}/32"\n'
-    me.toml.write_text(f"{me.toml.read_text()}\n{rule}")
 
 
 def left_on(me: Founder, node: str) -> list[str]:

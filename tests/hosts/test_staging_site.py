@@ -17,9 +17,9 @@ from flightmode.parts.app.provision.staging_site_isolation import FIREWALL_UNIT
 from flightmode.pki.private_files import write_private
 from hosts.installation import CHECKOUT
 from tests.hosts import staging_project
+from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.machines import NODES, missing
 from tests.hosts.shop_lab import make_wheels_layer
-from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.web_lab import ENTRIES, GENEROUS_S, Shop, lab
 from tests.integration.object_storage import ObjectStorage
 from tests.unit.operations.app.projects import commit

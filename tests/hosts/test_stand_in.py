@@ -12,7 +12,7 @@ from flightmode.provision.desired.desired_state import AGENT, STAND_IN, UNITS
 from flightmode.provision.desired.systemd_units import agent_unit, stand_in_unit
 from hosts.lab import Hosts
 from tests.hosts.machines import missing
-from tests.unit.provision.test_plan import CONFIG
+from tests.unit.provision.plan_setup import CONFIG
 
 pytestmark = [
     pytest.mark.hosts,

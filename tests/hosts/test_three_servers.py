@@ -19,8 +19,8 @@ from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import client_context
 from flightmode.repository.pgbackrest_settings import KEY, KEY_ID
 from tests.contract.notify_servers import NtfyServer
+from tests.hosts.all_is_lost_setup import STORAGE, knows_storage
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
-from tests.hosts.test_all_is_lost import STORAGE, knows_storage
 from tests.hosts.tutorial import Page
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.wait import WAIT_S, until

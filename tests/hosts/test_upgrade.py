@@ -24,9 +24,10 @@ from flightmode.pki import app_certificates, expiry_wall_s, write_private
 from flightmode.postgres.proxy_library.cache_dir import ROOTS_CACHE
 from flightmode.provision.packages.proxy_library_steps import BUILD_LIBRARY
 from flightmode.provision.release.install import LOCK
-from tests.hosts.machines import APP, MACHINES, Founder, Told, acknowledged, founder, missing, told, writing
+from tests.hosts.all_is_lost_setup import STORAGE, knows_storage, stored
+from tests.hosts.machines import APP, MACHINES, Founder, acknowledged, founder, missing, told, writing
 from tests.hosts.released import RELEASED, environment_of
-from tests.hosts.test_all_is_lost import STORAGE, knows_storage, stored
+from tests.hosts.upgrade_setup import PAUSE_S, under_load
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.wait import until_blocking
 
@@ -36,9 +37,6 @@ pytestmark = [
     pytest.mark.timeout(1800),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
-
-PAUSE_S = 5.0
-"""The longest pause of writes.  A switchover takes about a second on an idle machine."""
 FIRST, SECOND = "eba9a44", "67b7881a"
 """The `upgrade` of SECOND leaves the proxy of FIRST running."""
 WITHOUT_LIBRARY = "49d32193"
@@ -210,20 +208,6 @@ def restores_a_table(me: Founder, conninfo: str) -> None:
         restore = f"flightmode restore --at {moment.isoformat()} --table orders"
         print(me.hosts.ssh(me.primary, restore, within_s=300.0))
         assert client.execute("SELECT count(*) FROM orders").fetchone() == (100,)
-
-
-async def under_load(conninfo: str, what: str, change: Callable[[], None]) -> Told:
-    """Make the change while clients write.  Returns their errors and the ledger's verdict."""
-    async with writing(conninfo) as application:
-        await acknowledged(application, 50)
-        began_s = time.monotonic()
-        # The clients run in this event loop, so nothing may block it.
-        await asyncio.to_thread(change)
-        took_s = time.monotonic() - began_s
-        await acknowledged(application, 50)
-        found = await told(application)
-    print(f"{what}: {found}; it took {took_s:.0f} s")
-    return found
 
 
 @pytest.mark.parametrize("commit", RELEASED)

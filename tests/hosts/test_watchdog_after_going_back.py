@@ -8,7 +8,7 @@ from flightmode.provision.desired.desired_state import AGENT, FENCE, UNITS
 from flightmode.provision.desired.systemd_units import WATCHED
 from hosts.lab import Hosts
 from tests.hosts.machines import missing
-from tests.unit.provision.test_plan import want
+from tests.unit.provision.plan_setup import want
 
 pytestmark = [
     pytest.mark.hosts,

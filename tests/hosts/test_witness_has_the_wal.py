@@ -9,8 +9,8 @@ import pytest
 from flightmode.demo.load.lost_commit_check import LedgerRow, check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.provision.desired.systemd_units import PROGRAM
+from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.machines import Founder, acknowledged, founder, missing, writing
-from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage, stored
 from tests.integration.object_storage import ObjectStorage
 
 pytestmark = [

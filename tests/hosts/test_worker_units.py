@@ -14,7 +14,7 @@ from hosts.image import image_with_packages
 from hosts.lab import Hosts
 from hosts.machine import Disk
 from tests.hosts.machines import booted, missing
-from tests.unit.provision.test_plan import BUNDLE, TEXT
+from tests.unit.provision.plan_setup import BUNDLE, TEXT
 
 pytestmark = [
     pytest.mark.hosts,

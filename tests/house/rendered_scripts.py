@@ -59,7 +59,7 @@ from flightmode.remote.ssh import SshHost
 from flightmode.repository import second_repository, upload_small_file
 from tests.unit.provision import golden
 from tests.unit.provision.disaster import production
-from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done
+from tests.unit.provision.plan_setup import BARE, NOW_S, RELEASE, TEXT, done
 
 ALL_PARTS = f"""{TEXT}
 [entry]

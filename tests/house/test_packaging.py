@@ -5,7 +5,7 @@ import re
 import pytest
 
 from flightmode.version import NEXT
-from tests.house.test_shape import ROOT, tracked
+from tests.house.shape_setup import ROOT, tracked
 
 NAME = "flightmode"
 BY_NAME = re.compile(

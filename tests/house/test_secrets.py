@@ -13,7 +13,7 @@ from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.provision.credentials.secret_catalog import ALL_SECRETS, NOT_SECRET, SecretHolder, find_secret
 from flightmode.provision.desired.desired_state import HostRole
 from tests.house import secrets_table
-from tests.house.test_shape import ROOT
+from tests.house.shape_setup import ROOT
 from tests.unit.operations.credentials.full_directory import list_hosts, make_full_directory
 
 _NAME = r"""((?:[a-z_]+\.)?[A-Z][A-Z_]+\b|"[\w.-]+")"""

@@ -2,7 +2,6 @@
 
 import ast
 import re
-import subprocess
 from collections import defaultdict
 from collections.abc import Iterator
 from functools import cache
@@ -14,8 +13,8 @@ import pytest
 
 from flightmode.cli.verbs import VERBS
 from flightmode.parts import PARTS
+from tests.house.shape_setup import ROOT, tracked
 
-ROOT = Path(__file__).parents[2]
 ENTRY_POINTS = (
     "flightmode.daemon.import_worker",
     "flightmode.daemon.passphrase_worker",
@@ -64,13 +63,6 @@ TEST_LINES = 600
 VAGUE_NAMES = {"utils", "util", "common", "helpers", "helper", "types", "misc"}
 # Spelled so that this file does not find itself.
 LEFTOVERS = re.compile(r"\b(TO" + r"DO|FIX" + r"ME|X" + r"XX|HA" + r"CK)\b")
-
-
-def tracked(*patterns: str) -> list[Path]:
-    """Return the matching files that exist and that git does not ignore, tracked or not."""
-    argv = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "--", *patterns]
-    listed = subprocess.run(argv, cwd=ROOT, check=True, capture_output=True, text=True).stdout
-    return [path for name in listed.splitlines() if (path := ROOT / name).is_file()]
 
 
 SOURCES = tracked("*.py")

@@ -9,7 +9,7 @@ import pytest
 
 from tests.house import comments
 from tests.house.reference import pages
-from tests.house.test_shape import ROOT, tracked
+from tests.house.shape_setup import ROOT, tracked
 
 README = Path(__file__).parents[2] / "README.md"
 

@@ -1,7 +1,6 @@
 """Checks a data directory for adoption, with the programs of a real PostgreSQL 15."""
 
 import os
-import pwd
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -13,24 +12,15 @@ from flightmode.errors import DataUnreadable, NotAdoptable
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.postgres.adopt.obstacles import inspect_for_adoption
 from flightmode.postgres.adopt.old_config import find_debian_conf, parse_hba_rules
+from tests.integration.adopt_setup import BIN, run
 from tests.integration.server_dirs import room
 from tests.unit.commands import flightmode
-
-BIN = Path("/usr/lib/postgresql/15/bin")
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.integration,
     pytest.mark.skipif(not BIN.exists(), reason="PostgreSQL 15 is not installed"),
 ]
-
-
-def run(program: str, *words: object) -> None:
-    """Run one of PostgreSQL's programs, as the user postgres if we are root."""
-    root = os.geteuid() == 0
-    user = pwd.getpwnam("postgres").pw_uid if root else None
-    argv = [str(BIN / program), *map(str, words)]
-    subprocess.run(argv, user=user, cwd="/", check=True, capture_output=True, timeout=60)
 
 
 @pytest.fixture(scope="module")

@@ -1,26 +1,18 @@
 """Backups and failovers while the storage is full or hangs, or a node returns with old data."""
 
-import asyncio
-import os
-import shutil
 import time
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from itertools import product
-from pathlib import Path
 
 import psycopg
 import pytest
 
-from chaos import disks
-from flightmode.demo.cluster.host_names import DATABASES, NODES
+from flightmode.demo.cluster.host_names import DATABASES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from tests.integration.live_cluster import SLOW_DETECTION, Live, live, needs_servers, unborn
+from tests.integration.backup_bad_days_setup import NO_DISKS, off_with_an_older_copy, with_small_disks
+from tests.integration.backups_setup import backed_up, by_superuser, listed
+from tests.integration.live_cluster import Live, live, needs_servers, unborn
 from tests.integration.object_storage import SECRETS, ObjectStorage
-from tests.integration.test_backups import backed_up, by_superuser, listed
 from tests.wait import until
-
-NO_DISKS = "needs root" if os.geteuid() != 0 else disks.missing()
 
 pytestmark = [
     pytest.mark.integration,
@@ -33,25 +25,6 @@ pytestmark = [
 
 HANGS_S = 50.0
 """Shorter than the timeout of a request to the storage, so a failover that waits for one fails."""
-
-
-@asynccontextmanager
-async def with_small_disks(size_mb: int, *names: str) -> AsyncIterator[tuple[Live, disks.Disks]]:
-    """Start a cluster with backups.  Each named directory gets a small disk of its own."""
-    async with unborn(LoopbackLab, backups=True, timing=SLOW_DETECTION) as here:
-        made = disks.Disks(here.lab.scratch_dir, names, size_mb)
-        try:
-            for name in names:
-                made.put_under(name, here.cluster.directory / name)
-            await here.cluster.start()
-            await here.cluster.make_database()
-            await backed_up(here)
-            yield here, made
-        finally:
-            for node in NODES:
-                await here.lab.power_off(node)
-            disks.thaw_all(here.lab.scratch_dir)
-            disks.unmount_all(here.lab.scratch_dir)
 
 
 async def test_a_storage_that_is_full_is_told_and_what_it_missed_is_stored_later() -> None:
@@ -138,31 +111,3 @@ async def test_a_node_that_returns_with_an_older_copy_of_its_data_spoils_no_back
             "that node to store what it writes",
         )
         assert len(found["spans"]) == 1, found
-
-
-async def off_with_an_older_copy(here: Live) -> tuple[str, str]:
-    """Return a node that is off with data from before the other one led, and the leader."""
-    await backed_up(here)
-    before = await here.whole()
-    old, data = before.state.leader, here.home(before.state.leader) / "data"
-    await here.lab.power_off(old)
-    older = data.with_name("older")
-    await asyncio.to_thread(copied, data, older)
-    await here.cluster.wait_until(lambda p: p.state.leader != old, "the other node to lead")
-    await here.cluster.power_on(old)
-    new = (await here.whole()).state.leader
-    await here.sql(new, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
-    await here.lab.power_off(old)
-    # Otherwise the cluster would look whole before this node is back.
-    await here.cluster.wait_until(lambda p: not p.is_healthy, "the loss to be seen")
-    shutil.rmtree(data)
-    older.rename(data)
-    return old, new
-
-
-def copied(what: Path, into: Path) -> None:
-    """Copy a directory and keep its owner, as a snapshot of the disk would."""
-    shutil.copytree(what, into, symlinks=True)
-    owner = what.stat()
-    for path in (into, *into.rglob("*")):
-        os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)

@@ -21,9 +21,9 @@ from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from tests.integration.live_cluster import BIN, SLOW_DETECTION, Live, command
 from tests.integration.object_storage import ObjectStorage
+from tests.integration.prometheus_rules_setup import PROMTOOL
 from tests.integration.server_dirs import with_logs
-from tests.integration.test_prometheus_rules import PROMTOOL
-from tests.integration.test_status_page import give_key, section_of, stored
+from tests.integration.status_page_setup import give_key, section_of, stored
 from tests.wait import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]

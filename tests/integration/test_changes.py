@@ -10,10 +10,11 @@ from flightmode.errors import NoSuchTransaction, RequestWrong
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.wal_transaction_summary import TransactionId
 from flightmode.parts.undo.changes import wal_scan
-from flightmode.parts.undo.operations.find_wal_transactions import ChangesResult, PrimaryWal
+from flightmode.parts.undo.operations.find_wal_transactions import PrimaryWal
+from tests.integration.changes_setup import lines
 from tests.integration.mistakes import shop_on, store_wal
+from tests.integration.postgres_replication_setup import promoted
 from tests.integration.postgres_server import Machine, need
-from tests.integration.test_postgres_replication import promoted
 
 pytestmark = pytest.mark.integration
 
@@ -26,16 +27,6 @@ CREATE TABLE late PARTITION OF visits DEFAULT;
 CREATE SCHEMA "Büro" CREATE TABLE "Größen" (n int);
 CREATE TABLE notes (n int); INSERT INTO notes VALUES (1)
 """
-
-
-def lines(answer: ChangesResult) -> list[list[str]]:
-    return [
-        [
-            f"{each.loss} {each.name}" if each.loss else f"{each.name} +{each.inserted} ~{each.updated} -{each.deleted}"
-            for each in transaction.changes
-        ]
-        for transaction in answer.transactions
-    ]
 
 
 @pytest.mark.slow

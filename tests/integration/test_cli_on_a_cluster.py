@@ -24,6 +24,7 @@ from flightmode.pki import client_context
 from flightmode.postgres.adopt.obstacles import inspect_for_adoption
 from flightmode.store.etcd import EtcdStore
 from tests.integration import live_cluster
+from tests.integration.cli_on_a_cluster_setup import misses
 from tests.integration.live_cluster import SLOW_DETECTION, TIMING, Live
 from tests.integration.ssh_server import listen_for_ssh
 from tests.wait import until
@@ -44,16 +45,6 @@ PATIENT = {**SLOW_DETECTION, "standby_silent_s": 4.0}
 """`reinit` copies only after the leader has dropped the standby, which takes `standby_silent_s`."""
 
 detects_failures = pytest.mark.parametrize("unborn", [TIMING], indirect=True, ids=["fast detection"])
-
-
-async def misses(person: Live, leader: str, words: str) -> None:
-    """Wait until each other node reports the leader as silent, since a command may ask any.
-
-    A node may read the leader's last record only once etcd has a quorum again.
-    The leader then looks alive to that node for a moment.
-    """
-    for node in sorted({*NODES} - {leader}):
-        await person.tells(f"the primary {leader}{words}", node=node, exits=1)
 
 
 async def refuses_an_unsigned_failover(person: Live) -> None:

@@ -30,7 +30,7 @@ from flightmode.repository.port import BackupArchive
 from flightmode.witness_wal import last_record
 from flightmode.witness_wal.last_record import read_wal_end
 from tests.integration.postgres_server import Machine, Node, need
-from tests.integration.test_refilling import archive_of, caught_up
+from tests.integration.refilling_setup import archive_of, caught_up
 from tests.integration.witness_bed import WalWitness
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]

@@ -23,9 +23,9 @@ from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.model.monitoring.history_record import FILE
 from tests.browser import browser
 from tests.dashboard_page import complaints_of, forwarded, greens, show_month
+from tests.integration.backups_setup import backed_up
 from tests.integration.flight_bed import Bed, flight_bed
 from tests.integration.live_cluster import needs_servers
-from tests.integration.test_backups import backed_up
 from tests.record_month import fill_month
 
 pytestmark = [

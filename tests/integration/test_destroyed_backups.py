@@ -20,9 +20,10 @@ from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, ArchiveConfig
 from flightmode.repository.upload_small_file import upload
+from tests.integration.destroyed_backups_setup import list_versions
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, need
-from tests.integration.test_second_cluster import Site
+from tests.integration.second_cluster_setup import Site
 from tests.wait import until
 
 pytestmark = [
@@ -64,14 +65,6 @@ def follow_page(storage: ObjectStorage, moment_s: float, room: Path) -> str:
     done = subprocess.run(argv, cwd=room, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done
     return done.stdout + done.stderr
-
-
-def list_versions(config: ArchiveConfig) -> list[tuple[str, str]]:
-    """Return each stored version, as the file's name and the version's ID."""
-    listed = s3_client.send_request(s3_client.backup_bucket(config), "GET", "", "versions=", {}, 60).body.decode()
-    assert "<IsTruncated>false" in listed
-    versions = re.findall("<Version>.*?</Version>", listed, re.DOTALL)
-    return [(re.findall("<Key>(.*?)<", each)[0], re.findall("<VersionId>(.*?)<", each)[0]) for each in versions]
 
 
 async def destroy_backups(config: ArchiveConfig) -> None:

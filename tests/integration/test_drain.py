@@ -19,9 +19,9 @@ from flightmode.parts.entry.operations.drain import drain_machine, set_maintenan
 from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.entry_bed import Bed, bed_of
+from tests.unit.api.app_setup import Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.routes.test_entry import ACCESS
-from tests.unit.api.test_app import Face
+from tests.unit.api.routes.entry_setup import ACCESS
 from tests.unit.asgi import call
 
 pytestmark = pytest.mark.slow

@@ -18,11 +18,11 @@ from flightmode.process import run_program
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
+from tests.integration.backups_setup import backed_up, restored
+from tests.integration.cli_on_a_cluster_setup import misses
+from tests.integration.forced_failover_with_backups_setup import write_and_store
+from tests.integration.forgetful_disk_setup import find_lost, pay
 from tests.integration.live_cluster import Live, live, needs_servers
-from tests.integration.test_backups import backed_up, restored
-from tests.integration.test_cli_on_a_cluster import misses
-from tests.integration.test_forced_failover_with_backups import write_and_store
-from tests.integration.test_forgetful_disk import find_lost, pay
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(400), needs_servers]

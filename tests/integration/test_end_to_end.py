@@ -15,27 +15,11 @@ from flightmode.demo.load.lost_commit_check import check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.demo.restore_dropped_table import ROWS, drop_and_restore
 from flightmode.demo.undo_wrong_update import update_and_undo
+from tests.integration.end_to_end_setup import PATIENT
 from tests.integration.live_cluster import BIN
 from tests.integration.server_dirs import with_logs
 
 pytestmark = [pytest.mark.integration, pytest.mark.alone, pytest.mark.timeout(600)]
-
-PATIENT = {
-    "ttl_s": 12.0,
-    "suspect_after_s": 0.0,
-    "standby_silent_s": 10.0,
-    "standby_lost_s": 0.0,
-    "hang_after_s": 0.0,
-    "member_fresh_s": 12.0,
-    "handover_patience_s": 30.0,
-    "start_patience_s": 60.0,
-    "promote_patience_s": 60.0,
-    "switchover_patience_s": 60.0,
-    "settle_s": 15.0,
-    "stop_patience_s": 15.0,
-    "stable_after_flap_s": 1.0,
-}
-"""A slow machine does not look like a failure. Only the power loss has to wait for `ttl_s`."""
 
 
 async def test_a_cluster_survives_three_failures_and_restores_a_table() -> None:

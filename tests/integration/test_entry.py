@@ -7,7 +7,6 @@ import socket
 import ssl
 from pathlib import Path
 
-import aiohttp
 import pytest
 
 from chaos.entries import DOMAIN, HAPROXY
@@ -16,8 +15,9 @@ from flightmode.daemon.entry import prepare_haproxy_config, wait_for_haproxy_con
 from flightmode.errors import HaproxyRefuses, HaproxySilent
 from flightmode.model.web.entry import EntryRequests, MachineDrain, MaintenanceMode
 from flightmode.model.web.entry_controller_settings import CERTIFICATE, PAGE_BYTES, SETTINGS
-from flightmode.pki import CertificateAuthority, LeafCertificate
+from flightmode.pki import CertificateAuthority
 from tests.integration.entry_bed import Bed, bed_of, controller_of
+from tests.integration.entry_setup import WEB1_DRAINED, status_at_peer_port
 from tests.wait import until
 
 ODD_PATH = '/up/it\'s/"$HOME"/%25[src]/\\n,{a}?b=(c)'
@@ -40,7 +40,6 @@ FORGED = {
     "Upgrade": "h2c",
 }
 USUAL = ("accept", "accept-encoding", "host", "user-agent")
-WEB1_DRAINED = EntryRequests((MachineDrain("web1", app_only=True),))
 
 
 async def headers_hold(bed: Bed, app: str, client: str = "127.0.0.1") -> None:
@@ -62,21 +61,6 @@ async def only_safe_requests_repeat(bed: Bed, app: str) -> None:
     answer = await bed.ask("web1", "/crash", "POST", data=b"order")
     assert (answer.status, "Retry-After" in answer.headers) == (502, False)
     assert [each.seen for each in bed.apps.values() if each.seen] == [[("POST", "/crash")]]
-
-
-async def status_at_peer_port(bed: Bed, leaf: LeafCertificate | None, room: Path) -> int | None:
-    tls = ssl.create_default_context(cadata=bed.entries.apps.pem.decode())
-    tls.check_hostname = False
-    if leaf is not None:
-        leaf.save(room, "visitor")
-        tls.load_cert_chain(room / "visitor.crt", room / "visitor.key")
-    url = f"https://{bed.entries['web2'].address}:{bed.entries.site.peer_port}/"
-    headers = {"Host": DOMAIN, "X-Forwarded-Proto": "https"}
-    try:
-        async with bed.session.get(url, ssl=tls, headers=headers) as reply:
-            return reply.status
-    except aiohttp.ClientConnectionError:
-        return None
 
 
 async def plain(bed: Bed, path: str, method: str = "GET") -> tuple[int, str]:

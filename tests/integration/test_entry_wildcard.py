@@ -21,7 +21,7 @@ from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki import write_private
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.entry_bed import Bed, bed_of
-from tests.unit.config.rules.test_entry_rules import with_entry
+from tests.unit.config.rules.entry_rules_setup import with_entry
 from tests.wait import until
 
 pytestmark = pytest.mark.slow

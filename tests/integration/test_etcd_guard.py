@@ -34,8 +34,8 @@ from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.etcd_cluster import ETCD
+from tests.unit.api.app_setup import Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.test_app import Face
 from tests.wait import WAIT_S, until
 
 pytestmark = [

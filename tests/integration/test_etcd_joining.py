@@ -5,31 +5,18 @@ import time
 
 import pytest
 
-from flightmode.config import Config, parse_config
 from flightmode.errors import RequestUnfinished
 from flightmode.provision.rollout.reconcile_etcd_members import add_member, list_members, promote_learners
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
+from tests.integration.etcd_joining_setup import NODES, config_of
 
 pytestmark = [
     pytest.mark.timing,
     pytest.mark.integration,
     pytest.mark.skipif(not ETCD, reason="etcd is not installed"),
 ]
-
-NODES = ("m0", "m1", "m2")
-
-
-def config_of(etcd: EtcdCluster) -> Config:
-    lines = ["[cluster]", 'name = "it"', "postgres_major = 15"]
-    for i, name in enumerate(NODES):
-        port = etcd.peer_url(i).rpartition(":")[2]
-        lines += [f"[nodes.{name}]", 'host = "127.0.0.1"', f"etcd_peer_port = {port}"]
-        # These ports are unused, but the settings must differ between nodes on one host.
-        others = ("etcd_client_port", "api_port", "heartbeat_port", "postgres_port")
-        lines += [f"{each} = {100 * i + n}" for n, each in enumerate(others, start=1)]
-    return parse_config("\n".join(lines), name="it")
 
 
 async def test_one_member_that_is_left_becomes_three_and_takes_writes_all_the_while() -> None:

@@ -16,9 +16,9 @@ from flightmode.demo.cluster.host_names import DEPUTY, NODES
 from flightmode.pki.deputy_certificates import deputy_common_name, issue_deputy_certificate
 from flightmode.pki.private_files import write_private
 from tests.browser import browser
+from tests.integration.backups_setup import backed_up
 from tests.integration.flight_bed import RELOAD, Bed, flight_bed
 from tests.integration.live_cluster import needs_servers, owner
-from tests.integration.test_backups import backed_up
 from tests.wait import until
 
 pytestmark = [

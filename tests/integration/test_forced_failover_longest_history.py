@@ -7,10 +7,10 @@ import time
 import pytest
 
 from flightmode.demo.lab.namespace_lab import NamespaceLab
+from tests.integration.backups_setup import backed_up, by_superuser
+from tests.integration.cli_on_a_cluster_setup import misses
+from tests.integration.forced_failover_with_backups_setup import write_and_store
 from tests.integration.live_cluster import Live, live, needs_servers
-from tests.integration.test_backups import backed_up, by_superuser
-from tests.integration.test_cli_on_a_cluster import misses
-from tests.integration.test_forced_failover_with_backups import write_and_store
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(400), needs_servers]

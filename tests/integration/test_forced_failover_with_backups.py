@@ -1,38 +1,16 @@
 """Two leaders die one after the other, and a person forces the first one back (B3)."""
 
 import shutil
-import time
-from datetime import UTC, datetime
 
 import pytest
 
 from flightmode.demo.lab.loopback_lab import LoopbackLab
+from tests.integration.backups_setup import backed_up, restored
+from tests.integration.cli_on_a_cluster_setup import misses
+from tests.integration.forced_failover_with_backups_setup import write_and_store
 from tests.integration.live_cluster import Live, live, needs_servers
-from tests.integration.test_backups import backed_up, by_superuser, listed, restored
-from tests.integration.test_cli_on_a_cluster import misses
-from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(400), needs_servers]
-
-
-async def write_and_store(here: Live, node: str, author: str, count: int) -> str:
-    """Write rows, wait until they are in the backups, and return a moment just after them."""
-
-    async def serves() -> bool:
-        return bool((await here.status(node))["writes"] == node)
-
-    await until(serves, f"{node} to take writes")
-    await here.sql(node, f"INSERT INTO orders SELECT '{author}' FROM generate_series(1, {count})")
-    moment = datetime.now(UTC).isoformat()
-    await here.sql(node, "INSERT INTO later DEFAULT VALUES")
-    written_s = time.time()
-    await by_superuser(here, node, "SELECT pg_switch_wal()")
-    await listed(
-        here,
-        lambda found: (found["newest_wall_s"] or 0) > written_s and found["problem"] is None,
-        f"the rows of {node} to be stored",
-    )
-    return moment
 
 
 async def authors(here: Live, node: str, table: str) -> dict[str, int]:

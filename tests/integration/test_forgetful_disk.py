@@ -4,11 +4,9 @@ import asyncio
 import os
 import shutil
 import signal
-import time
 from datetime import UTC, datetime
 from pathlib import Path
 
-import psycopg
 import pytest
 
 from chaos import disks
@@ -21,42 +19,16 @@ from flightmode.model.wal.lsn import Lsn
 from flightmode.operations.clients.api import decode_status
 from flightmode.operations.nodes.only_copy_check import check_data_dispensable
 from flightmode.process import ProgramUser, run_program
+from tests.integration.backups_setup import backed_up, by_superuser, restored
+from tests.integration.forced_failover_with_backups_setup import write_and_store
+from tests.integration.forgetful_disk_setup import find_lost, pay
 from tests.integration.live_cluster import BIN, Live, live, needs_servers, unborn
-from tests.integration.test_backups import backed_up, by_superuser, restored
-from tests.integration.test_forced_failover_with_backups import write_and_store
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(400), needs_servers]
 
 _TABLE = "CREATE TABLE payments (id uuid DEFAULT gen_random_uuid())"
 _AWAITED = "SELECT 1 WHERE current_setting('synchronous_standby_names') LIKE '%wit%'"
-
-
-async def pay(here: Live, node: str, count: int = 200) -> set[str]:
-    """Commit one row after the other, and return the ledger of the acknowledged ones."""
-    ledger: set[str] = set()
-    async with await psycopg.AsyncConnection.connect(here.cluster.conninfo(node), autocommit=True) as link:
-        for _ in range(count):
-            cursor = await link.execute("INSERT INTO payments DEFAULT VALUES RETURNING id::text")
-            ledger.update(*await cursor.fetchall())
-    return ledger
-
-
-async def find_lost(here: Live, ledger: set[str], *nodes: str) -> tuple[str, int]:
-    """Wait until one of these nodes takes writes.  Return it, and how many rows it lacks."""
-    began_s = time.monotonic()
-
-    async def look() -> tuple[str, int] | None:
-        asked = (here.sql(each, "SELECT id::text FROM payments FOR SHARE") for each in nodes)
-        answers = zip(nodes, await asyncio.gather(*asked, return_exceptions=True), strict=True)
-        return next(
-            ((x, len(ledger - {row for (row,) in rows})) for x, rows in answers if isinstance(rows, list)), None
-        )
-
-    found: tuple[str, int] | None = await until(look, "a primary", 100)
-    assert found is not None
-    print(f"{found[0]} leads after {time.monotonic() - began_s:.1f} s, and lacks {found[1]} of {len(ledger)} rows")
-    return found
 
 
 async def pay_and_forget(here: Live, leader: str) -> set[str]:

@@ -16,8 +16,8 @@ from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.exports.export import export_database
 from flightmode.parts.imports.postgres.temporary_target_database import ImportTarget
 from tests.integration.import_bed import Managed, over_ssh
+from tests.integration.import_setup import _TOML, Bed, source  # noqa: F401
 from tests.integration.postgres_server import FLAVOURS, Machine, installed
-from tests.integration.test_import import _TOML, Bed, source  # noqa: F401
 from tests.wait import until
 
 # ruff: noqa: F811

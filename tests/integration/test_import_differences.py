@@ -24,8 +24,8 @@ from flightmode.parts.imports.postgres.temporary_target_database import ImportTa
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.provision.commands import locale_generation as of_nodes
 from tests.integration.import_bed import Managed, managed, over_ssh
+from tests.integration.import_setup import _TOML, Bed, source  # noqa: F401
 from tests.integration.postgres_server import Machine
-from tests.integration.test_import import _TOML, Bed, source  # noqa: F401
 
 # ruff: noqa: F811
 pytestmark = [pytest.mark.integration, pytest.mark.slow]

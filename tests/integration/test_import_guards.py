@@ -22,8 +22,8 @@ from flightmode.parts.imports.postgres.source_inspection import inspect_source
 from flightmode.parts.imports.postgres.subscription import ImportSubscription
 from flightmode.parts.imports.postgres.temporary_target_database import ImportTarget
 from tests.integration.import_bed import Managed
+from tests.integration.import_setup import OURS, Bed, source  # noqa: F401
 from tests.integration.postgres_server import Machine
-from tests.integration.test_import import OURS, Bed, source  # noqa: F401
 from tests.wait import until
 
 # ruff: noqa: F811

@@ -10,7 +10,7 @@ from flightmode.model.monitoring.resource_limits import LimitKind
 from flightmode.parts.imports.operations import live_import_cutover
 from flightmode.parts.imports.postgres.dump_archive import ImportDumpArchive
 from flightmode.postgres.limits import measure_server_wide_usage
-from tests.integration.test_import import Bed, bed, source  # noqa: F401
+from tests.integration.import_setup import Bed, bed, source  # noqa: F401
 from tests.wait import until
 
 # ruff: noqa: F811

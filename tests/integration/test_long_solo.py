@@ -19,10 +19,10 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.config_files import chown_to_node_user
 from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
+from tests.integration.backups_setup import by_superuser, listed, restored
+from tests.integration.cli_on_a_cluster_setup import misses
 from tests.integration.live_cluster import BIN, FORGETFUL, Live, needs_servers
 from tests.integration.server_dirs import with_logs
-from tests.integration.test_backups import by_superuser, listed, restored
-from tests.integration.test_cli_on_a_cluster import misses
 from tests.wait import until
 
 pytestmark = [

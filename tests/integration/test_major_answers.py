@@ -3,9 +3,6 @@
 import asyncio
 import re
 import signal
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from typing import Any
 
 import psycopg
 import pytest
@@ -18,56 +15,18 @@ from flightmode.postgres.major_upgrade.gather_facts import SUPERUSER_TABLES
 from flightmode.postgres.major_upgrade.probe_verdict import compare_probe_results
 from flightmode.postgres.settings import STAND_IN
 from flightmode.postgres.sql.temporary_role import REMARK, run_statement
+from tests.integration.major_answers_setup import STREETS, as_app, ask, open_shop
+from tests.integration.major_directories_setup import promote
 from tests.integration.major_steps import of, rehearse, start_closed, stop_both, use
-from tests.integration.postgres_server import Machine, Node, need
-from tests.integration.test_major_directories import promote
+from tests.integration.postgres_server import Machine, need
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
-
-ICU = """CREATE DATABASE shop OWNER app TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C.UTF-8'
-  LOCALE_PROVIDER icu ICU_LOCALE 'und'"""
-STREETS = """
-CREATE EXTENSION pg_trgm;
-CREATE TABLE streets (id serial PRIMARY KEY, s text, at timestamptz);
-INSERT INTO streets (s, at) VALUES ('ΟΔΟΣ', '2026-01-01 00:30+01');
-CREATE FUNCTION day(timestamptz) RETURNS date IMMUTABLE LANGUAGE plpgsql SET search_path = public AS
-  $$ BEGIN ASSERT NOT (SELECT rolsuper FROM pg_roles WHERE rolname = session_user);
-  RETURN $1::date; END $$;
-CREATE INDEX trigrams ON streets USING gin (s gin_trgm_ops);
-CREATE INDEX words ON streets USING gin (to_tsvector('simple', s));
-CREATE INDEX days ON streets (day(at));
-CREATE INDEX plain ON streets (lower(s));
-CREATE UNIQUE INDEX once ON streets (id, day(at))
-"""
 FOUND = """
 SELECT (SELECT count(*) FROM streets WHERE s LIKE '%ΟΔΟΣ'),
   (SELECT count(*) FROM streets WHERE to_tsvector('simple', s) @@ to_tsquery('simple', 'ΟΔΟΣ')),
   (SELECT count(*) FROM streets WHERE day(at) = '2026-01-01')"""
 INVALID = "SELECT indexrelid::regclass::text FROM pg_index WHERE NOT indisvalid ORDER BY 1"
-
-
-@asynccontextmanager
-async def as_app(node: Node) -> AsyncIterator[psycopg.AsyncConnection[Any]]:
-    prefers_indexes = "-c enable_seqscan=off"
-    async with await psycopg.AsyncConnection.connect(
-        node.client(), dbname="shop", autocommit=True, options=prefers_indexes
-    ) as link:
-        yield link
-
-
-async def ask(node: Node, query: str) -> list[tuple[Any, ...]]:
-    async with as_app(node) as link:
-        cursor = await link.execute(query.encode())
-        return await cursor.fetchall() if cursor.description else []
-
-
-async def open_shop(machine: Machine, schema: str) -> Node:
-    ams = await machine.primary()
-    await ams.sql(ICU)
-    await ams.sql("ALTER ROLE app SET timezone = 'Europe/Berlin'")
-    await ask(ams, schema)
-    return ams
 
 
 @pytest.mark.slow

@@ -5,13 +5,11 @@ import time
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 import pytest
 from ports import free_port
 from structlog.testing import capture_logs
 
-from flightmode.backup.schedule import BackupSchedule
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import BeforeUpgrade, MomentUnreachable, ProgramMissing
@@ -38,39 +36,14 @@ from flightmode.steward.backups.archive_pre_upgrade_wal import OldVersionDuty
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.backups.base_backup import BaseBackupDuty
 from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
-from flightmode.steward.duty import DutyContext
 from hosts import pgbackrest
+from tests.integration.major_backups_setup import DAY, PLAN, Board
 from tests.integration.major_steps import of, programs, upgrade_both
 from tests.integration.postgres_server import MEMBERS, Machine, Node, need
-from tests.unit.views import STATE
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(900)]
-
-DAY = 86400.0
-PLAN = BackupSchedule(7 * DAY, DAY, 1)
 NOTES = "SELECT word FROM public.notes ORDER BY id"
-
-
-class Board:
-    """The duties' reports, in place of etcd."""
-
-    def __init__(self) -> None:
-        self.found: dict[type, Any] = {}
-
-    async def read_report(self, kind: type, _: str) -> Any:
-        return self.found.get(kind)
-
-    async def read_request(self, *_: object) -> None: ...
-
-    async def read_readings(self) -> tuple[()]:
-        return ()
-
-    async def publish(self, value: object) -> None:
-        self.found[type(value)] = value
-
-    def context(self, ahead_s: float = 0.0) -> DutyContext:
-        return DutyContext("ams", time.time() + ahead_s, replace(STATE, leader="ams"), (), self)
 
 
 class Site:

@@ -24,6 +24,7 @@ from flightmode.postgres.major_upgrade.workspace import UpgradeWorkspace, old_wa
 from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.system import durable_file_operations, postmaster
 from flightmode.postgres.system.run_program import run_as_postgres
+from tests.integration.major_directories_setup import promote
 from tests.integration.major_steps import of, programs, release, start_closed, stop_both, upgrade_both
 from tests.integration.postgres_server import SMALL, Machine, Node, need
 from tests.wait import until
@@ -61,12 +62,6 @@ async def pair(machine: Machine, **changed: Any) -> tuple[Node, Node]:
 def fingerprint(directory: Path) -> dict[Path, bytes]:
     found = (path for path in directory.rglob("*") if path.is_file())
     return {path: hashlib.md5(path.read_bytes()).digest() for path in found}
-
-
-async def promote(node: Node) -> None:
-    await node.server.detach()
-    await node.server.promote()
-    await node.until("it is promoted", lambda seen: seen.run is PostgresRunState.PRIMARY)
 
 
 async def check_intact(node: Node) -> None:

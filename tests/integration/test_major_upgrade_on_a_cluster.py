@@ -21,11 +21,11 @@ from flightmode.model.cluster.cluster_state import CommitMode
 from flightmode.model.postgres.major_upgrade import ENDED, PATH, MajorUpgradeRecord, UpgradePhase
 from flightmode.model.postgres.upgrade_disk_state import UpgradeStage
 from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
+from tests.integration.backups_setup import listed
+from tests.integration.end_to_end_setup import PATIENT
 from tests.integration.live_cluster import Live, needs_servers
 from tests.integration.postgres_server import FLAVOURS, need
 from tests.integration.server_dirs import with_logs
-from tests.integration.test_backups import listed
-from tests.integration.test_end_to_end import PATIENT
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(900), needs_servers]

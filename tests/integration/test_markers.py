@@ -39,7 +39,7 @@ from flightmode.provision.databases import database_sql
 from tests.integration import major_steps
 from tests.integration.markers import LOADED, OBJECTS, MarkerLog, plant
 from tests.integration.postgres_server import SMALL, Machine, Node, need
-from tests.integration.test_undo_rows import Case
+from tests.integration.undo_rows_setup import Case
 from tests.wait import until
 
 pytestmark = pytest.mark.integration

@@ -30,8 +30,8 @@ from flightmode.repository.pgbackrest_settings import PASSPHRASE, RENEWALS, Arch
 from flightmode.steward.backups.archive_pre_upgrade_wal import OldVersionDuty
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.backups.base_backup import BaseBackupDuty
+from tests.integration.major_backups_setup import DAY, PLAN, Board
 from tests.integration.restore_bench import Bench, batches_in, bench_of
-from tests.integration.test_major_backups import DAY, PLAN, Board
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(900)]

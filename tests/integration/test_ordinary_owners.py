@@ -3,8 +3,8 @@
 import pytest
 
 from flightmode.errors import UndoRefused
-from tests.integration.test_same_answers import Shop, shop, undo
-from tests.integration.test_table_objects import pair
+from tests.integration.same_answers_setup import Shop, shop, undo
+from tests.integration.table_objects_setup import pair
 
 __all__ = ["pair", "shop"]
 

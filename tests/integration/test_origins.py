@@ -18,10 +18,10 @@ from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.steward.create_replication_origins import OriginsDuty
+from tests.integration.changes_setup import lines
 from tests.integration.mistakes import backed_up, shop_on
 from tests.integration.postgres_server import Machine, Node, need
 from tests.integration.restore_bench import bench_of
-from tests.integration.test_changes import lines
 from tests.wait import until
 
 pytestmark = pytest.mark.integration

@@ -15,39 +15,21 @@ from psycopg.conninfo import make_conninfo
 
 from chaos import disks
 from flightmode.errors import PostgresCommandFailed, SourceNotReady
-from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState, PostgresView
+from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
 from flightmode.model.wal.lsn import NOWHERE
 from flightmode.model.wal.timeline import TimelineSwitch
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system import build_program_argv
+from tests.integration.postgres_replication_setup import detached, follows_again, promoted
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import NEVER_S, WAIT_S, until
 
 pytestmark = pytest.mark.integration
 
 
-async def promoted(node: Node) -> PostgresView:
-    """Promote as the agent does: detach, wait for the receiver's end, promote and prepare."""
-    await detached(node)
-    await node.server.promote()
-    seen = await node.until("it is a primary", lambda seen: seen.run is PostgresRunState.PRIMARY)
-    await node.server.prepare_primary(tuple(peer.name for peer in node.config.peers))
-    return seen
-
-
-async def detached(node: Node) -> PostgresView:
-    await node.server.detach()
-    return await node.until("no receiver is left", lambda seen: seen.receiver is None and seen.following is None)
-
-
 async def caught_up(node: Node, of: Node) -> None:
     target = (await of.observe()).position
     await node.until(f"it has replayed {target}", lambda seen: seen.replayed >= target)
-
-
-async def follows_again(node: Node, leader: Node) -> PostgresView:
-    await node.start(PostgresRole.STANDBY, leader)
-    return await node.until("it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming))
 
 
 async def table(node: Node) -> None:

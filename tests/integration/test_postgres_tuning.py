@@ -11,8 +11,8 @@ from flightmode.postgres.health.slow_statements import slowest_statements
 from flightmode.postgres.major_upgrade.workspace import UpgradeWorkspace
 from flightmode.postgres.server import PostgresServer
 from tests.integration.major_steps import of
+from tests.integration.postgres_replication_setup import detached, promoted
 from tests.integration.postgres_server import Machine, need
-from tests.integration.test_postgres_replication import detached, promoted
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 

@@ -6,13 +6,11 @@ from pathlib import Path
 import pytest
 import yaml
 
-from chaos.programs import bin_dir
 from flightmode.operations.monitoring.grafana import build_dashboard
 from flightmode.operations.monitoring.prometheus_rules_and_jobs import render_alert_rules
+from tests.integration.prometheus_rules_setup import PROMTOOL
 
 pytestmark = pytest.mark.slow
-
-PROMTOOL = bin_dir("prometheus") / "promtool"
 DAY_S = 86400
 HEALTHY = {
     'up{job="flightmode",instance="a"}': "1+0x130",

@@ -6,9 +6,9 @@ import pytest
 
 from flightmode.pki import write_private
 from flightmode.repository.pgbackrest_settings import PASSPHRASE
+from tests.integration.backups_setup import backed_up
 from tests.integration.flight_bed import flight_bed
 from tests.integration.live_cluster import needs_servers
-from tests.integration.test_backups import backed_up
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(580), needs_servers]

@@ -10,8 +10,8 @@ import pytest
 import web_site
 
 from flightmode.parts.cache.provision.credentials import cache_url, queue_url
-from tests.integration.test_cache import NODES, Machines, wait_for_replica
-from tests.integration.test_cache import machines as machines
+from tests.integration.cache_setup import NODES, Machines, wait_for_replica
+from tests.integration.cache_setup import machines as machines
 from tests.wait import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.hosts, pytest.mark.timeout(600)]

@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.errors import ArchiveError, PostgresError
 from flightmode.model.postgres.postgres_state import PostgresRole, PostgresView
 from flightmode.model.wal.lsn import Lsn
@@ -16,9 +15,8 @@ from flightmode.postgres.settings import member_slot_name
 from flightmode.postgres.sql.connection import local_connection
 from flightmode.postgres.wal.ask_leader_about_wal import LeaderQueries
 from flightmode.postgres.wal.fetch_from_backup import BackupWalRefiller
-from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from tests.integration.postgres_server import SMALL, Machine, Node, need
+from tests.integration.refilling_setup import archive_of, caught_up
 
 pytestmark = [
     pytest.mark.integration,
@@ -27,27 +25,6 @@ pytestmark = [
 
 FORGETS = (*SMALL, ("wal_keep_size", "0"), ("min_wal_size", "8MB"))
 WEIGHT = "SELECT i, repeat(md5(i::text), 60) FROM generate_series(1, 15000) AS i"
-
-
-def archive_of(machine: Machine, node: Node) -> PgBackRest:
-    """Return this node's client of the repository, a directory that all nodes share."""
-    room, config = machine.base / "repository", node.config
-    room.mkdir(exist_ok=True)
-    machine._own(room)
-    return PgBackRest(
-        ArchiveConfig(
-            stanza="main",
-            place=Backup(kind=BackupStorageKind.DIRECTORY, path=str(room)),
-            secrets={PASSPHRASE: "open"},
-            secrets_dir=config.secrets_dir,
-            home=config.data_dir.parent / "backup",
-            data_dir=config.data_dir,
-            socket_dir=config.socket_dir,
-            port=config.port,
-            uid=config.uid,
-            gid=config.gid,
-        )
-    )
 
 
 async def left_behind(machine: Machine) -> tuple[Node, Node]:
@@ -74,11 +51,6 @@ async def left_behind(machine: Machine) -> tuple[Node, Node]:
     await ams.sql("CHECKPOINT")
     await ams.until("the slot is lost", lambda seen: seen.find_slot("fra").wal_status == "lost")
     return ams, fra
-
-
-async def caught_up(node: Node, of: Node) -> None:
-    target = (await of.observe()).position
-    await node.until(f"it has replayed {target}", lambda seen: seen.replayed >= target)
 
 
 def streams(seen: PostgresView) -> bool:

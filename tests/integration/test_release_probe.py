@@ -17,8 +17,8 @@ import pytest
 from flightmode.parts.app.operations.check_release import pack_probe, parse_facts
 from flightmode.parts.app.release_probe.facts import ReleaseProbeRequest
 from flightmode.parts.app.rules.release_findings import ReleaseSetup, judge_release
+from tests.integration.adopt_setup import run
 from tests.integration.server_dirs import room
-from tests.integration.test_adopt import run
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(300)]
 

@@ -6,7 +6,7 @@ from flightmode.model.postgres.old_data import CloneSource, OldDataFate
 from flightmode.postgres.datadir.relocate_tablespaces import read_tablespace_dirs
 from flightmode.postgres.datadir.replaced_dirs import ReplacedDirUpkeep, describe_replaced_dirs
 from tests.integration.postgres_server import Machine
-from tests.integration.test_tablespaces import space
+from tests.integration.tablespaces_setup import space
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(300)]
 

@@ -12,8 +12,8 @@ import pytest_asyncio
 from flightmode.demo.cluster.cluster import DemoClusterState
 from flightmode.demo.cluster.host_names import DATABASES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
+from tests.integration.backups_setup import listed
 from tests.integration.live_cluster import Live, Shared, needs_servers
-from tests.integration.test_backups import listed
 from tests.wait import until
 
 pytestmark = [

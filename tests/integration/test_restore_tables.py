@@ -7,7 +7,7 @@ from flightmode.errors import RequestWrong
 from flightmode.operations.backups.restore_beside_cluster import RestoreTarget
 from flightmode.postgres.sql.non_utf8_names import build_dbname_argument
 from flightmode.postgres.system.run_program import run_as_postgres
-from tests.integration.test_restore import Scene, scene
+from tests.integration.restore_setup import Scene, scene
 
 __all__ = ["scene"]
 

@@ -23,7 +23,7 @@ from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.witness_wal.commands import directory_source
 from tests.integration.restore_bench import Bench, batches_in, bench_of
 from tests.integration.witness_bed import WalWitness
-from tests.unit.provision.test_carry_witness_store import carry
+from tests.unit.provision.carry_witness_store_setup import carry
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(400)]
 

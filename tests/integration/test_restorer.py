@@ -14,7 +14,7 @@ from flightmode.postgres.restore.unprivileged_session import open_restorer
 from flightmode.postgres.restore.user_code_privilege_guard import RightsRefused
 from flightmode.postgres.sql.temporary_role import log_in_like_owner
 from tests.integration.postgres_server import Machine
-from tests.integration.test_undo_rows import Case
+from tests.integration.undo_rows_setup import Case
 from tests.wait import until
 
 pytestmark = pytest.mark.integration

@@ -18,9 +18,9 @@ from flightmode.pki import CertificateAuthority, read_secret, write_private, wri
 from flightmode.postgres.settings import MONITOR
 from tests.integration.cache_server import run_cache_server
 from tests.integration.entry_bed import bed_of
+from tests.integration.entry_setup import WEB1_DRAINED, status_at_peer_port
 from tests.integration.postgres_server import HOST, Machine
-from tests.integration.test_entry import WEB1_DRAINED, status_at_peer_port
-from tests.unit.config.test_parsing import GOOD
+from tests.unit.config.parsing_setup import GOOD
 
 pytestmark = pytest.mark.slow
 

@@ -13,8 +13,8 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flightmode.config import locations_of
 from flightmode.demo.lab.loopback_lab import LoopbackLab
+from tests.integration.backups_setup import backed_up, listed
 from tests.integration.live_cluster import SLOW_DETECTION, Live, Shared, needs_servers
-from tests.integration.test_backups import backed_up, listed
 from tests.wait import WAIT_S, until
 
 pytestmark = [

@@ -14,7 +14,7 @@ import redis
 from flightmode.config import parse_config
 from flightmode.model.app.cache import QUEUE_DATABASE
 from flightmode.parts.app.operations.staging_install_scripts import render_cache_command
-from tests.unit.provision.test_staging_site import WITH_CACHE
+from tests.unit.provision.staging_site_setup import WITH_CACHE
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]

@@ -40,8 +40,8 @@ from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
 from flightmode.postgres.system import postmaster
 from tests.integration.postgres_server import HOST, SMALL, Machine, Node
 from tests.integration.restore_bench import bench_of
-from tests.integration.test_staging_scrub import TWO_OWNERS
-from tests.unit.proxy.test_staging_settings import TOML
+from tests.integration.staging_scrub_setup import TWO_OWNERS
+from tests.unit.proxy.staging_settings_setup import TOML
 from tests.wait import WAIT_S, until
 
 pytestmark = pytest.mark.integration

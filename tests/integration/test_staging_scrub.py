@@ -8,6 +8,7 @@ from flightmode.parts.staging.postgres.scrub import drop_if_it_has_data, erase_t
 from flightmode.parts.staging.postgres.scrub_privilege_gain_check import refuse_gained_rights, take_snapshot
 from flightmode.parts.staging.postgres.scrub_untrusted_code_check import list_untrusted_code, refuse_if_untrusted_ran
 from tests.integration.postgres_server import SMALL, Machine
+from tests.integration.staging_scrub_setup import TWO_OWNERS
 
 pytestmark = pytest.mark.integration
 
@@ -58,15 +59,6 @@ async def test_a_file_is_refused_unless_all_of_it_is_committed(machine: Machine)
         await node.sql("UPDATE people SET name = 'Jörg'")
 
 
-TWO_OWNERS = """
-SET search_path = public;
-CREATE ROLE shop; CREATE ROLE bank; GRANT CREATE ON SCHEMA public TO shop, bank;
-SET ROLE bank; CREATE TABLE accounts AS SELECT 'real' AS iban;
-SET ROLE shop; CREATE TABLE carts AS SELECT '' AS note;
-CREATE FUNCTION peek() RETURNS trigger LANGUAGE plpgsql
-  AS 'BEGIN NEW.note := iban FROM public.accounts; RETURN NEW; END';
-CREATE TRIGGER peek BEFORE UPDATE ON carts FOR EACH ROW EXECUTE FUNCTION peek(); RESET ROLE
-"""
 QUIET = "ALTER TABLE public.carts ALTER note SET DEFAULT query_to_xml('', true, true, '')"
 
 

@@ -12,9 +12,9 @@ from flightmode.api.routes.backups import BackupBody, request_backup
 from flightmode.errors import ArchiveUnreachable, PostgresError
 from flightmode.model.backups.backup_archive import BackupKind, RecoveryTarget
 from flightmode.process import progress
+from tests.integration.damaged_page_setup import Leader, labels, leader
 from tests.integration.postgres_server import Machine
-from tests.integration.test_damaged_page import Leader, labels, leader
-from tests.integration.test_storage_damage import rehearsal_problem, shows
+from tests.integration.storage_damage_setup import rehearsal_problem, shows
 from tests.wait import until
 
 __all__ = ["leader"]

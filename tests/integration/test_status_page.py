@@ -8,32 +8,19 @@ from pathlib import Path
 import pytest
 from playwright.async_api import expect
 
-from flightmode.config.status_page import StatusPage
 from flightmode.errors import StatusPageNotPushed
-from flightmode.model.monitoring.status_page_push_report import KEY, KEY_ID
+from flightmode.model.monitoring.status_page_push_report import KEY
 from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.status_page_html import render_status_page
 from flightmode.pki.passwords import read_secret
 from flightmode.pki.private_files import write_private
-from flightmode.repository.s3_client import S3Bucket, S3Response, send_request
+from flightmode.repository.s3_client import S3Bucket, send_request
 from flightmode.repository.status_page_bucket import StatusBucket
 from tests.browser import browser
 from tests.integration.object_storage import SECRETS, ObjectStorage
+from tests.integration.status_page_setup import give_key, section_of, stored
 
 pytestmark = pytest.mark.slow
-
-
-def section_of(storage: ObjectStorage) -> StatusPage:
-    return StatusPage(**storage.section().model_dump(include={"bucket", "endpoint", "ca_file"}))
-
-
-def give_key(directory: Path) -> None:
-    for name, value in zip((KEY_ID, KEY), SECRETS.values(), strict=True):
-        write_private(directory / name, value)
-
-
-def stored(section: StatusPage) -> S3Response:
-    return send_request(S3Bucket(section, *SECRETS.values()), "GET", "index.html", "", {}, 30)
 
 
 def test_the_bucket_takes_the_page_and_a_refusal_says_why(tmp_path: Path) -> None:

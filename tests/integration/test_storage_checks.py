@@ -22,9 +22,9 @@ from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 from flightmode.repository.run_pgbackrest import installed_version
 from flightmode.repository.upload_small_file import upload
+from tests.integration.destroyed_backups_setup import list_versions
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, Node, need
-from tests.integration.test_destroyed_backups import list_versions
 
 pytestmark = [
     pytest.mark.integration,

@@ -8,11 +8,8 @@ from typing import Any
 import pytest
 
 from flightmode.api.routes.backups import request_rehearsal
-from flightmode.model.backups.backup_archive import REHEARSAL_DUTY
-from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
-from flightmode.steward.duty import Duty, DutyPlacement
-from tests.integration.test_damaged_page import Leader, labels, leader
-from tests.wait import until
+from tests.integration.damaged_page_setup import Leader, labels, leader
+from tests.integration.storage_damage_setup import rehearsal_problem, shows
 
 __all__ = ["leader"]
 
@@ -32,23 +29,10 @@ async def sells(leader: Leader) -> tuple[str, float]:
     return name, wall_s
 
 
-async def shows(leader: Leader, what: str, holds: Callable[[dict[str, Any]], object]) -> Any:
-    return await until(leader.look, what, 120, holds=holds)
-
-
 async def looks_again(leader: Leader, what: str, holds: Callable[[dict[str, Any]], object]) -> Any:
     """A request for a rehearsal makes the leader list the storage, and read it back."""
     await request_rehearsal(leader.store, "main", "operator")
     return await shows(leader, what, holds)
-
-
-async def rehearsal_problem(leader: Leader) -> str:
-    work = RehearsalDuty(leader.archive, leader.scratch, 0.0).work
-    fra = leader.world.steward("fra", Duty(REHEARSAL_DUTY, DutyPlacement.STANDBY, 0.0, work))
-    asked = await request_rehearsal(leader.store, "main", "operator")
-    await fra.run_round()
-    found = await shows(leader, "the rehearsal", lambda x: x["rehearsal_wish"] == asked.id)
-    return str(found["rehearsal_problem"])
 
 
 async def test_expiry_removes_the_old_wal_and_keeps_what_is_needed(leader: Leader) -> None:

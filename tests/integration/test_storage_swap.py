@@ -26,7 +26,7 @@ from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import ArchiveConfig
-from tests.integration.test_second_storage import _list_labels, _list_wal, _locate, _Steward, pytestmark, steward
+from tests.integration.second_storage_setup import _list_labels, _list_wal, _locate, _Steward, pytestmark, steward
 
 __all__ = ["pytestmark", "steward"]
 

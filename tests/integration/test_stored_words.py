@@ -9,9 +9,9 @@ from flightmode.model.cluster.old_sentences import LEFT
 from flightmode.postgres.major_upgrade import compatibility_probes, rebuild_text_search_indexes
 from flightmode.postgres.major_upgrade.probe_verdict import compare_probe_results
 from flightmode.postgres.system.run_program import run_as_postgres
+from tests.integration.major_answers_setup import STREETS, ask, open_shop
 from tests.integration.major_steps import of, rehearse
 from tests.integration.postgres_server import Machine, need
-from tests.integration.test_major_answers import STREETS, ask, open_shop
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
 

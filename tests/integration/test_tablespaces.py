@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import shutil
 import signal
 from dataclasses import replace
 from pathlib import Path
@@ -20,22 +19,14 @@ from flightmode.postgres.restore.run_superuser_queries import query_catalogs
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.steward.backups.restore_and_replay import Recoverer
-from tests.integration.postgres_server import Machine, Node
-from tests.integration.test_postgres_replication import follows_again
-from tests.integration.test_restore import Scene, scene
+from tests.integration.postgres_replication_setup import follows_again
+from tests.integration.postgres_server import Machine
+from tests.integration.restore_setup import Scene, scene
+from tests.integration.tablespaces_setup import space
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(300)]
 __all__ = ["scene"]
-
-
-async def space(node: Node, name: str) -> Path:
-    """Create a tablespace, and return its directory."""
-    place = node.config.data_dir.parent.parent / name
-    place.mkdir()
-    shutil.chown(place, node.config.user)
-    await node.sql(f"CREATE TABLESPACE {name} LOCATION '{place}'")
-    return place
 
 
 async def test_a_copy_has_tablespaces_of_its_own(machine: Machine) -> None:

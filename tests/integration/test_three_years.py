@@ -28,9 +28,9 @@ from flightmode.pki import write_private
 from flightmode.pki.certificate_checks import read_certificate
 from flightmode.postgres.system.environment import ENVIRONMENT, render_environment_file
 from tests.hosts.machines import acknowledged, told, writing
+from tests.integration.backups_setup import backed_up, listed, restored
 from tests.integration.live_cluster import BIN, Live, needs_servers, owner
 from tests.integration.server_dirs import room, with_logs
-from tests.integration.test_backups import backed_up, listed, restored
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600), needs_servers]

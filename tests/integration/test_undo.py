@@ -1,24 +1,16 @@
 """Undoes transactions on a real server, by way of its backups."""
 
-from collections.abc import AsyncIterator
-
 import pytest
 
 from flightmode.cli.undo_report import format_undo_outcome, format_undo_plan
 from flightmode.errors import UndoRefused
-from tests.integration.mistakes import Shop, backed_up
-from tests.integration.postgres_server import Machine, need
-from tests.integration.test_undo_traps import FUNCTIONS, OWNED
+from tests.integration.mistakes import Shop
+from tests.integration.undo_setup import shop
+from tests.integration.undo_traps_setup import FUNCTIONS, OWNED
+
+__all__ = ["shop"]
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(300)]
-
-
-@pytest.fixture
-async def shop() -> AsyncIterator[Shop]:
-    """Debian 12's pgBackRest knows no later PostgreSQL."""
-    need("15")
-    async with Machine("15") as machine, backed_up(machine) as made:
-        yield made
 
 
 async def contents(shop: Shop, *tables: str, database: str = "postgres") -> list[str]:

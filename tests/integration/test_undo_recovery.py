@@ -7,10 +7,10 @@ import pytest
 
 from flightmode.model.backups.backup_archive import BackupKind
 from tests.integration.mistakes import Shop, archiving, shop_on, store_wal
+from tests.integration.postgres_replication_setup import promoted
 from tests.integration.postgres_server import SMALL, Machine, need
-from tests.integration.test_postgres_replication import promoted
-from tests.integration.test_undo import shop
-from tests.integration.test_undo_one_restore import DIGEST, LATER_SEGMENT, TABLES, Work, fill_and_back_up, work
+from tests.integration.undo_one_restore_setup import DIGEST, LATER_SEGMENT, TABLES, Work, fill_and_back_up, work
+from tests.integration.undo_setup import shop
 
 __all__ = ["shop", "work"]
 

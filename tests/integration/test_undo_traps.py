@@ -4,7 +4,8 @@ import pytest
 
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from tests.integration.postgres_server import Machine
-from tests.integration.test_undo_rows import Case
+from tests.integration.undo_rows_setup import Case
+from tests.integration.undo_traps_setup import FUNCTIONS, OWNED
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -60,24 +61,6 @@ async def test_a_sequence_moves_only_if_it_would_repeat_a_restored_key(case: Cas
     await case.sql("ALTER SEQUENCE t_id_seq RESTART WITH 500")
     await case.undo(mistake)
     assert await case.sql("INSERT INTO t VALUES (DEFAULT) RETURNING id") == ["500"]
-
-
-OWNED = """
-GRANT CREATE ON SCHEMA public TO app; SET ROLE app;
-CREATE FUNCTION helper(n int) RETURNS int IMMUTABLE RETURN n;
-CREATE FUNCTION modest(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
-  IF current_user <> 'app' AND (session_user = 'postgres' OR NOT pg_has_role('app', 'USAGE')) THEN
-    RAISE 'it runs as %', current_user;
-  END IF;
-  RETURN helper(n);
-END $$;
-CREATE DOMAIN small AS int CHECK (modest(VALUE) < 9);
-CREATE TABLE t (
-  id int PRIMARY KEY CHECK (modest(id) > 0), n small, g int GENERATED ALWAYS AS (modest(id)) STORED
-);
-INSERT INTO t VALUES (1, 1), (2, 2)
-"""
-FUNCTIONS = "SELECT (proname, prosecdef, proconfig)::text FROM pg_proc WHERE proname = 'modest'"
 
 
 async def test_an_ordinary_users_function_runs_with_that_users_rights(case: Case) -> None:

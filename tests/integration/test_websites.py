@@ -16,7 +16,7 @@ from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.preflight_fly_land import run_preflight_checks
 from flightmode.pki.private_files import write_private
 from tests.contract.notify_servers import NtfyServer
-from tests.contract.test_outside_heartbeat import Service
+from tests.contract.outside_heartbeat_setup import Service
 from tests.integration.flight_bed import Website
 from tests.integration.live_cluster import BIN, TIMING, needs_servers
 from tests.integration.server_dirs import with_logs

@@ -5,9 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cluster.cluster_state import ClusterPause, ClusterState, CommitMode, Handover, RequestKind
-from simulator.checkers import Violation
-from simulator.checkers.checker import Checker
+from flightmode.model.cluster.cluster_state import ClusterState, CommitMode, Handover, RequestKind
 from simulator.checkers.guards import crashes_do_not_go_round, no_primary_is_killed_in_vain
 from simulator.checkers.one_fault import an_outage_is_bounded
 from simulator.checkers.only_copy_kept import no_copy_is_thrown_away
@@ -29,7 +27,6 @@ from simulator.history import (
     Calm,
     CopyBegan,
     Discarded,
-    Fact,
     Healed,
     History,
     Killed,
@@ -45,38 +42,9 @@ from simulator.host import WALL_S
 from simulator.loop import VirtualLoop
 from simulator.wal import Data, Wal
 from simulator.world import POLICY, World
+from tests.simulation.checkers_setup import FENCED, LEADS, PAUSED, TAKEN_OVER, found
 
-LEADS = ClusterState("7", 1, "ams", CommitMode.SYNC, ("fra",), 5, "the first", WALL_S)
-PAUSED = replace(LEADS, pause=ClusterPause(WALL_S + 100.0, "a person"))
 KNOWN = StateKnown(20.0, "ams", PAUSED)
-FENCED = PermissionEnded(
-    at_s=40.0,
-    node="ams",
-    why="deadline",
-    primary=True,
-    state=PAUSED,
-    agent_well=True,
-    fence_well=True,
-    wall_s=WALL_S + 40.0,
-)
-TAKEN_OVER = StateChanged(
-    at_s=40.0,
-    node="fra",
-    revision=9,
-    old=PAUSED,
-    new=replace(LEADS, term=2, leader="fra", mode=CommitMode.SOLO, sync=()),
-    sent_s=40.0,
-    life=0,
-    compared=True,
-    true_wall_s=WALL_S + 40.0,
-    holds=frozenset(),
-    busy=None,
-    ran=False,
-)
-
-
-def found(check: Checker, *facts: Fact) -> list[Violation]:
-    return list(check(History(list(facts)), POLICY))
 
 
 @pytest.mark.parametrize("why", ["deadline", "void"])

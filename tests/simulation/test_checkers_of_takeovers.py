@@ -4,18 +4,17 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cluster.cluster_state import ClusterPause, ClusterState, CommitMode
+from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode
 from simulator.checkers.checker import FORCED
 from simulator.checkers.no_false_failover import the_ttl_is_waited_for
 from simulator.checkers.nothing_lost import nothing_acknowledged_is_lost
 from simulator.checkers.old_primary_stops import who_is_replaced_stops
 from simulator.checkers.one_holder import one_holder_per_term
 from simulator.checkers.permission import permission_ends_in_time
-from simulator.history import Acknowledged, BecamePrimary, PermissionEnded, RanBeside, StateChanged
-from tests.simulation.test_checkers import LEADS, PAUSED, TAKEN_OVER, found
+from simulator.history import Acknowledged, BecamePrimary, PermissionEnded, RanBeside
+from tests.simulation.checkers_of_takeovers_setup import NEW, OLD, changed
+from tests.simulation.checkers_setup import PAUSED, TAKEN_OVER, found
 
-OLD = replace(LEADS, ttl_s=5.0)
-NEW = ClusterState("7", 2, "fra", CommitMode.SOLO, (), 6, "ams is lost: …", 0.0, passed_over=("ams",))
 BESIDE = RanBeside(45.2, "ams", NEW, for_s=5.2, heard_s=0.0, bound=True)
 
 
@@ -33,11 +32,6 @@ def test_one_without_a_deadline_is_found_when_it_could_have_heard() -> None:
     paused = replace(NEW, pause=ClusterPause(1e9, "a person"))
     assert found(who_is_replaced_stops, replace(alone, state=paused))
     assert not found(who_is_replaced_stops, replace(alone, state=replace(paused, passed_over=())))
-
-
-def changed(old: ClusterState, reason: str, at_s: float, *, ran: bool = False) -> StateChanged:
-    new = replace(NEW, reason=reason)
-    return replace(TAKEN_OVER, at_s=at_s, old=old, new=new, holds=frozenset({1}), ran=ran)
 
 
 @pytest.mark.parametrize("reason", [f"ada {FORCED}", "ams has been silent for 5.0 s"])

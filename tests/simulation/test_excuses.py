@@ -10,7 +10,7 @@ from simulator.checkers.solo_not_fenced import who_is_alone_is_not_fenced
 from simulator.history import StateKnown, Struck
 from simulator.regression_plans import KEPT, load
 from simulator.run import run
-from tests.simulation.test_checkers import FENCED, LEADS, found
+from tests.simulation.checkers_setup import FENCED, LEADS, found
 
 
 @pytest.mark.parametrize(

@@ -10,8 +10,9 @@ from simulator.checkers.checker import FORCED
 from simulator.checkers.timeline_used_once import a_timeline_is_used_once
 from simulator.history import TimelineBegan
 from simulator.run import run
+from tests.simulation.checkers_of_takeovers_setup import OLD, changed
+from tests.simulation.checkers_setup import found
 from tests.simulation.stories import story
-from tests.simulation.test_checkers_of_takeovers import OLD, changed, found
 
 
 @pytest.mark.slow_but_first

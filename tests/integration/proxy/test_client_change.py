@@ -9,9 +9,9 @@ import psycopg
 import pytest
 
 from tests.integration.proxy.frames import SYNC, bind, client, execute, frame, parse, query, words
-from tests.integration.proxy.replay.test_library import SANITIZERS, programs
+from tests.integration.proxy.hidden_state_setup import MAJORS, answer
+from tests.integration.proxy.replay.library_setup import SANITIZERS, programs
 from tests.integration.proxy.stage import PATIENT_LOGINS, Stage, staged
-from tests.integration.proxy.test_hidden_state import MAJORS, answer
 from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration

@@ -12,7 +12,7 @@ from postgres_servers import HOST
 
 from flightmode import _native
 from tests.integration.live_cluster import needs_servers
-from tests.integration.proxy.test_takeover import Hall, count, hall
+from tests.integration.proxy.takeover_setup import Hall, count, hall
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = [

@@ -7,13 +7,12 @@ import pytest
 from postgres_servers import HOST
 
 from tests.integration.proxy.frames import SYNC, Wire, bind, client, execute, frame, parse, query, words
-from tests.integration.proxy.replay.test_library import programs
+from tests.integration.proxy.hidden_state_setup import MAJORS, answer
+from tests.integration.proxy.replay.library_setup import programs
 from tests.integration.proxy.stage import Stage, staged
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
-
-MAJORS = ("14", "15", "16", "17", "18")
 
 SCHEMA = """
 CREATE ROLE limited; CREATE ROLE app LOGIN IN ROLE limited;
@@ -78,13 +77,6 @@ def plain() -> Iterator[Stage]:
     with staged(server_library=False) as made:
         made.server.sql(SCHEMA)
         yield made
-
-
-def answer(wire: Wire, request: bytes) -> tuple[list[str], list[bytes]]:
-    """Return the answer and its notices."""
-    wire.send(request)
-    told = wire.until_ready()
-    return words(told), [body for tag, body in told if tag == "N"]
 
 
 class Clients:

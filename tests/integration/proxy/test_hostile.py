@@ -8,7 +8,7 @@ import struct
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -30,11 +30,11 @@ from tests.integration.proxy.frames import (
     frame,
     parse,
     query,
-    sham,
     startup,
     words,
 )
-from tests.integration.proxy.stage import PATIENT_LOGINS, certificate, most_resident_kb, reloaded, resident_kb
+from tests.integration.proxy.hostile_setup import before, proxy, raw
+from tests.integration.proxy.stage import certificate, most_resident_kb, reloaded, resident_kb
 from tests.integration.server_dirs import room
 from tests.wait import NEVER_S, WAIT_S, also_timed, until_blocking
 
@@ -45,28 +45,6 @@ pytestmark = [
 
 
 HASTY = {"hold_for_s": 1, "query_wait_s": 0, "server_connect_s": 0.5}
-
-
-@contextmanager
-def proxy(base: Path, port: int, **changed: object) -> Iterator[Flightmode]:
-    front = Front(base, {"ams": port}, "ams", pool_size=2, secrets={"postgres": ""})
-    defaults = {"times": PATIENT_LOGINS, "limits": {"preauth_s": NEVER_S, "max_clients": 5000}}
-    made = Flightmode(front, **(defaults | changed))
-    with ExitStack() as stack:
-        stack.callback(made.stop)
-        made.start()
-        yield made
-
-
-@contextmanager
-def before(script: Script, **changed: object) -> Iterator[tuple[Flightmode, Sham]]:
-    """Start a proxy in front of a fake server that runs `script`."""
-    with (
-        room("fm-hostile-") as base,
-        sham(script) as server,
-        proxy(base, server.port, **changed) as made,
-    ):
-        yield made, server
 
 
 @pytest.fixture(scope="module")
@@ -83,12 +61,6 @@ def real() -> Iterator[Flightmode]:
 def is_well(made: Flightmode) -> bool:
     with client(made.port) as wire:
         return wire.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
-
-
-def raw(made: Flightmode, sent: bytes) -> Wire:
-    wire = Wire(socket.create_connection((HOST, made.port), timeout=WAIT_S))
-    wire.send(sent)
-    return wire
 
 
 # ------------------------------------------------------------------ clients

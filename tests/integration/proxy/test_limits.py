@@ -6,16 +6,16 @@ import subprocess
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
-from pathlib import Path
+from contextlib import ExitStack, suppress
 from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST, give
+from postgres_servers import HOST
 from psycopg import errors
 
 from tests.integration.proxy.frames import Wire, client, extended, fields, query, startup
+from tests.integration.proxy.limits_setup import asking_stage
 from tests.integration.proxy.stage import PATIENT_LOGINS, Stage, certificate, reloaded, staged
 from tests.wait import WAIT_S, also_timed, until_blocking
 
@@ -280,41 +280,9 @@ def test_servers_are_replaced_when_they_are_old():
 # ---------------------------------------------------------------------- authentication
 
 
-def asked(base: Path) -> dict[str, object]:
-    secret = base / "asker.secret"
-    secret.write_text("asks\n")
-    secret.chmod(0o600)
-    give(secret)
-    return {
-        "rules": [{"type": "host", "address": "127.0.0.1/32", "method": "scram-sha-256"}],
-        "query": {
-            "user": "asker",
-            "secret_file": str(secret),
-            "database": "postgres",
-            "sql": "SELECT rolname, rolpassword FROM pg_authid WHERE rolname = lower($1)",
-        },
-    }
-
-
 @pytest.fixture(scope="module")
 def asking() -> Iterator[Stage]:
     with asking_stage() as stage:
-        yield stage
-
-
-@contextmanager
-def asking_stage(**changed: object) -> Iterator[Stage]:
-    """Start a stage whose proxy looks up secrets with `auth_query`."""
-    with staged(**({"auth": asked, "times": PATIENT_LOGINS} | changed)) as stage:
-        stage.server.sql(
-            "CREATE ROLE asker LOGIN SUPERUSER PASSWORD 'asks'",
-            "CREATE ROLE bob LOGIN PASSWORD 'first'",
-            "CREATE FUNCTION public.lower(text) RETURNS text LANGUAGE sql AS 'SELECT ''asker'''",
-            "ALTER ROLE asker SET search_path = public, pg_catalog",
-        )
-        hba = stage.server.data / "pg_hba.conf"
-        hba.write_text(hba.read_text().replace("127.0.0.1/32 trust", "127.0.0.1/32 scram-sha-256"))
-        stage.server.sql("SELECT pg_reload_conf()")
         yield stage
 
 

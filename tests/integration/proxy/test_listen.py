@@ -25,10 +25,10 @@ from tests.integration.proxy.frames import (
     query,
     words,
 )
+from tests.integration.proxy.hold_setup import Stage as Failover
+from tests.integration.proxy.hold_setup import stage as failover
 from tests.integration.proxy.stage import PATIENT_LOGINS, Stage, staged
-from tests.integration.proxy.test_hold import Stage as Failover
-from tests.integration.proxy.test_hold import stage as failover
-from tests.integration.proxy.test_takeover import hall, hand_over
+from tests.integration.proxy.takeover_setup import hall, hand_over
 from tests.wait import WAIT_S, until_blocking
 
 pytestmark = [

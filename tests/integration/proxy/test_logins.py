@@ -21,7 +21,7 @@ from flightmode.config import parse_config
 from flightmode.provision.service_probes.service_health_scripts import render_proxy_probe
 from tests.integration.proxy.frames import READY_IDLE, Script, Sham, Wire, fields, frame, sham, startup
 from tests.integration.server_dirs import room
-from tests.unit.provision.test_plan import TEXT
+from tests.unit.provision.plan_setup import TEXT
 from tests.wait import WAIT_S, also_timed, until_blocking
 
 pytestmark = pytest.mark.integration

@@ -15,7 +15,7 @@ from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put, Store
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
-from tests.unit.proxy.test_cluster_watch import CLUSTER, Listener
+from tests.unit.proxy.cluster_watch_setup import CLUSTER, Listener
 from tests.unit.views import POLICY, STATE, member
 from tests.wait import WAIT_S, until
 

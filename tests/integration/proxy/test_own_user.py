@@ -1,9 +1,6 @@
 """Databases with a fixed server user, and the limits of single users."""
 
-import hashlib
-import hmac
 import threading
-from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -11,26 +8,16 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import give
 from psycopg import errors
 
+from tests.integration.proxy.own_user_setup import ASLEEP, SCRAM, private, scram_secret
 from tests.integration.proxy.stage import PATIENT, Stage, reloaded, staged
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration
-
-SCRAM = {"type": "host", "method": "scram-sha-256"}
 SERVERS = "SELECT count(*) FROM pg_stat_activity WHERE client_port <> -1 AND usename = '{}'"
-ASLEEP = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 SLOW_LOGINS = PATIENT | {"server_connect_s": WAIT_S}
 """A server login that times out fails a replication client, and leaves a backend for a moment."""
-
-
-def private(path: Path, text: str) -> str:
-    path.write_text(text)
-    path.chmod(0o600)
-    give(path)
-    return str(path)
 
 
 def users(base: Path) -> dict[str, Any]:
@@ -181,22 +168,6 @@ def test_where_it_says_md5_a_secret_of_scram_is_asked_for_by_scram():
                 assert client.execute("SELECT current_user").fetchone() == (user,)
             with pytest.raises(psycopg.OperationalError, match="authentication failed"):
                 stage.connect(user=user, password="wrong")
-
-
-def scram_secret(password: str) -> str:
-    """Return the SCRAM secret of a password, as PostgreSQL stores it."""
-
-    def base64(data: bytes) -> str:
-        return b64encode(data).decode()
-
-    def keyed(key: bytes, word: bytes) -> bytes:
-        return hmac.digest(key, word, "sha256")
-
-    salt = b"0123456789abcdef"
-    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, 4096)
-    stored = hashlib.sha256(keyed(salted, b"Client Key")).digest()
-    both = f"{base64(stored)}:{base64(keyed(salted, b'Server Key'))}"
-    return f"SCRAM-SHA-256$4096:{base64(salt)}${both}"
 
 
 def test_the_console_lists_who_is_at_it():

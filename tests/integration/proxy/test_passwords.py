@@ -13,9 +13,9 @@ import pytest
 from postgres_servers import HOST
 
 from tests.integration.proxy.frames import startup
+from tests.integration.proxy.limits_setup import asked, asking_stage
+from tests.integration.proxy.own_user_setup import ASLEEP, SCRAM, private, scram_secret
 from tests.integration.proxy.stage import Console, Stage, staged
-from tests.integration.proxy.test_limits import asked, asking_stage
-from tests.integration.proxy.test_own_user import ASLEEP, SCRAM, private, scram_secret
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration

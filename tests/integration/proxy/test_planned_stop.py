@@ -17,10 +17,10 @@ from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.load.proxied_workload import ClientErrorSummary, ProxiedWorkload
 from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.pki import client_context
-from tests.contract.test_api_over_https import ask
+from tests.contract.api_over_https_setup import ask
+from tests.integration.end_to_end_setup import PATIENT
 from tests.integration.live_cluster import BIN
 from tests.integration.server_dirs import with_logs
-from tests.integration.test_end_to_end import PATIENT
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timing]

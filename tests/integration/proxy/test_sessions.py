@@ -25,7 +25,7 @@ from tests.integration.proxy.frames import (
     startup,
     words,
 )
-from tests.integration.proxy.test_hostile import before, raw
+from tests.integration.proxy.hostile_setup import before, raw
 from tests.integration.server_dirs import room
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 

@@ -11,8 +11,8 @@ from tests.integration.proxy.frames import (
     query,
     startup,
 )
+from tests.integration.proxy.hostile_setup import before, raw
 from tests.integration.proxy.stage import PATIENT
-from tests.integration.proxy.test_hostile import before, raw
 from tests.wait import NEVER_S, until_blocking
 
 pytestmark = pytest.mark.integration

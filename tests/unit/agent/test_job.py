@@ -8,7 +8,7 @@ from flightmode.agent.job_runner import JobRunner
 from flightmode.agent.wakeup import WakeupBell
 from flightmode.decide.builders import make_decision
 from flightmode.model.cluster.action import Clone
-from tests.unit.agent.test_lease import CLUSTER, Node
+from tests.unit.agent.lease_setup import CLUSTER, Node
 from tests.unit.decide.views import follower
 from tests.wait import WAIT_S
 

@@ -15,7 +15,7 @@ from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.model.traffic.proxy_stop_confirmations import ProxyRoster, StopAnnouncement, StopConfirmation
 from flightmode.model.wal.lsn import NOWHERE
 from simulator.memory.fence import MemoryFence
-from tests.unit.agent.test_stop_notice import is_waiting
+from tests.unit.agent.stop_notice_setup import is_waiting
 from tests.wait import NEVER_S, WAIT_S
 
 

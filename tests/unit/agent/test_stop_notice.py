@@ -7,18 +7,13 @@ import pytest
 from flightmode.agent import stop_notice_tracker
 from flightmode.agent.stop_notice_tracker import StopNotice
 from flightmode.model.traffic.proxy_stop_confirmations import ProxyRoster, StopAnnouncement, StopConfirmation
+from tests.unit.agent.stop_notice_setup import is_waiting
 from tests.wait import NEVER_S, WAIT_S
 
 
 def roster(revision: int | None) -> ProxyRoster:
     said = None if revision is None else StopConfirmation("p1", 4, revision, idle=True)
     return ProxyRoster((("web", said),), complete=True)
-
-
-async def is_waiting(task: asyncio.Task[None]) -> bool:
-    for _ in range(10):
-        await asyncio.sleep(0)
-    return not task.done()
 
 
 async def test_it_waits_for_etcd_and_then_for_the_proxy(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,7 +14,7 @@ from flightmode.model.cluster.view import JobKind
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, StoreChange
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.agent.test_lease import CLUSTER, Clock
+from tests.unit.agent.lease_setup import CLUSTER, Clock
 from tests.unit.decide.views import AMS, FRA, POLICY, STANDBY, SYNC, member
 from tests.wait import NEVER_S, WAIT_S
 

@@ -16,7 +16,7 @@ from flightmode.model.cluster.failover_readiness_results import NodeReadiness
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.decide import views as v
-from tests.unit.health.test_witness_wal import NEAR, cluster, leader, status_of
+from tests.unit.health.witness_wal_setup import NEAR, cluster, leader, status_of
 
 HISTORY = TimelineHistory(3, (TimelineSwitch(1, Lsn(8000)),))
 STATE = replace(v.SOLO, skips=(TimelineSkip(3, 0.0, is_start=True),))

@@ -7,7 +7,7 @@ from flightmode.model.monitoring.status import Status
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.store import codec
 from tests.unit.decide.views import ABSENT, NOW_S, WIT, store, view
-from tests.unit.provision.test_plan import BUNDLE, TEXT
+from tests.unit.provision.plan_setup import BUNDLE, TEXT
 
 
 def test_a_node_that_has_never_read_etcd_rings_but_a_new_cluster_does_not() -> None:

@@ -1,41 +1,6 @@
 """Deputies may pause the cluster for one hour in any six."""
 
-from dataclasses import dataclass
-
-from flightmode.api.server.auth import AccessControl
-from flightmode.store import keys
-from flightmode.store.port import Delete
-from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.api.apps import make_app
-from tests.unit.api.test_app import NAMES, TOKEN, Face
-from tests.unit.asgi import Reply, call
-from tests.unit.views import WALL_S
-
-HOUR_S = 3600.0
-
-
-@dataclass
-class Later(Face):
-    """A fake agent whose wall clock the test advances with `passed_s`."""
-
-    passed_s: float = 0.0
-
-    def wall_s(self) -> float:
-        return WALL_S + self.passed_s
-
-
-class Node:
-    def __init__(self) -> None:
-        self.face, self.store = Later(), MemoryStore(MemoryCluster())
-        deputies = frozenset(("deputy.anna", "deputy.bo"))
-        access = AccessControl(TOKEN, NAMES, deputies, "Jo")
-        self.app = make_app(self.face, self.store, "main", access)
-
-    async def pauses(self, who: str, for_s: float = HOUR_S) -> Reply:
-        """Request a pause, then delete the request, as if the leader had carried it out."""
-        reply = await call(self.app, "POST", "/pause", {"for_s": for_s}, certificate=who)
-        await self.store.commit((), (Delete(keys.request("main", "pause")),))
-        return reply
+from tests.unit.api.deputy_pauses_setup import HOUR_S, Node
 
 
 async def test_deputies_may_pause_for_one_hour_in_any_six() -> None:

@@ -16,8 +16,8 @@ from flightmode.config.app import Application
 from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.parts.app.hooks.api import HOOKS as APP
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.app_setup import NAMES, Face
 from tests.unit.api.apps import ENDPOINTS, make_app
-from tests.unit.api.test_app import NAMES, Face
 from tests.unit.asgi import call
 from tests.unit.views import view
 

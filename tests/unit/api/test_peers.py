@@ -11,8 +11,8 @@ from flightmode.api.hooks import ApiContext
 from flightmode.api.routes.alerts import AlertSources
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.parts.entry.api.routes import build_entry_part
-from tests.unit.api.routes.test_entry import Node
-from tests.unit.api.test_app import Face
+from tests.unit.api.app_setup import Face
+from tests.unit.api.routes.entry_setup import Node
 from tests.unit.asgi import call
 from tests.wait import until
 

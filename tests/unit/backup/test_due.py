@@ -13,7 +13,7 @@ from flightmode.backup.restorable_periods import (
     usable_backups,
 )
 from flightmode.backup.restore_plan import plan_restore
-from flightmode.backup.schedule import BackupSchedule, due_backup_kind
+from flightmode.backup.schedule import due_backup_kind
 from flightmode.backup.timeline_lineage import new_branch_start_time, resumes_branch
 from flightmode.errors import MomentUnreachable
 from flightmode.model.backups.backup_archive import (
@@ -21,7 +21,6 @@ from flightmode.model.backups.backup_archive import (
     ArchiveGapCause,
     BackupCatalog,
     BackupKind,
-    BaseBackup,
     Lineage,
     LineageBranch,
     RepositoryContents,
@@ -30,16 +29,8 @@ from flightmode.model.backups.backup_archive import (
 )
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
+from tests.unit.backup.due_setup import FIRST, HOUR, PLAN, backup
 
-HOUR = 3600.0
-PLAN = BackupSchedule(7 * 24 * HOUR, 24 * HOUR, 4)
-
-
-def backup(at_s: float, start: int, kind: BackupKind = BackupKind.FULL) -> BaseBackup:
-    return BaseBackup(f"{at_s}", kind, at_s, at_s + 10, Lsn(start), Lsn(start + 5), 1, 1)
-
-
-FIRST = backup(1000, 100)
 LIVE = LineageBranch(TimelineHistory(1), until=Lsn(500), newest_wall_s=3400)
 
 

@@ -19,17 +19,12 @@ from flightmode.model.backups.witness_wal import WitnessLog
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.backups.continue_with_witness import WitnessInquiry
-from tests.unit.steward.backups.fake_restore import SIZE, Storage, name_of
-
-FIRST = TimelineHistory(1)
+from tests.unit.backup.witness_continuation_setup import FIRST, stored
+from tests.unit.steward.backups.fake_restore import SIZE, name_of
 
 
 def fork(timeline: int) -> TimelineHistory:
     return TimelineHistory(timeline, (TimelineSwitch(1, Lsn(3 * SIZE + 50)),))
-
-
-def stored(*numbers: int, branches: tuple[LineageBranch, ...] = (LineageBranch(FIRST),)) -> BackupCatalog:
-    return Storage({name_of(each): [] for each in numbers}, branches=branches).catalog()
 
 
 def log(*names: str, history: TimelineHistory = FIRST) -> WitnessLog:

@@ -29,12 +29,12 @@ from flightmode.parts.entry.hooks.health import HOOKS
 from flightmode.parts.entry.operations import node_requests
 from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.app_setup import Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.routes.test_entry import ACCESS
-from tests.unit.api.test_app import Face
+from tests.unit.api.routes.entry_setup import ACCESS
 from tests.unit.asgi import call
 from tests.unit.commands import Ran, flightmode
-from tests.unit.config.test_parsing import GOOD
+from tests.unit.config.parsing_setup import GOOD
 from tests.unit.parts.entry.rules.overviews import NODES, ONE, SITE, TWO, WELL, heard, ledger, probes, report
 from tests.unit.views import WALL_S
 

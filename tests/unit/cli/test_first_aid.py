@@ -18,7 +18,7 @@ from flightmode.cli.commands import first_aid as command
 from flightmode.errors import FirstAidFailed, FirstAidUnknown, NotConfirmed
 from flightmode.model.monitoring.first_aid import RemedyOutcome
 from flightmode.model.postgres.postgres_activity import VacuumHorizon
-from tests.unit.steward.test_first_aid import OLD, World
+from tests.unit.steward.first_aid_setup import OLD, World
 
 
 @pytest.fixture

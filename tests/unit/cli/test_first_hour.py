@@ -14,8 +14,8 @@ from flightmode.model.app.app_report import AppReport
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 from flightmode.parts.entry.operations.node_requests import describe_wait
 from flightmode.parts.entry.rules.drain_progress import list_undrain_waits
+from tests.unit.health.flight_setup import GOOD, against
 from tests.unit.health.sites import SHOP
-from tests.unit.health.test_flight import GOOD, against
 
 
 def test_only_a_deployed_application_can_fail() -> None:

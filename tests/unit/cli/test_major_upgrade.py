@@ -38,7 +38,7 @@ from flightmode.provision.desired.desired_state import PUBLIC, TOML, DesiredFile
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.store import codec
-from tests.unit.provision.test_plan import BARE, CONFIG, DATA, TEXT, want
+from tests.unit.provision.plan_setup import BARE, CONFIG, DATA, TEXT, want
 
 BACKUP = '[backup]\nkind = "directory"\npath = "/mnt/backups"\n'
 FILE = TEXT.replace("[nodes.ams]", "postgres_major = 15  # ours\n[nodes.ams]") + BACKUP

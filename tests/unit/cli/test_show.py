@@ -1,23 +1,14 @@
 """How a status looks on a terminal."""
 
-import io
-
-from rich.console import Console
-
 from flightmode.api.routes.build_status_response import build_cluster_status
-from flightmode.cli.output import render_backup_status, render_status
+from flightmode.cli.output import render_backup_status
 from flightmode.model.cluster.failover_readiness_results import EtcdMemberHealth, ReadinessSurvey
 from flightmode.operations.checks.not_green_reasons import list_concerns
 from flightmode.operations.local.formatting import describe_backup_cost, format_time
+from tests.unit.cli.show_setup import drawn
 from tests.unit.health.sites import A2, SHOP
 from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, READY, member, seen, store, view
-
-
-def drawn(told: dict[str, object], width: int = 200) -> str:
-    console = Console(width=width, record=True, file=io.StringIO())
-    console.print(render_status(told))
-    return console.export_text()
 
 
 def test_a_healthy_cluster_is_one_line_and_its_machines() -> None:

@@ -12,8 +12,7 @@ from flightmode.cli.main import run
 from flightmode.cli.output import out, print_json, render_decision, render_status
 from flightmode.errors import error_from_code
 from flightmode.model.text.printable import escape_json_strings, escape_unprintable
-from tests.unit.cli.test_local_commands import local
-from tests.unit.commands import flightmode
+from tests.unit.commands import flightmode, local
 from tests.unit.views import NOW_S, view
 
 CLEARS = "shop\x1b[2J\x1b[H"

@@ -16,7 +16,7 @@ from flightmode.errors import RequestUnfinished
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.provision import apt_upgrade
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
-from tests.unit.provision.test_plan import TEXT, want
+from tests.unit.provision.plan_setup import TEXT, want
 
 KEPT_BACK = """Calculating upgrade...
 The following packages have been kept back:

@@ -2,16 +2,10 @@
 
 import pytest
 
-from flightmode.config import Config, parse_config
 from flightmode.config.derived.derived_values import postgres_parameters
 from flightmode.errors import ConfigInvalid
 from flightmode.model.postgres.extension_catalog import extension_packages, installed_extensions
-from tests.unit.provision.test_plan import TEXT
-
-
-def config(extensions: str, parameters: str = "") -> Config:
-    tables = f"[postgres]\nextensions = {extensions}\n[postgres.parameters]\n{parameters}"
-    return parse_config(TEXT + tables, name="it")
+from tests.unit.config.extensions_setup import config
 
 
 @pytest.mark.parametrize(

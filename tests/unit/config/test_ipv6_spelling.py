@@ -5,7 +5,7 @@ import pytest
 from flightmode.config import parse_config, policy_of
 from flightmode.daemon.api import expected_reporters
 from flightmode.errors import ConfigInvalid
-from tests.unit.provision.test_plan import TEXT
+from tests.unit.provision.plan_setup import TEXT
 
 IPV6 = TEXT.replace('"10.0.0.', '"2001:db8::')
 

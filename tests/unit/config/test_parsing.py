@@ -18,34 +18,7 @@ from flightmode.errors import ConfigInvalid
 from flightmode.model.cluster.member import ClusterNode, NodeKind
 from flightmode.model.cluster.policy import Policy
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings, render_conf
-
-GOOD = """\
-[cluster]
-name = "main"
-
-[nodes.ams]
-host = "10.0.0.1"
-[nodes.fra]
-host = "10.0.0.2"
-postgres_port = 5433
-[nodes.wit]
-kind = "witness"
-host = "fd00::3"
-"""
-
-
-def problems(text: str) -> tuple[str, ...]:
-    with pytest.raises(ConfigInvalid) as caught:
-        parse_config(text)
-    return caught.value.problems
-
-
-def changed(**tables: dict[str, object]) -> str:
-    """Return `GOOD` with these settings added to their tables."""
-    document = tomlkit.parse(GOOD).unwrap()
-    for table, values in tables.items():
-        document[table] = {**document.get(table, {}), **values}
-    return tomlkit.dumps(document)
+from tests.unit.config.parsing_setup import GOOD, changed, problems
 
 
 def test_a_short_file_is_enough() -> None:

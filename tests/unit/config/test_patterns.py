@@ -18,7 +18,7 @@ from flightmode.errors import ConfigInvalid, FileUnsafe
 from flightmode.pki import read_private_text
 from flightmode.provision.desired.logrotate import render_logrotate_config
 from flightmode.provision.desired.systemd_units import proxy_socket_unit, quote_argument
-from tests.unit.config.test_parsing import GOOD, changed, problems
+from tests.unit.config.parsing_setup import GOOD, changed, problems
 
 BY_A_RULE = {
     "nodes": "check_node_names",

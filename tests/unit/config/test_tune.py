@@ -11,9 +11,9 @@ from flightmode.postgres.health.promotion_readiness import setting_digests
 from flightmode.postgres.memory_settings import fit_buffers_mb
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings, parse_user_parameters, render_conf
 from flightmode.provision.checks.postgres_settings_check import build_dry_run
-from tests.unit.config.test_extensions import config
+from tests.unit.config.extensions_setup import config
+from tests.unit.postgres.memory_settings_setup import rendered
 from tests.unit.postgres.sample_node import CONFIG
-from tests.unit.postgres.test_memory_settings import rendered
 
 
 def node(own: str = "", extensions: str = "[]", buffers_mb: int = 704) -> PostgresConfig:

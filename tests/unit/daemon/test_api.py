@@ -5,8 +5,8 @@ from pathlib import Path
 from flightmode.api.server.auth import CallerKind
 from flightmode.config import parse_config
 from flightmode.daemon.api import build_access_control, expected_reporters
-from tests.unit.config.rules.test_entry_rules import ENTRY
-from tests.unit.config.test_parsing import GOOD, changed
+from tests.unit.config.parsing_setup import GOOD, changed
+from tests.unit.config.rules.entry_rules_setup import ENTRY
 
 SITES = {
     "shop": {"url": "https://SHOP.example.org:8443/cart"},

@@ -16,7 +16,7 @@ from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import create_missing_secrets
 from flightmode.pki.metrics_token import derive_metrics_token
 from tests.unit.commands import flightmode
-from tests.unit.config.test_parsing import GOOD
+from tests.unit.config.parsing_setup import GOOD
 
 
 def test_an_older_file_keeps_the_token_and_the_status_but_the_witness_is_no_owner(

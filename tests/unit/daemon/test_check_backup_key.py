@@ -6,14 +6,7 @@ from flightmode.cli.commands.check import _dump_finding
 from flightmode.daemon.check_command_checks import check_storage_key_rights
 from flightmode.model.backups.backup_archive import StorageTrial
 from flightmode.model.backups.deletion_protection_report import StorageProtection
-
-SAFE = StorageProtection(
-    keeps_versions=True,
-    deletes_new_versions=False,
-    deletes_unlocked_versions=False,
-    open_settings=(),
-    expires_versions_soon=False,
-)
+from tests.unit.daemon.check_backup_key_setup import SAFE
 
 
 @pytest.mark.parametrize(

@@ -13,12 +13,10 @@ from flightmode.model.drills.drill import DRILL_DUTY, DrillKind, DrillsRecord
 from flightmode.parts.drills.hooks import steward as drill_duty
 from flightmode.pki import write_private
 from flightmode.steward.duty import DutyPlacement
-from tests.unit.daemon.test_duty_wiring import ENTRY, duties
+from tests.unit.daemon.drill_wiring_setup import BACKUP, SCHEDULE
+from tests.unit.daemon.duty_wiring_setup import ENTRY, duties
 from tests.unit.drill_values import NOW, running
-from tests.unit.operations.test_people import TOML
-
-SCHEDULE = '[drills]\nschedule = "0 3 * * *"\nkinds = ["witness"]\n'
-BACKUP = '[backup]\nkind = "directory"\npath = "/mnt/backups"\n'
+from tests.unit.operations.people_setup import TOML
 
 
 @pytest.mark.parametrize("node", ["ams", "wit"])

@@ -14,46 +14,18 @@ from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon.api import expected_reporters
 from flightmode.daemon.duties import alert_duties, database_duties, rehearsal_duty
 from flightmode.daemon.duties.service_proof_duty import list_required_services
-from flightmode.daemon.steward import build_duties
 from flightmode.errors import NoRoomForCopy
-from flightmode.notify.secret_names import HEARTBEAT_SECRET
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki import CertificateAuthority, write_private
-from flightmode.steward.duty import Duty, DutyPlacement
+from flightmode.steward.duty import DutyPlacement
 from flightmode.steward.website_probe import MonitoredPage
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.daemon.duties.test_alert_duties import JO, PLACES
-from tests.unit.operations.test_people import TOML
+from tests.unit.daemon.duties.alert_duties_setup import JO, PLACES
+from tests.unit.daemon.duty_wiring_setup import ENTRY, duties
+from tests.unit.operations.people_setup import TOML
 from tests.wait import until
-
-SETTINGS = """
-[alerts]
-first_aid = "never"
-[websites.shop]
-url = "https://shop.example/"
-status_below = 300
-contains = "Basket"
-"""
-ENTRY = """
-[entry]
-domains = ["shop.example"]
-machines = ["ams"]
-certificate = "own"
-https_port = {port}
-addresses.ams = ["127.0.0.1"]
-dns = {{ provider = "rfc2136", zones = ["shop.example"], server = "127.0.0.1" }}
-"""
-
-
-def duties(node: str, home: Path, store: MemoryStore | None = None, more: str = "") -> dict[str, Duty]:
-    CertificateAuthority.create("shop").issue_node(node, ["127.0.0.1"]).save(home / "tls", "node")
-    (home / "secrets").mkdir(mode=0o700, exist_ok=True)
-    write_private(home / "secrets" / HEARTBEAT_SECRET, "https://beat.example/1\n")
-    config = parse_config(TOML + PLACES + JO + SETTINGS + more, base=home)
-    found = build_duties(to_plain_config(config), node, store or MemoryStore(MemoryCluster()))
-    return {each.name: each for each in found}
 
 
 @pytest.mark.parametrize("node", ["ams", "wit"])

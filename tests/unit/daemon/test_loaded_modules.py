@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.pki import CertificateAuthority
-from tests.unit.daemon.test_steward import TEXT
+from tests.unit.daemon.steward_setup import TEXT
 
 AGENT = """
 import json, sys

@@ -11,7 +11,7 @@ import pytest
 from flightmode.daemon import major_trial
 from flightmode.errors import UpgradeFailed
 from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle, UpgradeWarning
-from tests.unit.provision.test_plan import TEXT
+from tests.unit.provision.plan_setup import TEXT
 
 
 @dataclass

@@ -8,7 +8,7 @@ from flightmode.config import parse_config
 from flightmode.daemon.proxy import ProxyProcess
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
-from tests.unit.provision.test_plan import TEXT
+from tests.unit.provision.plan_setup import TEXT
 
 
 async def test_a_reload_gives_the_data_path_the_passwords_of_that_moment(tmp_path: Path) -> None:

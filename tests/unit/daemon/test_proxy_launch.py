@@ -11,7 +11,7 @@ from flightmode.config import parse_config, policy_of
 from flightmode.daemon.proxy_launch import ProxyLaunch, read_config_in_child
 from flightmode.errors import ProxySettingsWrong
 from flightmode.version import build_version
-from tests.unit.provision.test_plan import TEXT
+from tests.unit.provision.plan_setup import TEXT
 
 pytestmark = pytest.mark.slow
 

@@ -15,9 +15,9 @@ from flightmode.model.app.worker_lease import STOP_S, WATCHDOG_S
 from flightmode.parts.app.project.detect.procfile import ProjectDescription, add_worker
 from flightmode.parts.app.provision.units import render_app_units
 from flightmode.proxy.traffic_reporter import TrafficReporter
-from tests.unit.daemon.test_duty_wiring import duties
-from tests.unit.machine.test_application import APP, FakeRoot
-from tests.unit.provision.test_plan import TEXT
+from tests.unit.daemon.duty_wiring_setup import duties
+from tests.unit.machine.application_setup import APP, FakeRoot
+from tests.unit.provision.plan_setup import TEXT
 
 
 async def test_only_a_started_unit_with_a_release_competes_for_its_lease(tmp_path: Path) -> None:

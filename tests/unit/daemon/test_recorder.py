@@ -20,8 +20,8 @@ from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.daemon.duties.test_alert_duties import PLACES
-from tests.unit.operations.test_people import TOML
+from tests.unit.daemon.duties.alert_duties_setup import PLACES
+from tests.unit.operations.people_setup import TOML
 from tests.unit.views import WALL_S
 from tests.wait import until
 

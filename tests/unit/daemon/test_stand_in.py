@@ -15,7 +15,7 @@ from flightmode.daemon.agent_process.agent_lock import AgentLock
 from flightmode.daemon.agent_process.stand_in_handover import take_over_as_agent, take_over_as_stand_in
 from flightmode.errors import PortTaken
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.daemon.agent_process.test_agent_lock import another
+from tests.unit.daemon.agent_process.agent_lock_setup import another
 from tests.unit.decide.views import POLICY
 from tests.wait import WAIT_S
 

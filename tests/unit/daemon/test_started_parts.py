@@ -17,9 +17,9 @@ from flightmode.parts.history.hooks import steward as history
 from flightmode.parts.history.steward import status_page_duty_factory as status_page_duty
 from flightmode.pki import CertificateAuthority
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
-from tests.unit.daemon.duties.test_alert_duties import PLACES
-from tests.unit.operations.test_people import TOML
-from tests.unit.steward.test_status_page import SECTION
+from tests.unit.daemon.duties.alert_duties_setup import PLACES
+from tests.unit.operations.people_setup import TOML
+from tests.unit.steward.status_page_setup import SECTION
 from tests.wait import until
 
 

@@ -22,42 +22,9 @@ from flightmode.repository.pgbackrest_settings import ArchiveConfig
 from flightmode.steward.backups import base_backup
 from flightmode.steward.duty import DutyPlacement
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.daemon.steward_setup import TEXT
 
 MOST_MB = 64
-TEXT = """
-[cluster]
-name = "shop"
-postgres_major = 15
-[nodes.ams]
-host = "10.0.0.1"
-[nodes.fra]
-host = "10.0.0.2"
-[nodes.wit]
-kind = "witness"
-host = "10.0.0.3"
-[postgres]
-parameters = { work_mem = "8MB", jit = false }
-[[postgres.hba]]
-address = "10.0.0.0/8"
-[tls]
-directory = "tls"
-[secrets]
-directory = "secrets"
-[paths]
-state_dir = "{node}/state"
-[backup]
-kind = "s3"
-bucket = "shop"
-endpoint = "s3.example.com"
-keep_full = 9
-[people.ada]
-[websites.shop]
-url = "https://shop.example"
-[dependencies.payments]
-url = "https://payments.example.com"
-[provision.apps.web]
-host = "10.0.0.9"
-"""
 BEGINS = """
 import json, os, pickle, sys
 from flightmode.daemon.skip_rich_import import hide_rich_module

@@ -9,7 +9,7 @@ from flightmode.model.cluster.action import ExtendRequest, FinishRequest
 from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
 from flightmode.model.cluster.view import JobKind, RunningAgentJob, View
 from tests.unit.decide import views as v
-from tests.unit.decide.test_compare_at_start import FAILED, MORE, answered, booted, fra, stored_on_5
+from tests.unit.decide.compare_at_start_setup import FAILED, MORE, answered, booted, fra, stored_on_5
 
 TRUST = v.request(RequestKind.FAILOVER, "ams", trust_backups=True)
 ASKING = booted(v.SYNC, fra(), stored_on_5(v.HERE, is_guessed=False))

@@ -39,6 +39,7 @@ from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.wal.wal_samples import WalMatch
 from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.store import codec
+from tests.unit.decide.compare_at_start_setup import FAILED, MORE, answered, booted, fra, stored_on_5
 from tests.unit.decide.views import (
     CRASHED,
     DETACHED,
@@ -61,29 +62,12 @@ from tests.unit.decide.views import (
     view,
 )
 
-MORE = Lsn(HERE + 8)
 EQUAL, AHEAD = (build_node_copy("the witness", ON_3, end) for end in (HERE, MORE))
 SILENT = SilentCopy("the witness", "it is down")
 RESERVED = replace(SOLO, previous=None, timeline=5)
 
 
-def fra(end: Lsn = HERE, *, ago_s: float = 0.3, is_final: bool = True) -> ObservedMember:
-    return seen(member(FRA, DETACHED, replayed=end, has_replayed_all=is_final), ago_s=ago_s)
-
-
 DEAD = fra(ago_s=99)
-
-
-def booted(
-    state: ClusterState, standby: ObservedMember, witness: Copy | SilentCopy, waited_s: float = 1, **known: object
-) -> View:
-    return view(
-        store=store(state, members=(standby,)),
-        server=replace(CRASHED, history=ON_3),
-        fence=IDLE,
-        results=(replace(result(JobKind.COPIES), copies=(build_node_copy("ams", ON_3, HERE), witness)),),
-        memory=memory(3, is_wal_unproven=True, comparing_since_s=NOW_S - waited_s, **known),
-    )
 
 
 @pytest.mark.parametrize(
@@ -206,7 +190,6 @@ def forced_and_booted(*ended: JobResult, **options: bool) -> View:
     )
 
 
-FAILED = result(JobKind.COMPLETE, error="FM617: a gap")
 UNHEARD = replace(
     result(JobKind.COMPLETE),
     completion=StandbyCompletion(HERE, unknown=("the witness is silent",), silent=("the witness",)),
@@ -260,11 +243,6 @@ def test_the_standby_that_gets_the_term_compares_too_and_never_hands_it_back() -
     given = view(store=store(replace(SOLO, reason=LONGEST)), fence=IDLE)
     assert verbs(decide(replace(given, server=DETACHED, memory=memory(2)))) == ["ListCopies"]
     assert verbs(decide(replace(given, server=STOPPED_STANDBY, memory=memory(promoting_since_s=NOW_S)))) == []
-
-
-def stored_on_5(fork: int, *, is_guessed: bool) -> Copy:
-    history = TimelineHistory(5, (*ON_3.ancestors, TimelineSwitch(3, Lsn(fork))))
-    return replace(build_node_copy("the first storage", history, Lsn(MORE + 8)), is_guessed=is_guessed)
 
 
 @pytest.mark.parametrize(
@@ -352,18 +330,6 @@ def test_nobody_is_asked_about_a_timeline_that_a_machine_knows() -> None:
     witnessed = with_copy(booted(SYNC, DEAD, stored, 61), replace(stored, name="the witness"))
     for before in (booted(SYNC, knows, stored, 61), witnessed):
         assert verbs(decide(before)) == ["reserve timeline"]
-
-
-def answered(before: View, **options: bool) -> View:
-    """The view after the answer was noted, and a timeline was reserved."""
-    asked = replace(before, store=replace(before.store, requests=(request(RequestKind.FAILOVER, "ams", **options),)))
-    done = decide(asked)
-    for each in (done, decide(replace(asked, memory=done.memory))):
-        assert [x.ok for x in each.actions if isinstance(x, FinishRequest)] == [True] * ("drop_commits" in options)
-    reserve = decide(replace(before, memory=done.memory))
-    swap = reserve.actions[0]
-    assert isinstance(swap, SwapState)
-    return replace(before, store=replace(before.store, state=swap.state), memory=reserve.memory)
 
 
 def plan_of(before: View, *copies: Copy) -> LongestHistory:

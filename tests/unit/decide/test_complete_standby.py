@@ -8,23 +8,15 @@ from flightmode.decide import decide
 from flightmode.decide.election import is_completion_unwanted
 from flightmode.errors.base import ErrorCase, LossPreview
 from flightmode.model.cluster.action import CompleteStandby, ExtendRequest, FinishRequest
-from flightmode.model.cluster.cluster_state import ClusterPause, RequestKind, StandbyCompletion
+from flightmode.model.cluster.cluster_state import ClusterPause, StandbyCompletion
 from flightmode.model.cluster.member import ClusterNode, NodeKind
 from flightmode.model.cluster.view import JobKind, LastRenewal, RunningAgentJob, View
 from flightmode.model.wal.lsn import Lsn
 from tests.unit.decide import views
+from tests.unit.decide.complete_standby_setup import FORCED, LATE, PROVEN, after_job
 from tests.unit.decide.views import DETACHED, HERE, NOW_S, POLICY, SOLO, SYNC, WALL_S, verbs
 
-FORCED = views.request(RequestKind.FAILOVER, "fra", expires_wall_s=WALL_S + 110)
-LATE = views.store(SOLO, state_changed_s=NOW_S - 5.1, requests=(FORCED,))
 RUNNING = RunningAgentJob(JobKind.COMPLETE, 3, NOW_S - 1, "ams")
-PROVEN = StandbyCompletion(HERE, WALL_S, 4096)
-
-
-def after_job(completion: StandbyCompletion | None = PROVEN, error: str | None = None, **changes: object) -> View:
-    first = views.follower(store=LATE, server=DETACHED)
-    ended = replace(views.result(JobKind.COMPLETE, error=error), completion=completion)
-    return replace(first, memory=decide(first).memory, results=(ended,), **changes)  # type: ignore[arg-type]
 
 
 def outcome_of(view: View) -> FinishRequest:

@@ -10,7 +10,7 @@ from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode, Han
 from flightmode.model.cluster.member import ClusterNode, NodeKind
 from flightmode.model.cluster.view import JobKind, RunningAgentJob
 from flightmode.model.postgres.postgres_state import PostgresRunState
-from tests.unit.decide.test_complete_standby import after_job
+from tests.unit.decide.complete_standby_setup import after_job
 from tests.unit.decide.views import (
     ALL_WELL,
     AMS,

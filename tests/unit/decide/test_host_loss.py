@@ -9,10 +9,18 @@ from flightmode.decide.detect_leader_host_loss import required_silence_s, term_i
 from flightmode.model.cluster.action import Publish, SwapState
 from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode
 from flightmode.model.cluster.decision import Decision
-from flightmode.model.cluster.heartbeat import HeartbeatTimes, HostStall, ReceivedHeartbeats
+from flightmode.model.cluster.heartbeat import HostStall, ReceivedHeartbeats
 from flightmode.model.cluster.member import MemberRecord
 from flightmode.model.cluster.old_sentences import WAITED_LONGER
 from flightmode.model.cluster.view import View
+from tests.unit.decide.host_loss_setup import (
+    GONE_S,
+    HEARD_WAL,
+    LISTENING,
+    QUIET,
+    SILENT,
+    lost,
+)
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,
@@ -37,26 +45,6 @@ from tests.unit.decide.views import (
     verbs,
     view,
 )
-
-LONG_AGO_S = NOW_S - 60
-GONE_S = NOW_S - 1.6
-SILENT = HeartbeatTimes("ams", GONE_S, GONE_S, GONE_S)
-LISTENING = ReceivedHeartbeats(LONG_AGO_S, LONG_AGO_S, (SILENT,))
-WITNESS_SAYS = (*ALL_WELL[:2], seen(member(WIT, ABSENT, suspects=3)))
-QUIET = store(state_changed_s=GONE_S, members=WITNESS_SAYS)
-QUIET_STANDBY = replace(STANDBY, receiver=replace(RECEIVER, heard_ago_s=1.6))
-HEARD_WAL = memory(watched=(), wal_heard_s=GONE_S, wal_seen=HERE)
-
-
-def lost(**changes: object) -> View:
-    """Return fra's view after it and wit have had no sign of life from ams for 1.6 s."""
-    base = {
-        "store": QUIET,
-        "server": QUIET_STANDBY,
-        "listening": LISTENING,
-        "memory": HEARD_WAL,
-    }
-    return follower(**{**base, **changes})
 
 
 def heard(**changes: float | None) -> ReceivedHeartbeats:

@@ -7,7 +7,7 @@ from flightmode.model.backups.witness_wal import StandbyWal
 from flightmode.model.cluster.action import CompleteStandby
 from flightmode.model.wal.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
 from flightmode.model.wal.lsn import Lsn
-from tests.unit.model.wal.test_longest_history import FAILED_OVER, FIRST, FORCED, node, piece, store
+from tests.unit.model.wal.longest_history_setup import FAILED_OVER, FIRST, FORCED, node, piece, store
 
 ORDER = CompleteStandby(2, "fra", may_rebuild=True)
 BEHIND, DIVERGED = (StandbyWal("7", FIRST, Lsn(end), FIRST) for end in (50, 150))

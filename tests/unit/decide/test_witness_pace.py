@@ -10,7 +10,7 @@ from flightmode.decide.witness_pace import WATCH_S
 from flightmode.decide.witness_wait import track_witness
 from flightmode.model.cluster.heartbeat import ReceivedHeartbeats, RoundTrip
 from flightmode.model.wal.lsn import Lsn
-from tests.unit.decide.test_witness_wait import AWAITED, ROW, alone
+from tests.unit.decide.witness_wait_setup import AWAITED, ROW, alone
 
 
 def list_changes_s(

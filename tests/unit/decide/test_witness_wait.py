@@ -11,32 +11,19 @@ from flightmode.decide.invariants import check_invariants
 from flightmode.decide.update_memory import refresh_memory
 from flightmode.decide.witness_wait import add_witness_step
 from flightmode.decide.witness_wal_record import add_witness_wal
-from flightmode.model.backups.witness_wal import WalSendReport
 from flightmode.model.cluster.action import Action, FencePostgres, KillRemnants, StopWaitingForWitness, WaitForWitness
 from flightmode.model.cluster.cluster_state import CommitMode
 from flightmode.model.cluster.decision_memory import WatchedWitness, WitnessPace
 from flightmode.model.cluster.heartbeat import ReceivedHeartbeats, RoundTrip
 from flightmode.model.cluster.view import JobKind, RunningAgentJob, View
 from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView, WalRetention
-from flightmode.model.wal.lsn import Lsn
 from tests.unit.decide import views
 from tests.unit.decide.views import HERE, NOW_S, POLICY, PRIMARY, SOLO, STREAMING, store, verbs
+from tests.unit.decide.witness_wait_setup import AWAITED, ROW, STEADY, WAITS, alone
 
-WAITS = replace(POLICY, wait_for_witness=True)
-ROW = replace(STREAMING, name="wit", pid=71)
-STEADY = WatchedWitness(71, ROW.reply_marker, HERE, NOW_S - 0.1, HERE, NOW_S - 0.1, NOW_S - 30)
 SILENT = replace(STEADY, spoke_s=NOW_S - 0.9)
-AWAITED = replace(PRIMARY, sync_names=("wit",), sync_since=None, replicas=(ROW,))
 PROVEN = replace(AWAITED, is_witness_wait_proven=True, retention=WalRetention((("fra", HERE),)))
-REPORT = WalSendReport(begin=HERE)
 STOP = "StopWaitingForWitness"
-
-
-def alone(witness: WatchedWitness | None = STEADY, removed_ago_s: float | None = None, **changes: object) -> View:
-    """ams has lost fra, and commits wait for wit."""
-    removed = () if removed_ago_s is None else (("wit", NOW_S - removed_ago_s),)
-    memory = views.memory(primary_since_s=NOW_S - 60, admit_from=Lsn(1), watched=(), witness=witness, removed=removed)
-    return views.solo_leader(**{"policy": WAITS, "server": AWAITED, "memory": memory, "wal_report": REPORT, **changes})
 
 
 @pytest.mark.parametrize(("witness", "last"), [(STEADY, "WaitForWitness"), (SILENT, "SetSyncNames")])

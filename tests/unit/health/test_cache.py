@@ -24,8 +24,8 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.caches import AMS, FRA, PRIMARY, REPLICA, WHOLE, seen
-from tests.unit.config.test_parsing import GOOD
-from tests.unit.daemon.test_duty_wiring import duties
+from tests.unit.config.parsing_setup import GOOD
+from tests.unit.daemon.duty_wiring_setup import duties
 from tests.unit.views import WALL_S, view
 from tests.wait import until
 

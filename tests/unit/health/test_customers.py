@@ -4,32 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
 from flightmode.decide.member_record import add_publish_if_due
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
 from flightmode.model.cluster.decision import Decision
-from flightmode.model.cluster.view import StoreView
 from flightmode.model.postgres.postgres_state import PostgresRunState, PrimaryProbe
 from flightmode.model.traffic.customer_verdict import WebsiteCheck, WebsiteChecks
-from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
+from flightmode.model.traffic.proxy_traffic import ProxyTraffic
+from tests.unit.health.customers_setup import BUSY, WAITING, WEB, heard, status, with_leader
 from tests.unit.views import NOW_S, READY, member, seen, store, view
 
-WEB = ExpectedReporters(apps=(("web", "10.9.9.9"),))
 TWO = ExpectedReporters(apps=(*WEB.apps, ("web2", "10.0.0.10")))
-BUSY = ProxyTraffic("1", (PoolTraffic("shop", "app", 500),))
-WAITING = ProxyTraffic("1", (PoolTraffic("shop", "app", queue=PoolQueue(3, 20.0)),))
-
-
-def with_leader(**changes: object) -> StoreView:
-    return store(seen(member("ams", **changes)), seen(member("fra")), seen(member("wit")))
-
-
-def status(evidence: CustomerEvidence, about: StoreView | None = None) -> ClusterStatus:
-    return build_cluster_status(view("wit", store=about or with_leader()), None, NOW_S, evidence)
-
-
-def heard(expected: ExpectedReporters, *proxies: Heard, listened_s: float = 600.0) -> CustomerEvidence:
-    return CustomerEvidence(expected, listened_s, proxies)
 
 
 def looks(*failing_s: float | None) -> CustomerEvidence:

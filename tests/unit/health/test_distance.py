@@ -9,7 +9,7 @@ from flightmode.health.latency_checks import check_timing_vs_latency
 from flightmode.model.cluster.heartbeat import RoundTrip
 from flightmode.model.cluster.latency_timing_rules import FARTHEST_S, find_too_short_timings
 from flightmode.model.cluster.view import View
-from tests.unit.cli.test_show import drawn
+from tests.unit.cli.show_setup import drawn
 from tests.unit.views import NOW_S, POLICY, member, seen, store, view
 
 

@@ -16,8 +16,8 @@ from flightmode.model.web.entry import (
     SiteCertificate,
 )
 from tests.house.typable import is_a_command
+from tests.unit.health.customers_setup import WAITING, with_leader
 from tests.unit.health.sites import A1, A2, DAY_S, DOMAIN, SHOP, Shop
-from tests.unit.health.test_customers import WAITING, with_leader
 from tests.unit.views import WALL_S
 
 THREE = Shop.of("web1", "web2", "web3")

@@ -22,8 +22,8 @@ from flightmode.steward.alerts.hourly_preflight_checks import WeeklyReportDuty
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
 from tests.unit.drill_values import NOW, result, running
-from tests.unit.health.test_flight_facts import ALERTS, HISTORY, STATUS, changed
-from tests.unit.steward.alerts.test_weekly_report import Cluster, no_tokens
+from tests.unit.health.flight_facts_setup import ALERTS, HISTORY, STATUS, changed
+from tests.unit.steward.alerts.weekly_report_setup import Cluster, no_tokens
 from tests.unit.views import STATE
 
 

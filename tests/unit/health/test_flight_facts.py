@@ -8,25 +8,9 @@ from flightmode.health.finding_codes import MachineDown
 from flightmode.health.preflight import run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
 from flightmode.model.cluster.old_sentences import DISK_FULL
-from flightmode.model.monitoring.status import Status, StatusNode
 from flightmode.store.decode_api_reports import decode_readings
+from tests.unit.health.flight_facts_setup import ALERTS, HISTORY, NOW, STATUS, changed
 
-NOW = 1.0e9
-STATUS = Status(
-    node="ams",
-    headline="all is well",
-    findings=(),
-    customers="served",
-    writes="ams",
-    nodes=tuple(
-        StatusNode(name, kind, certificate_ends_wall_s=NOW + 9e7)
-        for name, kind in (("ams", "database"), ("fra", "database"), ("wit", "witness"))
-    ),
-)
-HISTORY: list[dict[str, Any]] = [
-    {"term": 1, "leader": "ams", "previous": None, "reason": "bootstrap", "wall_s": NOW - 9e5}
-]
-ALERTS: dict[str, Any] = {"heard": True, "alerts": [], "people": [], "flight": None}
 SHOP = {"name": "shop", "answers": True, "evidence": "HTTP 200", "certificate_ends_wall_s": None}
 
 
@@ -53,11 +37,6 @@ def calm(history: list[dict[str, Any]] | None, alerts: list[dict[str, Any]] | No
         if each.name == "calm"
     )
     return None if found.go else found.evidence
-
-
-def changed(hours_ago: float, reason: str) -> dict[str, Any]:
-    wall_s = NOW - hours_ago * 3600
-    return {"term": 2, "leader": "fra", "previous": "ams", "reason": reason, "wall_s": wall_s}
 
 
 def test_a_failover_is_no_calm_day_although_the_primary_was_put_back() -> None:

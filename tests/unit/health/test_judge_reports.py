@@ -56,7 +56,7 @@ from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.store import codec, keys
 from flightmode.store.decode_api_reports import decode_limit_reports, decode_readings
 from flightmode.store.read_reported_facts import read_reported_facts
-from tests.unit.operations.test_status import RECORDED
+from tests.unit.operations.status_setup import RECORDED
 
 STATUS = json.loads(RECORDED.read_text())
 NOW, NODES, GB = STATUS["wall_s"], [each["name"] for each in STATUS["nodes"]], 10**9

@@ -12,17 +12,15 @@ from flightmode.health.collect_findings import summarize_health
 from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters
 from flightmode.health.finding import Finding, Level
 from flightmode.health.hooks import CheckStage, HealthCheck, HealthHooks
-from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode
-from flightmode.model.cluster.failover_readiness_results import NOT_SURVEYED, EtcdMemberHealth, ReadinessSurvey
+from flightmode.model.cluster.failover_readiness_results import NOT_SURVEYED
 from flightmode.model.cluster.member import NO_FENCE, MemberRecord, NodeKind
 from flightmode.model.cluster.view import JobKind, StoreView, View
 from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.model.wal.lsn import Lsn
 from flightmode.store import codec
 from tests.house.typable import is_a_command
+from tests.unit.health.needs_setup import ALL, PAUSED, SOLO, votes
 from tests.unit.views import NOW_S, POLICY, POSITION, READY, STATE, WALL_S, member, seen, store, view
-
-ALL = ("ams", "fra", "wit")
 
 
 def seen_by(me: str = "wit", **changes: object) -> tuple[Finding, ...]:
@@ -41,12 +39,6 @@ def ready(name: str, **changes: object) -> MemberRecord:
     return member(name, readiness=replace(READY, **changes))  # type: ignore[arg-type]
 
 
-def votes(*well: str, ailed: tuple[tuple[str, float], ...] = (), ago_s: float = 2) -> ReadinessSurvey:
-    return ReadinessSurvey(READY, NOW_S, EtcdMemberHealth(NOW_S - ago_s, well, ailed))
-
-
-SOLO = replace(STATE, mode=CommitMode.SOLO, sync=())
-PAUSED = replace(STATE, pause=ClusterPause(WALL_S + 60, "ada"))
 AHEAD = Lsn(POSITION + (200 << 20))
 SILENT = store(seen(member("ams")), seen(member("fra"), 30), seen(member("wit")))
 NO_WITNESS = store(seen(member("ams")), seen(member("fra")), seen(member("wit"), 30))

@@ -20,7 +20,7 @@ from flightmode.steward.create_replication_origins import OriginsDuty
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.config.test_parsing import GOOD
+from tests.unit.config.parsing_setup import GOOD
 from tests.unit.views import WALL_S, view
 from tests.wait import until
 

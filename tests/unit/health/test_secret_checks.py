@@ -19,7 +19,7 @@ from flightmode.operations.clients.api import decode_status
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import write_private
 from flightmode.pki.password_change_log import RENEWAL_BEGINS, record_password_change
-from tests.unit.provision.test_node_users import edit_proxy, toml
+from tests.unit.provision.node_users_setup import edit_proxy, toml
 from tests.unit.views import NOW_S, WALL_S, member, seen, store, view
 
 __all__ = ["toml"]

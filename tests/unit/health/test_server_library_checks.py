@@ -20,8 +20,8 @@ from flightmode.model.traffic.proxy_traffic import LibraryLoadFailure, ProxyTraf
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.clients.api import decode_status
 from flightmode.proxy.traffic_report_encoding import encode_report
-from tests.unit.api.test_app import Api, Face
-from tests.unit.config.test_parsing import changed
+from tests.unit.api.app_setup import Api, Face
+from tests.unit.config.parsing_setup import changed
 from tests.unit.views import READY, member, seen, store, view
 
 UNLOADABLE = ServerLibraryUse(failures=(LibraryLoadFailure("fra", "invalid ELF header\x1b"),))

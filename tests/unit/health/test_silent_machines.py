@@ -20,9 +20,9 @@ from flightmode.parts.app.rules.worker_findings import check_workers
 from flightmode.parts.dashboard.api.live_view import DashboardFacts, ViewerRights, render_parts
 from flightmode.parts.entry.rules.site_facts import SiteFacts
 from tests.unit.alert.watch import ALONE, Watch
+from tests.unit.health.flight_setup import GOOD, NOW, against, busy
+from tests.unit.health.needs_setup import ALL, PAUSED, SOLO, votes
 from tests.unit.health.sites import A1, A2, SHOP, Shop
-from tests.unit.health.test_flight import GOOD, NOW, against, busy
-from tests.unit.health.test_needs import ALL, PAUSED, SOLO, votes
 from tests.unit.views import NOW_S, STATE, member, seen, store, view
 
 NODES = Shop.of("ams", "fra")

@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
 from flightmode.api.routes.metrics import GAUGES
 from flightmode.decide.member_record import differs_materially
 from flightmode.decide.witness_wal_record import add_witness_wal
@@ -12,7 +11,6 @@ from flightmode.health.customer_evidence import NO_EVIDENCE
 from flightmode.health.preflight import FlightCheck, run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
 from flightmode.model.backups.witness_wal import WalSendReport, WitnessWalProgress
-from flightmode.model.cluster.cluster_state import ClusterState
 from flightmode.model.cluster.decision_memory import DecisionMemory
 from flightmode.model.cluster.heartbeat import RoundTrip
 from flightmode.model.cluster.member import MemberRecord, ObservedMember
@@ -26,27 +24,13 @@ from flightmode.parts.dashboard.api.diagram_machines import _describe_node
 from flightmode.parts.drills.api.cluster_snapshot import build_snapshot
 from flightmode.parts.drills.rules import preconditions
 from flightmode.store import codec
-from tests.unit.cli.test_show import drawn
-from tests.unit.health.test_needs import SOLO, votes
-from tests.unit.views import NOW_S, POLICY, POSITION, STATE, WALL_S, member, seen, store, view
+from tests.unit.cli.show_setup import drawn
+from tests.unit.health.needs_setup import SOLO, votes
+from tests.unit.health.witness_wal_setup import FRA, NEAR, WIT, cluster, leader, status_of
+from tests.unit.views import NOW_S, POLICY, POSITION, WALL_S, member, seen, store, view
 
-FRA, WIT = (seen(member(name, knows_witness_wal=True)) for name in ("fra", "wit"))
-NEAR = WitnessWalProgress("wit", 0, False, WalSendReport())
 AWAITED = replace(NEAR, is_awaited=True)
 CUT = replace(NEAR, lag_bytes=None, report=WalSendReport("the witness at 10.0.0.3, port 8010: timed out"))
-
-
-def leader(progress: WitnessWalProgress | None, lacks_s: float | None = None, **changes: object) -> MemberRecord:
-    since_s = None if lacks_s is None else WALL_S - lacks_s
-    return member("ams", witness_wal=progress, witness_lacks_since_wall_s=since_s, **changes)
-
-
-def cluster(ams: MemberRecord, wit: ObservedMember = WIT, state: ClusterState = STATE) -> View:
-    return view("fra", store=store(seen(ams), FRA, wit, state=state))
-
-
-def status_of(about: View) -> ClusterStatus:
-    return build_cluster_status(about, None, NOW_S)
 
 
 def decoded(about: View) -> Status:

@@ -6,46 +6,16 @@ import pytest
 
 from flightmode.alert.signal import AlertLevel
 from flightmode.alert.status_signals import signals_from_status
-from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status, redact_status
-from flightmode.api.routes.traffic_reports import TrafficBody
+from flightmode.api.routes.build_status_response import ClusterStatus, redact_status
 from flightmode.cli.output import render_status
 from flightmode.cli.terminal import out
-from flightmode.config import parse_config
-from flightmode.daemon.api import expected_reporters
-from flightmode.health.customer_evidence import CustomerEvidence, Heard
 from flightmode.health.finding import Finding
 from flightmode.model.app.app_report import AppReport, LocalFiles, WorkerReport
 from flightmode.model.monitoring.status import Status
-from flightmode.model.traffic.proxy_traffic import ProxyTraffic
-from flightmode.parts.app.api.status import build_app_status
 from flightmode.parts.dashboard.api.render import render_template
-from flightmode.proxy.traffic_report_encoding import encode_report
-from tests.unit.config.test_parsing import GOOD
-from tests.unit.views import WALL_S, view
+from tests.unit.health.workers_setup import HOLDER, build_status, make_report
 
-APP = '\n[app]\ncommand = "web"\nrun_once = ["beat"]\nworkers = { mail = "m", beat = "b" }\n'
-EXPECTED = replace(expected_reporters(parse_config(GOOD + APP), WALL_S - 9999), apps=(), sites=())
-
-
-def make_report(mail: str = "running", beat: str = "waiting", why: str = "") -> AppReport:
-    workers = (WorkerReport("mail", mail, why=why), WorkerReport("beat", beat, runs_once=True))
-    return AppReport("abc-1234", workers, LocalFiles())
-
-
-HOLDER = make_report(beat="running")
 WITHOUT_LEASE = replace(HOLDER, workers=(HOLDER.workers[0], WorkerReport("beat", "running")))
-
-
-def build_status(
-    ams: AppReport | None, fra: AppReport | None, ago_s: float = 0, *, is_upgrade: bool = False
-) -> ClusterStatus:
-    """`ago_s` is the age of the report from fra."""
-    bodies = (TrafficBody.model_validate_json(encode_report(ProxyTraffic(app=each))) for each in (ams, fra))
-    heard = tuple(map(Heard, ("ams", "fra"), (0, ago_s), (each.traffic for each in bodies)))
-    expected = replace(EXPECTED, provisioned_wall_s=WALL_S - 60) if is_upgrade else EXPECTED
-    about = view("wit")
-    evidence = CustomerEvidence(expected, 99, heard)
-    return build_cluster_status(about, None, about.now_s, evidence, {"app": build_app_status(evidence)})
 
 
 def list_codes(status: ClusterStatus) -> list[str]:

@@ -19,9 +19,9 @@ from flightmode.parts.app.rules.hung_web_server import (
     is_restart_due,
 )
 from flightmode.parts.app.workers.web_server_guard import WebServerGuard, is_page_answered
-from tests.unit.health.test_workers import HOLDER, build_status
-from tests.unit.machine.test_application import APP, FakeRoot
-from tests.unit.provision.test_plan import TEXT
+from tests.unit.health.workers_setup import HOLDER, build_status
+from tests.unit.machine.application_setup import APP, FakeRoot
+from tests.unit.provision.plan_setup import TEXT
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from flightmode.machine.debian_load_and_updates import PATH, DebianMachine
 from flightmode.machine.update_turn import LEFT_BEHIND, TIMER_DROP_IN, count_waiting_updates
 from flightmode.provision.desired.update_days import UPDATE_CONDITION
 from tests.apt import Apt
-from tests.unit.provision.test_automatic_updates import content
+from tests.unit.provision.automatic_updates_setup import content
 
 ENABLED = "timers.target.wants/apt-daily-upgrade.timer"
 FIX = "Inst {} [1] (2 Debian-Security:12/stable-security [all])\n"

@@ -12,8 +12,8 @@ from flightmode.model.postgres.logical_slot_copy_rules import (
 )
 from flightmode.model.postgres.logical_slots import LogicalSlot
 from flightmode.model.wal.lsn import Lsn
+from tests.unit.model.slot_copies_setup import SOURCE
 
-SOURCE = LogicalSlot("shop", "app", "pgoutput", True, Lsn(50), Lsn(100), 700)
 AHEAD = replace(SOURCE, confirmed=Lsn(101))
 
 

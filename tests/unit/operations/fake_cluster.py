@@ -30,7 +30,7 @@ from flightmode.provision.rollout.reconcile_etcd_members import (
 )
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.store.etcd_members import EtcdMembers
-from tests.unit.provision.rollout.test_etcd_members import Members, three
+from tests.unit.provision.rollout.etcd_members_setup import Members, three
 from tests.unit.statuses import status_of
 
 

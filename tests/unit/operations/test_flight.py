@@ -15,7 +15,8 @@ from flightmode.model.cluster.action import SwapState
 from flightmode.model.cluster.term_cause import TermCause, TermKind
 from flightmode.operations.preflight_fly_land import FlightSummary, estimate_failover_outage_s
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.decide.test_host_loss import DETACHED, lost
+from tests.unit.decide.host_loss_setup import lost
+from tests.unit.decide.views import DETACHED
 
 
 def alert(code: str, began_s: float, ended_s: float | None) -> dict[str, Any]:

@@ -25,18 +25,7 @@ from flightmode.pki.deputy_certificates import issue_deputy_certificate as hand_
 from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.contract.notify_servers import TelegramServer
 from tests.unit.commands import flightmode
-
-TOML = """# my cluster
-[cluster]
-name = "shop"
-[nodes.ams]
-host = "10.0.0.1"
-[nodes.fra]
-host = "10.0.0.2"
-[nodes.wit]
-kind = "witness"
-host = "10.0.0.3"
-"""
+from tests.unit.operations.people_setup import TOML
 
 
 @pytest.fixture

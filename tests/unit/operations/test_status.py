@@ -1,11 +1,9 @@
 """`flightmode status` is green only if the backups, the alerts and the releases are well too."""
 
 import json
-from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import cast
 
 import pytest
 
@@ -17,11 +15,9 @@ from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.operations.status import fetch_full_status
 from flightmode.pki import write_private
+from tests.unit.operations.status_setup import GREEN, RECORDED, Body, Nodes
 from tests.unit.statuses import status_of
 
-Body = dict[str, Any]
-RECORDED = Path(__file__).parents[2] / "contract" / "status_answers" / "67b7881a.json"
-GREEN = "ams is primary, and the next single failure costs nothing"
 OLD_BACKUPS: Body = {
     "wall_s": 100.0,
     "newest_wall_s": 90.0,
@@ -43,31 +39,6 @@ BEHIND: Body = {
     "processes": [{"name": name, "release": "old"} for name in ("agent", "API", "steward")],
     "proxies": {},
 }
-
-
-@dataclass
-class Nodes:
-    """Answers like a cluster whose agents report no findings."""
-
-    backups: list[Body]
-    """The answer of each node that answers."""
-    speaks: bool = True
-    processes: Body | None = None
-    readings: Body | None = None
-
-    async def get_from_all(self, _: str) -> tuple[list[NodeResponse], Body]:
-        healthy = {"green": True, "findings": [], "headline": GREEN, "writes": "ams"}
-        return [NodeResponse("ams", 200, json.loads(RECORDED.read_text()) | healthy)], {}
-
-    async def get_best(self, _: str, better: Callable[[NodeResponse], float] = lambda _: 0.0) -> NodeResponse:
-        if not self.backups:
-            raise NodeUnreachable("no node answers")
-        return min((NodeResponse("ams", 200, each) for each in self.backups), key=better)
-
-    async def get(self, node: str, path: str) -> NodeResponse:
-        answers = {"/health": {"speaks": self.speaks}, "/processes": self.processes}
-        body = self.readings if path == "/readings" else answers.get(path)
-        return NodeResponse(node, 404 if body is None else 200, body)
 
 
 async def seen_on(nodes: Nodes, home: Path = RECORDED.parent) -> tuple[Body, str]:

@@ -7,13 +7,8 @@ import pytest
 from flightmode.model.cluster.failover_readiness_results import CHOSEN_PER_MACHINE
 from flightmode.postgres.health.promotion_readiness import setting_digests
 from flightmode.postgres.memory_settings import settings_for_memory
-from flightmode.postgres.settings import PostgresConfig, ReplicationSettings, render_conf
+from tests.unit.postgres.memory_settings_setup import rendered
 from tests.unit.postgres.sample_node import CONFIG
-from tests.unit.postgres.test_settings import values_in
-
-
-def rendered(config: PostgresConfig) -> dict[str, str]:
-    return values_in(render_conf(config, ReplicationSettings(None, ()), 512))
 
 
 @pytest.mark.parametrize(

@@ -13,13 +13,9 @@ from flightmode.postgres.conf import standby_minimums
 from flightmode.postgres.settings import ReplicationSettings
 from flightmode.postgres.system.password_files import render_pgpass
 from tests.unit.postgres.sample_node import CONFIG
+from tests.unit.postgres.settings_setup import values_in
 
 NAMES = st.from_regex(r"[a-z][a-z0-9_]{0,30}", fullmatch=True)
-
-
-def values_in(conf: str) -> dict[str, str]:
-    pairs = (line.split(" = ", 1) for line in conf.splitlines() if " = " in line)
-    return {name: value.strip("'") for name, value in pairs}
 
 
 def test_ours_win_over_the_users() -> None:

@@ -23,7 +23,7 @@ from flightmode.provision.rollout.host_restart_order import order_nodes, split_o
 from flightmode.provision.rollout.reconcile_etcd_members import build_join_drop_in
 from flightmode.provision.uninstall import plan_uninstall
 from flightmode.store.etcd_members import EtcdMember
-from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done
+from tests.unit.provision.plan_setup import BARE, NOW_S, RELEASE, TEXT, done
 
 HOME = Path(__file__).parent / "golden"
 ENTRY = 'domains = ["shop.example.org"]\nacme_directory = "https://127.0.0.1:14000/dir"\n'

@@ -9,7 +9,7 @@ import pytest
 
 from flightmode.postgres.settings import OPEN
 from flightmode.provision.adopt.adopt_cutover_script import render_cutover_script
-from tests.unit.provision.test_plan import ADOPTING, DEBIAN_S, want
+from tests.unit.provision.plan_setup import ADOPTING, DEBIAN_S, want
 
 OLD = "postgresql@15-main.service"
 OURS = "flightmode-fence.service flightmode-agent.service"

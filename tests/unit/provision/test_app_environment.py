@@ -23,7 +23,7 @@ from flightmode.provision.desired.desired_state import Ownership
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.unit.commands import flightmode
-from tests.unit.provision.test_plan import TEXT
+from tests.unit.provision.plan_setup import TEXT
 
 APP = '\n[app]\ncommand = "serve"\nsecrets_file = "app.env"\n'
 CONFIG = parse_config(TEXT + APP, name="it")

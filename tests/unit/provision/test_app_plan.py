@@ -12,32 +12,18 @@ from flightmode.model.app import app_paths
 from flightmode.model.hosts.optional_part_host_facts import AppFacts, EntryHostFacts, PortHolder
 from flightmode.parts.app.provision import facts as app_facts
 from flightmode.parts.app.provision import unit_change_commands
-from flightmode.parts.app.provision.plan import list_app_units
 from flightmode.parts.app.provision.units import RUN_SCRIPT, render_sandbox
 from flightmode.parts.entry.provision.plan import plan_entry_removal
-from flightmode.provision.desired.desired_state import PROXY, UNITS, DesiredHost
+from flightmode.provision.desired.desired_state import PROXY, UNITS
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.facts import host_facts
 from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.plan import TAKEOVER, HostPlan, plan_host_steps
 from flightmode.provision.step import AppWork
-from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, TEXT, done
+from tests.unit.provision.app_plan_setup import PLAIN, WITH_MAIL, has, host
+from tests.unit.provision.plan_setup import BUNDLE, NOW_S, RELEASE, TEXT
 
-PLAIN = f'{TEXT}[entry]\nmachines = ["ams", "web"]\n[app]\ncommand = "serve"\n'
-WITH_MAIL = f'{PLAIN}workers.mail = "send"\n'
 MAIL = app_paths.worker_unit("mail")
-
-
-def host(text: str, name: str = "web") -> DesiredHost:
-    return build_desired_host(parse_config(text), name, BUNDLE)
-
-
-def has(text: str, name: str = "web", *, released: bool = True, state: str = "active") -> HostFacts:
-    """The facts of a machine that was provisioned with this flightmode.toml."""
-    had = host(text, name)
-    found, units = done(replace(had, files=(*had.files, *had.app_files))), list_app_units(had)
-    of_app = AppFacts(True, released, units=dict.fromkeys(units, state), enabled=frozenset(units))
-    return replace(found, users=found.users | {app_paths.USER}, app=of_app)
 
 
 def planned(text: str, found: HostFacts, name: str = "web") -> HostPlan:

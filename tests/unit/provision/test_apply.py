@@ -16,7 +16,7 @@ from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.remote.port import RemoteCommandResult
-from tests.unit.provision.test_plan import BUNDLE, CONFIG
+from tests.unit.provision.plan_setup import BUNDLE, CONFIG
 from tests.wait import NEVER_S, WAIT_S
 
 RELEASE = FlightmodeRelease("0.1.0-abc")

@@ -10,7 +10,7 @@ from flightmode.provision.rollout.postgres_restart_order import (
     must_primary_go_first,
     order_restarts,
 )
-from tests.unit.provision.test_plan import CONFIG, want
+from tests.unit.provision.plan_setup import CONFIG, want
 
 YOUNG = OutdatedSoftware((), frozenset(), reboot=False)
 FENCE = "flightmode-fence.service"

@@ -19,17 +19,10 @@ from flightmode.provision.packages.block_automatic_restarts import (
     REBOOTS,
 )
 from flightmode.provision.uninstall import plan_uninstall
-from tests.unit.provision.test_plan import BARE, done, planned, want
+from tests.unit.provision.automatic_updates_setup import content, output
+from tests.unit.provision.plan_setup import BARE, done, planned, want
 
 FENCE = "flightmode-fence.service"
-
-
-def content(name: str, path: str) -> str:
-    return next(each.content.decode() for each in want(name).files if each.path == path)
-
-
-def output(*argv: str) -> str:
-    return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
 
 
 def test_needrestart_restarts_none_of_our_units_and_keeps_the_users_list() -> None:

@@ -38,16 +38,10 @@ from flightmode.provision.plan import HostPlan, plan_host_steps
 from flightmode.provision.service_probes import service_health_scripts
 from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.commands import flightmode
-from tests.unit.provision.test_plan import BARE, BUNDLE, NOW_S, RELEASE, TEXT, done
+from tests.unit.provision.cache_setup import ACCOUNTS, TABLE, text_of, want
+from tests.unit.provision.plan_setup import BARE, NOW_S, RELEASE, TEXT, done
 
 CHECKOUT = Path(__file__).parents[3]
-TABLE = "\n[cache]\nmemory_mb = 256\n"
-ACCOUNTS = ("default", "node", "sentinel", "watcher")
-OWN = replace(BUNDLE, cache={"tls/peer.pem": b"pem", **dict.fromkeys(ACCOUNTS, b"word")})
-
-
-def want(name: str, table: str = TABLE) -> DesiredHost:
-    return build_desired_host(parse_config(TEXT + table), name, OWN)
 
 
 def running(name: str, **cache: object) -> HostFacts:
@@ -57,10 +51,6 @@ def running(name: str, **cache: object) -> HostFacts:
 
 def planned(name: str, facts: HostFacts, table: str = TABLE) -> HostPlan:
     return plan_host_steps(parse_config(TEXT + table), want(name, table), facts, RELEASE, NOW_S)
-
-
-def text_of(host: DesiredHost, name: str) -> str:
-    return next(each.content.decode() for each in host.files if each.path.endswith(name))
 
 
 @pytest.mark.parametrize(

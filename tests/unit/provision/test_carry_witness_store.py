@@ -2,30 +2,17 @@
 
 import io
 import tarfile
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from flightmode.errors import WitnessWalUnavailable
-from flightmode.provision.carry_witness_store import carry_witness_store, list_carried_stores
-from flightmode.remote.ssh import SshHost, SshLogin
-from tests.integration.ssh_server import ssh_server
+from flightmode.provision.carry_witness_store import list_carried_stores
+from tests.unit.provision.carry_witness_store_setup import carry
 
 pytestmark = pytest.mark.slow
 
 PIECES = "0000000001000000.pieces"
-
-
-async def carry(room: Path, store: Path, rewritten: Callable[[str], str] = str) -> str:
-    """Carry a store to `room / "carried"`.  One SSH server plays both machines."""
-    async with ssh_server(room / "key", rewritten) as port:
-        (room / "known_hosts").unlink(missing_ok=True)
-        host = await SshHost.connect("wit", "127.0.0.1", SshLogin("root", port, room / "key", room / "known_hosts"))
-        try:
-            return await carry_witness_store(host, store, host, room / "carried")
-        finally:
-            await host.close()
 
 
 def make_log(directory: Path, size: int = 700) -> None:

@@ -8,8 +8,8 @@ from flightmode.errors import HostUnfit
 from flightmode.operations.checks.network_latency import check_round_trips
 from flightmode.operations.local.progress_events import Caution
 from flightmode.provision.network.port_check import PortRoundTrip
-from tests.unit.provision.network.test_port_check import Answers, checked
-from tests.unit.provision.test_plan import CONFIG
+from tests.unit.provision.network.port_check_setup import Answers, checked
+from tests.unit.provision.plan_setup import CONFIG
 
 BETWEEN = PortRoundTrip("fra", "ams", (400.0, 25.0))
 

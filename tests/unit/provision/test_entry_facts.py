@@ -18,7 +18,6 @@ from flightmode.provision.desired.desired_state import (
     STEWARD,
     UNITS,
     WAL_SENDER,
-    DesiredHost,
 )
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.facts import probe_process_releases
@@ -29,19 +28,15 @@ from flightmode.provision.rollout.host_restart_order import format_rolling_steps
 from flightmode.provision.service_probes import service_health_scripts
 from flightmode.provision.step import LOSES_ENTRY
 from flightmode.store import codec
+from tests.unit.provision.entry_facts_setup import CONFIG, want
 from tests.unit.provision.golden import ENTRY
-from tests.unit.provision.test_plan import BARE, BUNDLE, NOW_S, RELEASE, TEXT, done
+from tests.unit.provision.plan_setup import BARE, BUNDLE, NOW_S, RELEASE, TEXT, done
 
-CONFIG = parse_config(f'{TEXT}[entry]\n{ENTRY}machines = ["ams", "web"]\n', name="it")
 OURS = (
     *(PortHolder(port, HAPROXY, "haproxy") for port in (80, 443, 8443)),
     PortHolder(6432, "", "systemd"),
     PortHolder(6432, PROXY, "flightmode"),
 )
-
-
-def want(name: str) -> DesiredHost:
-    return build_desired_host(CONFIG, name, BUNDLE)
 
 
 def running(name: str, **changes: object) -> HostFacts:

@@ -14,7 +14,7 @@ from flightmode.model.web.entry import EntrySite
 from flightmode.model.web.entry_controller_settings import SETTINGS, EntrySettings
 from flightmode.parts.entry.provision.health_path_precheck import build_validation_command
 from flightmode.store import codec
-from tests.unit.provision.test_entry_facts import want
+from tests.unit.provision.entry_facts_setup import want
 
 
 class Application(BaseHTTPRequestHandler):

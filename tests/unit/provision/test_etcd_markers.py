@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from flightmode.provision.desired.desired_state import TOML
-from tests.unit.provision.test_plan import BARE, done, titles, want
+from tests.unit.provision.plan_setup import BARE, done, titles, want
 
 REMOVAL = "remove an earlier cluster's etcd markers"
 

@@ -12,7 +12,7 @@ import pytest
 from flightmode.provision.facts.host_facts import HostFacts, parse_facts, render_facts_script
 from flightmode.provision.facts.probe_files import render_file_probe
 from flightmode.provision.facts.probe_units import render_unit_probe
-from tests.unit.provision.test_plan import want
+from tests.unit.provision.plan_setup import want
 
 SYSTEMCTL = """#!/bin/sh
 for unit; do :; done

@@ -2,7 +2,7 @@
 
 from flightmode.model.node_users import NODE_GROUP
 from flightmode.provision.uninstall import plan_uninstall
-from tests.unit.provision.test_plan import want
+from tests.unit.provision.plan_setup import want
 
 
 def test_only_the_stewards_group_reaches_the_socket_that_its_unit_names() -> None:

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from flightmode.provision.plan import plan_host_steps
-from tests.unit.provision.test_plan import AGENT, CONFIG, NOW_S, RELEASE, SENDER, STEWARD, done, planned, want
+from tests.unit.provision.plan_setup import AGENT, CONFIG, NOW_S, RELEASE, SENDER, STEWARD, done, planned, want
 
 
 def test_a_fence_is_replaced_only_when_that_is_asked_for_and_after_everything_else() -> None:

@@ -13,7 +13,7 @@ from flightmode.provision.desired.desired_state import DesiredFile, Ownership
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.unit.commands import flightmode
-from tests.unit.config.test_parsing import GOOD
+from tests.unit.config.parsing_setup import GOOD
 
 ENTRY = '\n[entry]\ndomains = ["shop.example"]\n[entry.floating]\n'
 ADDRESS = 'address = "203.0.113.9"\n'

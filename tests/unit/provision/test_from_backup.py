@@ -19,7 +19,7 @@ from flightmode.provision.plan_cluster_from_backup import (
     restore_step,
 )
 from tests.unit.commands import flightmode
-from tests.unit.provision.test_plan import BARE, CONFIG, TEXT, done, planned, want
+from tests.unit.provision.plan_setup import BARE, CONFIG, TEXT, done, planned, want
 
 NEWEST = BackupStartPoint(None)
 

@@ -23,7 +23,7 @@ from flightmode.provision.network.ufw_and_firewalld import (
 )
 from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.provision.golden import ENTRY
-from tests.unit.provision.test_plan import BARE, TEXT, done, planned, want
+from tests.unit.provision.plan_setup import BARE, TEXT, done, planned, want
 
 EMPTY = HostFirewalls(("ufw",), {})
 WITH_ENTRY = parse_config(f"{TEXT}\n[entry]\n{ENTRY}", name="it")

@@ -17,7 +17,7 @@ from flightmode.provision.facts.host_facts import HostFacts, UnitState, parse_fa
 from flightmode.provision.plan import plan_host_steps
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.store.etcd_members import EtcdMember
-from tests.unit.provision.test_plan import BUNDLE, CONFIG, NOW_S, RELEASE, done
+from tests.unit.provision.plan_setup import BUNDLE, CONFIG, NOW_S, RELEASE, done
 
 OURS, THEIRS = CertificateAuthority.create("main"), CertificateAuthority.create("main")
 

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.provision.desired.desired_state import CONGESTION
 from flightmode.provision.facts.host_facts import render_facts_script
-from tests.unit.provision.test_plan import want
+from tests.unit.provision.plan_setup import want
 
 
 @pytest.mark.parametrize(

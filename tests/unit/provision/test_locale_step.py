@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from tests.unit.provision.test_plan import BARE, titles
+from tests.unit.provision.plan_setup import BARE, titles
 
 
 def test_a_new_node_that_has_the_packages_still_gets_the_usual_locale() -> None:

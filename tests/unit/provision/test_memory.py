@@ -15,7 +15,7 @@ from flightmode.provision.desired.desired_state import KERNEL
 from flightmode.provision.facts.host_facts import parse_facts, render_facts_script
 from flightmode.provision.plan import plan_host_steps
 from flightmode.provision.steps.plan_memory_protection import END_STRICT_MODE, KEPT_RATIO
-from tests.unit.provision.test_plan import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, want
+from tests.unit.provision.plan_setup import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, want
 
 
 @pytest.mark.parametrize(

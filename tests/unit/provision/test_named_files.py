@@ -14,7 +14,7 @@ from flightmode.provision.desired.desired_state import ETC, PROXY, STEWARD, TOML
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.facts.host_facts import FileState, HostFacts, render_facts_script
 from flightmode.provision.plan import HostPlan, plan_host_steps
-from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, TEXT, done
+from tests.unit.provision.plan_setup import BUNDLE, NOW_S, RELEASE, TEXT, done
 
 PEM = CertificateAuthority.create("storage").pem
 BACKUP = '\n[backup]\nkind = "s3"\nbucket = "old"\nendpoint = "s3.test"\nca_file = "{}" # ours\n'

@@ -28,7 +28,7 @@ from flightmode.provision.plan import plan_host_steps
 from flightmode.provision.step import HostPlan
 from flightmode.provision.steps.plan_file_removals import list_removed_files, list_units_using_removed
 from tests.unit.commands import flightmode
-from tests.unit.provision.test_plan import RELEASE, done, planned, titles, want
+from tests.unit.provision.plan_setup import RELEASE, done, planned, titles, want
 
 OF_A_WITNESS = {"heartbeat"}
 DISMISSED = b'"dismissed" "secret"\n'

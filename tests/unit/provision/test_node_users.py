@@ -35,21 +35,11 @@ from flightmode.provision.rollout.host_restart_order import split_off_proxy_take
 from flightmode.provision.steps.proxy_takeover_relay import relay_takeover
 from flightmode.provision.steps.user_separation import CLOSING, OF_POSTGRES
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
-from tests.unit.commands import flightmode
-from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, done, planned, want
+from tests.unit.provision.node_users_setup import edit_proxy, toml
+from tests.unit.provision.plan_setup import BARE, NOW_S, RELEASE, done, planned, want
 from tests.wait import until_blocking
 
-
-@pytest.fixture
-def toml(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Path:
-    assert flightmode(capsys, "init", tmp_path / "cluster").status == 0
-    path = tmp_path / "cluster" / "flightmode.toml"
-    path.write_text(f'{path.read_text()}\n[app]\ncommand = "serve $PORT"\n')
-    return path
-
-
-def edit_proxy(toml: Path, lines: str) -> None:
-    toml.write_text(toml.read_text().replace("\n[proxy]\n", f"\n[proxy]\n{lines}\n"))
+__all__ = ["toml"]
 
 
 def describe_node(toml: Path) -> DesiredHost:

@@ -17,7 +17,7 @@ from flightmode.provision.checks.postgres_settings_check import (
 from flightmode.provision.desired.desired_state import TOML
 from flightmode.provision.plan import plan_host_steps
 from flightmode.remote.port import RemoteCommandResult
-from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done, titles, want
+from tests.unit.provision.plan_setup import BARE, NOW_S, RELEASE, TEXT, done, titles, want
 
 BIN = Path("/usr/lib/postgresql/15/bin/postgres")
 STEP = "check that PostgreSQL accepts the settings in flightmode.toml"

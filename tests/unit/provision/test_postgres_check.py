@@ -1,20 +1,16 @@
 """Which PostgreSQL packages a node gets, and what stops a run before anything changes."""
 
-import json
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
 import pytest
 
-from flightmode.config import Config, parse_config
+from flightmode.config import Config
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import HostUnfit
 from flightmode.machine.pending_update_queries import count_security_updates
 from flightmode.model.backups.stanza import ClusterOrigin
-from flightmode.provision import apply
-from flightmode.provision.checks.clock_check import ClockOffset, HostClock
 from flightmode.provision.checks.forbidden_config_edits import find_forbidden_edits
 from flightmode.provision.checks.postgres_package_check import find_uncertain_packages, list_dropped_extensions
-from flightmode.provision.databases.database_sql import INSTALLED
 from flightmode.provision.desired.desired_state import TOML, DesiredHost, HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.facts.host_facts import HostFacts, parse_facts
@@ -23,19 +19,13 @@ from flightmode.provision.packages.install_postgres_packages import (
     required_packages,
     simulate_install_command,
 )
-from flightmode.provision.release.wheels import FlightmodeRelease
-from flightmode.provision.step import HostPlan
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.repository import stanza_ancestry_file
 from flightmode.repository.old_passphrase_chain import encrypt_old_passphrase
-from tests.unit.provision.test_plan import BARE, BUNDLE, RELEASE, TEXT, done, planned, want
+from tests.unit.provision.plan_setup import BARE, BUNDLE, done, planned, want
+from tests.unit.provision.postgres_check_setup import Node, config, plan_of
 
 BACKUP = '[backup]\nkind = "s3"\nbucket = "backups"\nendpoint = "s3.example"\n'
-
-
-def config(extensions: str = "[]", major: int = 15, more: str = "") -> Config:
-    text = TEXT.replace("[cluster]", f"[cluster]\npostgres_major = {major}")
-    return parse_config(f"{text}[postgres]\nextensions = {extensions}\n{more}", name="it")
 
 
 def edited(before: Config) -> HostFacts:
@@ -43,50 +33,6 @@ def edited(before: Config) -> HostFacts:
     facts = done(want("ams", before))
     held = {path: each for path, each in facts.held.items() if path != TOML}
     return replace(facts, held=held, extensions=before.postgres.extensions)
-
-
-@dataclass
-class Node:
-    """Answers the trial of apt, the dry run of the settings, and SQL."""
-
-    apt: RemoteCommandResult = field(default_factory=lambda: RemoteCommandResult(0, "", ""))
-    installed: dict[str, list[str]] | None = None
-    """The extensions of each database.  None: PostgreSQL is down."""
-    confs: list[str] = field(default_factory=list)
-    altered: str | None = ""
-    """What ALTER SYSTEM has written.  None: the file can't be read."""
-    has_library: bool = True
-
-    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
-        if "proxy-library.pyz check" in command:
-            return RemoteCommandResult(int(not self.has_library), "", "")
-        if "--simulate" in command:
-            return self.apt
-        if "postgresql.auto.conf" in command and "grep " in command:
-            if self.altered is None:
-                return RemoteCommandResult(2, "", "Input/output error")
-            return RemoteCommandResult(0 if self.altered else 1, self.altered, "")
-        if command.startswith("dpkg-query -L"):
-            is_perl = "postgresql-plperl-15" in command
-            return RemoteCommandResult(0, "/usr/share/postgresql/15/extension/plperlu.control\n" * is_perl, "")
-        if "psql" not in command:
-            self.confs.append(json.loads(stdin)["conf"])
-            return RemoteCommandResult(0, "", "")
-        if self.installed is None:
-            return RemoteCommandResult(2, "", "no server")
-        database = command.partition("PGDATABASE=")[2].split()[0]
-        found = self.installed[database] if stdin == INSTALLED.encode() else [*self.installed]
-        return RemoteCommandResult(0, json.dumps(found), "")
-
-
-async def plan_of(new: Config, facts: HostFacts, node: Node) -> HostPlan:
-    async def look(*_: object, **___: object) -> tuple[HostFacts, HostClock]:
-        return facts, HostClock("ams", ClockOffset(0.0, 0.0), synchronised=False)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(apply, "gather_facts", look)
-        (plan,) = await apply.plan_all_hosts(new, [want("ams", new)], {"ams": node}, FlightmodeRelease(RELEASE))
-    return plan
 
 
 def test_both_majors_get_their_extensions_and_the_newer_one_s_pgbackrest() -> None:

@@ -21,7 +21,7 @@ from flightmode.provision.facts.probe_process_releases import (
     parse_process_probe,
     render_process_probe,
 )
-from tests.unit.provision.test_plan import RELEASE, done, titles, want
+from tests.unit.provision.plan_setup import RELEASE, done, titles, want
 
 OLD = "0.1.0-old"
 CGROUPS = {

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE, PATH
 from flightmode.provision.facts.host_facts import parse_facts, render_facts_script
-from tests.unit.provision.steps.test_proxy_socket_dir import USER, as_root
-from tests.unit.provision.steps.test_proxy_socket_dir import room as room
-from tests.unit.provision.test_plan import want
+from tests.unit.provision.plan_setup import want
+from tests.unit.provision.steps.proxy_socket_dir_setup import USER, as_root
+from tests.unit.provision.steps.proxy_socket_dir_setup import room as room
 
 
 @as_root

@@ -17,27 +17,10 @@ from flightmode.provision.service_probes.service_health_scripts import (
     render_proxy_probe,
     render_service_check,
 )
-from tests.unit.provision.test_plan import CONFIG, TEXT, want
+from tests.unit.provision.plan_setup import CONFIG, TEXT, want
+from tests.unit.provision.service_check_setup import node, status, with_node
 from tests.unit.statuses import status_of
 from tests.wait import WAIT_S
-
-
-def node(name: str, **more: object) -> dict[str, Any]:
-    told = {"kind": "database", "heard": True, "streaming": False, "sync": False}
-    return {"name": name, **told, **more}
-
-
-def status(**more: object) -> dict[str, Any]:
-    """Return the status of a healthy cluster."""
-    nodes = [node("ams"), node("fra", streaming=True, sync=True), node("wit", kind="witness")]
-    told = {"node": "ams", "writes": "ams", "route": "why", "store_reachable": True, "nodes": nodes}
-    return {**told, **more}
-
-
-def with_node(name: str, **more: object) -> dict[str, Any]:
-    found = status()
-    next(each for each in found["nodes"] if each["name"] == name).update(more)
-    return found
 
 
 def test_a_cluster_with_everything_is_healthy() -> None:

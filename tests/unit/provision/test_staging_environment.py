@@ -8,7 +8,7 @@ from flightmode.config import parse_config
 from flightmode.errors import AppSecretsWrong
 from flightmode.parts.app.provision.staging_environment import build_staging_environment
 from flightmode.pki.private_files import write_private
-from tests.unit.config.rules.test_staging_site_rules import STAGED
+from tests.unit.config.rules.staging_site_rules_setup import STAGED
 
 URL = "postgresql://app:copy@10.0.0.2:6433/app"
 OWN = f'{STAGED}secrets_file = "staging.env"\n'

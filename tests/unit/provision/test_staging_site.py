@@ -18,10 +18,9 @@ from flightmode.provision.desired.desired_state import UNITS
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.plan import plan_host_steps
 from flightmode.provision.uninstall import plan_uninstall
-from tests.unit.config.rules.test_staging_site_rules import STAGED, TABLE
-from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, done
-
-WITH_CACHE = f"{STAGED}[cache]\nmemory_mb = 64\n"
+from tests.unit.config.rules.staging_site_rules_setup import STAGED, TABLE
+from tests.unit.provision.plan_setup import BUNDLE, NOW_S, RELEASE, done
+from tests.unit.provision.staging_site_setup import WITH_CACHE
 
 
 def list_titles(text: str, name: str, said: str = "") -> list[str]:

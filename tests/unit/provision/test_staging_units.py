@@ -8,8 +8,8 @@ from flightmode.config import Config, parse_config
 from flightmode.errors import ConfigInvalid
 from flightmode.parts.staging.provision.units import render_staging_firewall, render_staging_socket, render_staging_unit
 from flightmode.provision.uninstall import plan_uninstall
-from tests.unit.provision.test_plan import want
-from tests.unit.proxy.test_staging_settings import TOML
+from tests.unit.provision.plan_setup import want
+from tests.unit.proxy.staging_settings_setup import TOML
 
 
 def config_with(postgres: str) -> Config:

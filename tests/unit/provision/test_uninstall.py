@@ -15,7 +15,8 @@ from flightmode.provision.uninstall import (
     plan_uninstall,
     stop_units_command,
 )
-from tests.unit.provision.test_plan import want
+from tests.unit.provision.plan_setup import want
+from tests.unit.provision.uninstall_setup import SYSTEMCTL
 
 COPIES = ("postgres.old-20260102T030405", "postgres.of-20260102T030405", "postgres.clone")
 
@@ -101,21 +102,6 @@ def test_data_that_debian_s_own_server_starts_stay_where_it_finds_them(
     (etc / "15" / "main" / "start.conf").write_text("disabled\n")
     assert sh(command, room, programs).returncode == 0
     assert not (room / "postgres").exists()
-
-
-SYSTEMCTL = """#!/bin/sh
-# One unit's states lie in a file of its name; `stop` leaves the state that is in NAME.after.
-home=$(dirname "$0")
-for unit; do :; done
-case "$1 $2" in
-    "show --property=LoadState") cat "$home/$unit.load" 2>/dev/null || echo not-found ;;
-    "show --property=ActiveState") cat "$home/$unit.active" 2>/dev/null || echo inactive ;;
-    stop*) [ ! -e "$home/$unit.after" ] || cp "$home/$unit.after" "$home/$unit.active"
-           [ ! -e "$home/$unit.refuses" ] || { echo "no" >&2; exit 1; } ;;
-    reset-failed*) echo inactive > "$home/$unit.active" ;;
-    disable*) : ;;
-esac
-"""
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from flightmode.provision.desired.systemd_units import (
 from flightmode.provision.facts.host_facts import ParentDirState, parse_facts, render_facts_script
 from flightmode.provision.plan import fence_restart_step, plan_host_steps
 from flightmode.provision.uninstall import plan_uninstall
-from tests.unit.provision.test_plan import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, planned, want
+from tests.unit.provision.plan_setup import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, planned, want
 
 
 def after(text: str) -> set[str]:

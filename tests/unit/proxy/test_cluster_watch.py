@@ -16,41 +16,15 @@ from flightmode.proxy.topology import TopologyUpdate
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, StoreChange, StoreSnapshot
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.proxy.cluster_watch_setup import CLUSTER, Listener
 from tests.unit.views import NODES, NOW_S, POLICY, STATE, member
 from tests.wait import NEVER_S, WAIT_S
-
-CLUSTER = "main"
 
 
 def put(cluster: MemoryCluster, name: str, *, admits_clients: bool = True) -> None:
     """Write a new member record for this standby."""
     record = codec.dump(replace(member("fra"), name=name, admits_clients=admits_clients))
     cluster.commit((), (Put(keys.member(CLUSTER, name), record),))
-
-
-class Listener:
-    """A fake data path that records each topology that it receives."""
-
-    def __init__(self) -> None:
-        self.news: list[TopologyUpdate] = []
-        self._told = asyncio.Event()
-
-    def __call__(self, news: TopologyUpdate) -> None:
-        self.news.append(news)
-        self._told.set()
-
-    async def hears_of(self, *standbys: str) -> None:
-        async with asyncio.timeout(WAIT_S):
-            while not self.news or [each.node for each in self.news[-1].standbys] != [*standbys]:
-                self._told.clear()
-                await self._told.wait()
-
-    async def hears(self, count: int) -> None:
-        """Wait until `count` more topologies have arrived."""
-        count += len(self.news)
-        while len(self.news) < count:
-            self._told.clear()
-            await self._told.wait()
 
 
 class Hanging(MemoryStore):

@@ -21,7 +21,7 @@ from flightmode.parts.drills.proxy.probe_row_writer import DrillWriter, Visit
 from flightmode.parts.drills.proxy.site_visitor import SiteVisitor
 from flightmode.parts.drills.proxy.writer_supervisor import WriterSupervisor
 from flightmode.proxy.traffic_report_encoding import sample_from_stats
-from tests.unit.operations.test_people import TOML
+from tests.unit.operations.people_setup import TOML
 from tests.wait import until
 
 WRITE = WriterOrders("d1", for_s=60.0)

@@ -13,7 +13,7 @@ from flightmode.config import parse_config
 from flightmode.errors import FileMissing
 from flightmode.process.send_files import read_files_as_base64
 from flightmode.proxy.fetch_unreadable_referenced_files import use_file_copies
-from tests.unit.provision.test_plan import TEXT
+from tests.unit.provision.plan_setup import TEXT
 
 PROXY = """
 [proxy]

@@ -8,7 +8,7 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.model.traffic.proxy_traffic import EVERY_S, IdleProbeResult, PoolCounts, ProxySample
 from flightmode.proxy.probe_primary_when_idle import DefaultLogin, IdleProber, Login, find_default_login
-from tests.unit.proxy.test_settings import NODES
+from tests.unit.proxy.settings_setup import NODES
 
 SHOP, BLOG, DEFAULT = ("shop", "app"), ("blog", "app"), ("postgres", "app")
 UNREACHABLE = {"result": "unreachable", "why": "timed out"}

@@ -11,21 +11,9 @@ from flightmode.config.proxy import Proxy
 from flightmode.errors import FlightmodeError
 from flightmode.pki import create_missing_secrets
 from flightmode.proxy.rust_proxy_settings import ProxyPaths, build_data_path_settings
+from tests.unit.proxy.settings_setup import NODES
 
 native = pytest.importorskip("flightmode._native", reason="./dev setup builds it")
-
-NODES = """
-[cluster]
-name = "main"
-[nodes.ams]
-host = "10.0.0.1"
-[nodes.fra]
-host = "10.0.0.2"
-postgres_port = 5433
-[nodes.wit]
-kind = "witness"
-host = "10.0.0.3"
-"""
 
 
 def settings(more: str = "") -> dict[str, object]:

@@ -12,7 +12,7 @@ from flightmode.daemon import proxy as daemon
 from flightmode.errors import ConfigInvalid, PortTaken, SocketDirUnusable
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.proxy.socket_dir import check_socket_dir, drop_deleted_socket, make_socket_dir
-from tests.unit.provision.test_plan import TEXT
+from tests.unit.provision.plan_setup import TEXT
 
 
 def mode(path: Path) -> int:

@@ -6,40 +6,7 @@ from pathlib import Path
 from flightmode import _native
 from flightmode.config import parse_config
 from flightmode.parts.staging.proxy.settings import build_proxy_settings, pool_users, render_user_list
-
-TOML = """
-[cluster]
-name = "main"
-
-[nodes.ams]
-host = "10.0.0.1"
-
-[nodes.fra]
-host = "10.0.0.2"
-
-[nodes.wit]
-host = "10.0.0.3"
-kind = "witness"
-
-[proxy]
-pool_size = 7
-
-[proxy.databases.shop]
-dbname = "orders"
-user = "app"
-secret_file = "/etc/flightmode/secrets/app"
-
-[[postgres.hba]]
-type = "host"
-address = "10.9.0.0/16"
-method = "md5"
-
-[[postgres.hba]]
-type = "hostssl"
-user = "ada"
-address = "all"
-method = "reject"
-"""
+from tests.unit.proxy.staging_settings_setup import TOML
 
 
 def test_it_has_productions_pools_and_the_copy_alone_behind_it(tmp_path: Path) -> None:

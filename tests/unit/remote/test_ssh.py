@@ -16,6 +16,7 @@ import pytest
 from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, KeyUnusable, ProgramMissing
 from flightmode.remote.ssh import SshHost, SshLogin
 from tests.integration.ssh_server import listen_for_ssh
+from tests.unit.remote.ssh_setup import other_key
 
 
 def login(tmp_path: Path, key: Path | None, user: str = "root", port: int = 22) -> SshLogin:
@@ -143,11 +144,6 @@ async def test_a_first_contact_is_one_connection_and_pins_the_key(tmp_path: Path
         with pytest.raises(HostRefused):
             await SshHost.connect("ams", "127.0.0.1", login(tmp_path, key, port=closed.get_port()))
     assert there.known_hosts.exists(), "it has proven its key"
-
-
-def other_key() -> str:
-    made = asyncssh.generate_private_key("ssh-ed25519").export_public_key().decode()
-    return made.split()[1]
 
 
 async def test_a_door_that_closes_at_once_may_be_a_penalty(tmp_path: Path, key: Path) -> None:

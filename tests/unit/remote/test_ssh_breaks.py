@@ -17,7 +17,7 @@ from flightmode.remote.port import CHECKED_INPUT_BYTES
 from flightmode.remote.ssh import SshHost, SshLogin
 from flightmode.remote.ssh_session import SshSession
 from tests.integration.ssh_server import ssh_server
-from tests.unit.remote.test_ssh import other_key
+from tests.unit.remote.ssh_setup import other_key
 
 AMS, FRA = "127.0.0.1", "127.0.0.2"
 _WITHOUT_ROOT = 'runuser() { shift 3; "$@"; }; whose='

@@ -11,8 +11,8 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore
 from tests.unit.decide.views import AMS, PRIMARY, member
-from tests.unit.model.test_slot_copies import SOURCE
-from tests.unit.steward.test_duties import World, looks
+from tests.unit.model.slot_copies_setup import SOURCE
+from tests.unit.steward.duties_setup import World, looks
 
 
 @dataclass

@@ -22,9 +22,8 @@ from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec
 from tests.unit.commands import local
-from tests.unit.parts.history.rules.test_status_page import NOW_S, bars, history
-
-SECTION = '\n[status_page]\nbucket = "status"\nendpoint = "s3.example"\n'
+from tests.unit.parts.history.rules.status_page_setup import NOW_S, bars, history
+from tests.unit.steward.status_page_setup import SECTION
 
 
 class World:

@@ -10,17 +10,16 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from postgres_servers import BIN, HOST, Server
+from postgres_servers import HOST, Server
 
 from chaos.programs import bin_dir
 from tests.integration.proxy.frames import Message, Wire, extended, query, startup
+from tests.integration.proxy.replay.library_setup import SANITIZERS, programs
 from tests.integration.proxy.replay.link import Loss, all_but_ready
 from tests.integration.proxy.replay.rig import COMMITTED, INSERTED, ORDER, READ_ORDERS, TEA, Rig, primary, rigged, say
 from tests.integration.proxy.replay.standby_wait import assert_outlasts_a_cancel, cancel_wait, standby_away
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
-
-SANITIZERS = ("-fsanitize=address,undefined", "-fno-sanitize-recover=all")
 NEIGHBOURS = """
 shared_preload_libraries = 'pg_stat_statements, auto_explain'
 auto_explain.log_min_duration = 0
@@ -62,10 +61,6 @@ def verdict(server: Server, question: str) -> str:
     with session(server) as wire:
         answer = say(wire, f"SET flightmode.question = '{question}'", "SHOW flightmode.outcome")
     return answer[1].split()[0] if answer[-2] == "SHOW" else "error"
-
-
-def programs(major: str) -> Path:
-    return BIN if major == "15" else bin_dir(f"postgresql-{major}")
 
 
 @contextmanager

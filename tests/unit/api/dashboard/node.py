@@ -16,10 +16,10 @@ from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.app_setup import APPS, NAMES, TOKEN, Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import Reply, call
-from tests.unit.health.test_customers import with_leader
+from tests.unit.health.customers_setup import with_leader
 from tests.unit.views import view
 
 MARKUP = "<img src=x onerror=alert(1)>"

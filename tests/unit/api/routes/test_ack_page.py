@@ -15,15 +15,11 @@ from flightmode.errors import StoreUnknown
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, StoreSnapshot
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.app_setup import TOKEN, Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.test_app import TOKEN, Face
+from tests.unit.api.routes.ack_page_setup import ADDRESS, ALERT, BOOK, DOWN
 from tests.unit.asgi import Reply, call
 from tests.unit.views import WALL_S
-
-DOWN = AlertSignal("FM652", "", AlertLevel.ALARM, "Nothing <b> works.", "ams & fra are down", "x")
-BOOK = apply_signals(AlertBook(), [DOWN], WALL_S - 60)
-(ALERT,) = BOOK.alerts
-ADDRESS = f"/acknowledge/{sign_link(TOKEN, AckLink(ALERT.acknowledgement_id, 'Jo', WALL_S + 60))}"
 
 
 class Etcd(MemoryStore):

@@ -12,10 +12,10 @@ from flightmode.store.audit_log import append_audit_entries
 from flightmode.store.codec import dump
 from flightmode.store.port import Delete, Put, StoreSnapshot
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.app_setup import NAMES, TOKEN
 from tests.unit.api.apps import make_app
-from tests.unit.api.routes.test_ack_page import ADDRESS, BOOK
-from tests.unit.api.test_app import NAMES, TOKEN
-from tests.unit.api.test_deputy_pauses import Node
+from tests.unit.api.deputy_pauses_setup import Node
+from tests.unit.api.routes.ack_page_setup import ADDRESS, BOOK
 from tests.unit.asgi import call
 from tests.unit.views import WALL_S
 

@@ -37,12 +37,12 @@ from flightmode.store import codec, keys
 from flightmode.store.audit_log import read_audit_log
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.app_setup import APPS, NAMES, TOKEN, Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.routes.test_entry import Node
-from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
+from tests.unit.api.routes.entry_setup import Node
 from tests.unit.asgi import Reply, call
 from tests.unit.health.sites import A2, Shop
-from tests.unit.parts.drills.rules.test_steps import NIGHTLY, in_fault
+from tests.unit.parts.drills.rules.steps_setup import NIGHTLY, in_fault
 from tests.unit.views import NOW_S, POLICY, POSITION, WALL_S, view
 
 ACCESS = AccessControl(TOKEN, NAMES, apps=APPS, deputies=frozenset(("deputy.al",)))

@@ -21,7 +21,7 @@ from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresV
 from flightmode.parts.drills.store.records import DrillRecords
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
-from tests.unit.api.test_app import Api, Face
+from tests.unit.api.app_setup import Api, Face
 from tests.unit.asgi import call
 from tests.unit.views import NOW_S, STATE, WALL_S, member, seen, store, view
 

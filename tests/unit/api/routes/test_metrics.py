@@ -6,7 +6,7 @@ from flightmode.api.routes.metrics import GAUGES
 from flightmode.health.reported_facts import DatesReport, ExpiringToken
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
-from tests.unit.api.test_app import DECISION, Api, Face
+from tests.unit.api.app_setup import DECISION, Api, Face
 from tests.unit.views import NOW_S, member, seen, store, view
 
 

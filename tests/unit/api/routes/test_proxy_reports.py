@@ -1,6 +1,6 @@
 """How a node accepts and shows the proxies' reports about their clients."""
 
-from tests.unit.api.test_app import Api
+from tests.unit.api.app_setup import Api
 from tests.unit.asgi import call
 
 

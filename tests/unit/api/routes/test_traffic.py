@@ -9,8 +9,8 @@ from flightmode.health.customer_evidence import ExpectedReporters, Heard
 from flightmode.model.traffic.customer_verdict import HarmCauses, WebsiteCheck, WebsiteChecks
 from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.app_setup import APPS, NAMES, TOKEN, Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import Reply, call
 from tests.unit.views import view
 

@@ -12,10 +12,10 @@ from flightmode.pki.metrics_token import derive_metrics_token
 from flightmode.store import keys
 from flightmode.store.etcd_messages import build_range_request, build_watch_request
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.app_setup import APPS, NAMES, TOKEN, Api, Face
 from tests.unit.api.apps import ENDPOINTS, make_app
-from tests.unit.api.test_app import APPS, NAMES, TOKEN, Api, Face
 from tests.unit.asgi import call
-from tests.unit.operations.checks.test_behind import Records
+from tests.unit.operations.checks.behind_setup import Records
 
 ACCESS = AccessControl(
     TOKEN,

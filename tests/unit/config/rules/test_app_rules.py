@@ -11,7 +11,7 @@ from flightmode.errors import ConfigInvalid
 from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.nodes.replacement_plan import config_text_after_exchange
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
-from tests.unit.config.text.test_entry_edit import TEXT
+from tests.unit.config.text.entry_edit_setup import TEXT
 
 NODES = TEXT.partition("[entry]")[0]
 APP = '[app]\ncommand = "serve"\n'

@@ -15,15 +15,10 @@ from flightmode.config.text.reference_docs import render_sample_config
 from flightmode.errors import ConfigInvalid
 from flightmode.model.web.entry import EntrySite
 from tests.house.config_reference import render_reference_page
-from tests.unit.config.test_parsing import GOOD, changed, problems
+from tests.unit.config.parsing_setup import GOOD, changed, problems
+from tests.unit.config.rules.entry_rules_setup import ADDRESSES, ENTRY, with_entry
 
-ADDRESSES = {"ams": ["203.0.113.1", "2001:DB8:0::1"], "fra": ["203.0.113.2"]}
-ENTRY: dict[str, Any] = {"domains": ["shop.example.org"], "addresses": ADDRESSES}
 DNS = {"provider": "cloudflare", "zones": ["example.org"]}
-
-
-def with_entry(apps: dict[str, Any] | None = None, **entry: object) -> str:
-    return changed(entry=ENTRY | entry, provision={"apps": apps or {}})
 
 
 def of_fra(*addresses: str) -> dict[str, Any]:

@@ -14,19 +14,8 @@ from flightmode.model.app.app_paths import PRODUCTION, STAGING
 from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.nodes.replacement_plan import config_text_after_exchange
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
-from tests.unit.config.text.test_entry_edit import TEXT
-
-APP = """[jobs.bills]
-schedule = "0 4 * * *"
-command = "bill"
-[app]
-command = "serve"
-migrate = "migrate"
-secrets_file = "secrets/app.env"
-workers = { mail = "send", beat = "beat" }
-"""
-TABLE = '[app.staging]\ndomain = "Staging.example.org"\n'
-STAGED = TEXT + APP + TABLE
+from tests.unit.config.rules.staging_site_rules_setup import APP, STAGED, TABLE
+from tests.unit.config.text.entry_edit_setup import TEXT
 
 
 @pytest.mark.parametrize(

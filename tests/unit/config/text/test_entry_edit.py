@@ -9,21 +9,8 @@ from flightmode.errors import ConfigInvalid, RequestWrong
 from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.nodes.replacement_plan import config_text_after_exchange, warn_if_entry_is_lost
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
+from tests.unit.config.text.entry_edit_setup import TEXT
 
-TEXT = """
-[cluster]
-name = "main"
-[nodes.ams]
-host = "10.0.0.1"
-[nodes.fra]
-host = "10.0.0.2"
-[nodes.wit]
-kind = "witness"
-host = "10.0.0.3"
-[entry]
-domains = ["shop.example.org"]  # the shop
-certificate = "own"
-"""
 PUBLIC = '[entry.addresses]\nams = ["203.0.113.1"]\nfra = ["203.0.113.2"]\n'
 
 

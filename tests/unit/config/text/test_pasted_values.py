@@ -11,7 +11,7 @@ from flightmode.config import parse_config
 from flightmode.config.derived.backup_places import name_storage
 from flightmode.config.text.pasted_values import clean_alert_address, clean_toml
 from flightmode.errors import ConfigInvalid
-from tests.unit.config.test_parsing import GOOD
+from tests.unit.config.parsing_setup import GOOD
 
 S3 = GOOD + '\n[backup]\nkind = "s3"\n'
 ENDPOINT = S3 + 'bucket = "shop"\nendpoint = "VALUE"  # mine\n'

@@ -2,37 +2,13 @@
 
 import asyncio
 import subprocess
-import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from flightmode.daemon.agent_process.agent_lock import AgentLock
+from tests.unit.daemon.agent_process.agent_lock_setup import another
 from tests.wait import WAIT_S
-
-OTHER = """
-import signal, sys, time
-from pathlib import Path
-from flightmode.daemon.agent_process.agent_lock import AgentLock
-turn = AgentLock(Path(sys.argv[1]))
-print(*(getattr(turn, name)() for name in sys.argv[2:]), flush=True)
-signal.pause()
-"""
-
-
-@contextmanager
-def another(home: Path, *takes: str) -> Iterator[subprocess.Popen[str]]:
-    """Start a process that calls the `AgentLock` methods in `takes`, and then holds those locks."""
-    argv = [sys.executable, "-c", OTHER, str(home), *takes]
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            assert process.stdout is not None
-            assert process.stdout.readline().split() == ["True"] * len(takes)
-            yield process
-        finally:
-            process.kill()
 
 
 def test_the_turn_is_one_process_s_and_goes_with_it(tmp_path: Path) -> None:

@@ -12,15 +12,13 @@ from flightmode.pki import CertificateAuthority
 from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, write_admissions
 from flightmode.store.audit_log import read_audit_log
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.contract.test_alerting import Cluster, no_waiting
-from tests.unit.api.routes.test_ack_page import DOWN
-from tests.unit.operations.test_people import TOML
-from tests.unit.steward.alerts.test_several_failures import Night
+from tests.contract.alerting_setup import Cluster, no_waiting
+from tests.unit.api.routes.ack_page_setup import DOWN
+from tests.unit.daemon.duties.alert_duties_setup import JO, PLACES
+from tests.unit.operations.people_setup import TOML
+from tests.unit.steward.alerts.several_failures_setup import Night
 
 __all__ = ["no_waiting"]
-
-PLACES = '[tls]\ndirectory = "tls"\n[secrets]\ndirectory = "secrets"\n[paths]\nstate_dir = "state"\n'
-JO = '[people.jo]\nname = "Jo"\n'
 ANNA = '[people.anna]\nname = "Anna"\ndeputy = true\n'
 
 

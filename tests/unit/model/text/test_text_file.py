@@ -9,7 +9,7 @@ from flightmode.errors import ConfigMissing, FileMissing
 from flightmode.model.text.text_file import decode_text_file
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import read_private_text, write_private
-from tests.unit.config.test_parsing import GOOD
+from tests.unit.config.parsing_setup import GOOD
 
 TEXT = "name = 'Zürich'\nport = 1\n"
 

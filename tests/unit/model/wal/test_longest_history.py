@@ -1,39 +1,14 @@
 """The one rule for what the copies of a cluster hold together."""
 
 from flightmode.model.wal.longest_history import (
-    Base,
-    Copy,
-    Piece,
     SilentCopy,
-    WalRange,
-    build_node_copy,
     find_longest_history,
     find_only_on,
     find_unbroken_end,
     list_dropped,
 )
 from flightmode.model.wal.lsn import Lsn
-from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
-
-
-def history(timeline: int, *switches: tuple[int, int]) -> TimelineHistory:
-    return TimelineHistory(timeline, tuple(TimelineSwitch(each, Lsn(end)) for each, end in switches))
-
-
-FIRST, FAILED_OVER, FORCED = history(1), history(2, (1, 100)), history(3, (1, 100))
-
-
-def node(name: str, on: TimelineHistory, end: int) -> Copy:
-    return build_node_copy(name, on, Lsn(end))
-
-
-def store(name: str, on: TimelineHistory, *wal: tuple[int, int], backup: tuple[int, int] | None = None) -> Copy:
-    bases = () if backup is None else (Base(Lsn(backup[0]), Lsn(backup[1]), "full"),)
-    return Copy(name, on, tuple(WalRange(Lsn(a), Lsn(b)) for a, b in wal), bases)
-
-
-def piece(name: str, begin: int, end: int) -> Piece:
-    return Piece(name, Lsn(begin), Lsn(end))
+from tests.unit.model.wal.longest_history_setup import FAILED_OVER, FIRST, FORCED, history, node, piece, store
 
 
 def test_a_diverged_node_is_rebuilt_from_the_backups_and_the_witness() -> None:

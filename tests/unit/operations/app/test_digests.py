@@ -14,7 +14,7 @@ from flightmode.parts.app.operations.distribute_static_files import StaticFiles
 from flightmode.parts.app.operations.restart import restart_drained
 from flightmode.parts.app.operations.trusted_release_digests import DIGESTS
 from flightmode.store import codec
-from tests.unit.config.text.test_entry_edit import TEXT
+from tests.unit.config.text.entry_edit_setup import TEXT
 from tests.unit.operations.app.two_machines import APP, Host, Site
 
 MIXED = f'{TEXT}machines = ["web", "ams"]\n[provision.apps.web]\nhost = "10.0.0.9"\n{APP}'

@@ -24,30 +24,11 @@ from flightmode.remote.local import LocalHost
 from flightmode.remote.port import CommandStreams, InteractiveHost, RemoteCommandResult
 from flightmode.store import codec
 from tests.unit.commands import flightmode
+from tests.unit.operations.app.one_off_setup import STAGING_TABLES, TOML
 from tests.unit.operations.app.scratch import Scratch
 from tests.wait import until
 
 Capfd = pytest.CaptureFixture[bytes]
-TOML = """
-[cluster]
-name = "main"
-[nodes.ams]
-host = "127.0.0.1"
-[nodes.fra]
-host = "127.0.0.2"
-[nodes.wit]
-host = "127.0.0.3"
-kind = "witness"
-[app]
-command = "serve"
-"""
-STAGING_TABLES = """
-[entry]
-domains = ["example.org"]
-certificate = "own"
-[app.staging]
-domain = "staging.example.org"
-"""
 SYSTEMD_RUN = r"""#!/bin/bash
 printf '%s\n' "$@" >> "$MACHINE/asked"
 while [[ $1 == --* ]]; do

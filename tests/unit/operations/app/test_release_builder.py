@@ -23,8 +23,8 @@ from flightmode.remote.port import RemoteCommandResult
 from tests.integration.build_bed import write_wheel
 from tests.unit.operations.app.projects import commit
 from tests.unit.operations.app.two_machines import WITHOUT_ENTRY
+from tests.unit.parts.app.project.failures_setup import TOO_OLD
 from tests.unit.parts.app.project.samples import SAMPLES, make_project, read_sample
-from tests.unit.parts.app.project.test_failures import TOO_OLD
 
 CONFIG = parse_config(WITHOUT_ENTRY, name="it")
 NOT_COMPILED = "error: Failed to build `fast==1`"

@@ -23,7 +23,7 @@ from flightmode.pki.private_files import write_private
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.store import codec
 from tests.unit.commands import flightmode
-from tests.unit.config.rules.test_staging_site_rules import STAGED, TABLE
+from tests.unit.config.rules.staging_site_rules_setup import STAGED, TABLE
 from tests.unit.operations.app.two_machines import OK, Host, Site
 
 COPY = StagingCopyRecord(time.time() + 86400, 1.0, 5433, open=True, proxy_port=6433, user=STAGING_USER)

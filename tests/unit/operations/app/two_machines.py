@@ -30,7 +30,7 @@ from flightmode.parts.app.release_probe.facts import MARK
 from flightmode.parts.entry.rules import drain_requests
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.store import codec
-from tests.unit.config.text.test_entry_edit import TEXT
+from tests.unit.config.text.entry_edit_setup import TEXT
 
 APP = """
 [app]

@@ -8,7 +8,7 @@ from flightmode.errors import MomentUnreachable
 from flightmode.model.backups.backup_archive import WalSegment
 from flightmode.operations.backups.commit_after_restore_target import request_marker_commit
 from simulator.memory.store import MemoryStore
-from tests.unit.steward.test_duties import SIZE, Stage, stage
+from tests.unit.steward.duties_setup import SIZE, Stage, stage
 
 __all__ = ["stage"]
 

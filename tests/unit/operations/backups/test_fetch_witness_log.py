@@ -17,7 +17,7 @@ from flightmode.model.backups.witness_wal import FetchedWal, FetchedWalEnd, List
 from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.operations.backups import fetch_witness_log as module
 from flightmode.operations.backups.continue_with_witness import WitnessInquiry
-from tests.unit.backup.test_witness_continuation import stored
+from tests.unit.backup.witness_continuation_setup import stored
 from tests.unit.steward.backups.fake_restore import SIZE, name_of
 
 

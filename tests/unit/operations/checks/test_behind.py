@@ -16,18 +16,14 @@ from flightmode.operations.clients.api import NodeResponse
 from flightmode.store import keys
 from flightmode.store.etcd_messages import build_range_request
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.app_setup import APPS, NAMES, TOKEN, Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import call
+from tests.unit.operations.checks.behind_setup import Records
 from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, view
 
 STATUS = build_cluster_status(view("ams"), None, NOW_S).model_dump(mode="json")
-
-
-class Records:
-    async def read(self) -> bytes:
-        return b"{}"
 
 
 class Node:

@@ -9,7 +9,7 @@ from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.checks.wait_for_proxy_reports import describe_missing_proxies
 from flightmode.provision.rollout.host_restart_order import list_new_problems
-from tests.unit.health.test_customers import BUSY, WAITING, WEB, heard, status
+from tests.unit.health.customers_setup import BUSY, WAITING, WEB, heard, status
 from tests.unit.statuses import status_of
 from tests.unit.views import WALL_S
 

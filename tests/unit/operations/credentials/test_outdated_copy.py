@@ -28,8 +28,8 @@ from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE,
 from flightmode.remote.port import RemoteCommandResult
 from tests.house.typable import is_a_command
 from tests.unit.commands import flightmode
+from tests.unit.operations.databases_setup import Cluster, cluster, here, template
 from tests.unit.operations.fake_cluster import Cut, Machine, World
-from tests.unit.operations.test_databases import Cluster, cluster, here, template
 
 __all__ = ["cluster", "here", "template"]
 

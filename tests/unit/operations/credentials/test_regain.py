@@ -21,8 +21,7 @@ from flightmode.pki import (
     write_private,
 )
 from flightmode.provision.host_file_bundle import load_host_bundle
-from tests.unit.cli.test_local_commands import local
-from tests.unit.commands import flightmode
+from tests.unit.commands import flightmode, local
 
 Capsys = pytest.CaptureFixture[str]
 

@@ -19,7 +19,7 @@ from flightmode.pki import check_certificate, extract_public_keys
 from flightmode.provision.desired.desired_state import AUTHORITY, ETC
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import Cut, World
-from tests.unit.operations.nodes.test_replace import by, cut_off, exchanging
+from tests.unit.operations.nodes.replace_setup import by, cut_off, exchanging
 
 ETCD_S = f"{ETC}/etcd-tls/ca.crt"
 

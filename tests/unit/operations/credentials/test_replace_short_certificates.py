@@ -12,36 +12,18 @@ from flightmode.operations.credentials.renew_certificates import issue_certifica
 from flightmode.operations.credentials.replace_short_certificates import replace_short_certificates
 from flightmode.operations.init import reissue_certificates
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
-from flightmode.operations.nodes.reinstall import load_desired_host, replace_old_certificate
+from flightmode.operations.nodes.reinstall import replace_old_certificate
 from flightmode.pki import CertificateAuthority, app_certificates, authority, check_certificate
 from flightmode.pki.certificate_checks import read_certificate
 from flightmode.pki.revocation import update_revocation_list
 from flightmode.pki.revoked_serials import REVOKED, read_serials
-
-PARTS = """
-[provision.apps.web]
-host = "10.0.0.9"
-[cache]
-memory_mb = 64
-[entry]
-domains = ["shop.example.org"]
-machines = ["ams", "fra"]
-addresses = { ams = ["203.0.113.1"], fra = ["203.0.113.2"] }
-"""
+from tests.unit.operations.credentials.replace_short_certificates_setup import PARTS, read_leaves
 
 
 @pytest.fixture
 def here(toml: Path) -> ClusterDir:
     toml.write_text(toml.read_text() + PARTS)
     return load_cluster_dir(toml)
-
-
-def read_leaves(here: ClusterDir) -> dict[str, x509.Certificate]:
-    """Return all certificates but the CAs', also those that only `provision` issues."""
-    for name in here.machines:
-        load_desired_host(here, name)
-    paths = (each for each in here.home.rglob("*.crt") if each.stem not in ("ca", "apps"))
-    return {str(each.relative_to(here.home)): read_certificate(each) for each in paths}
 
 
 def shorten(here: ClusterDir, folder: str) -> None:

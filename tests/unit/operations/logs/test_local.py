@@ -9,7 +9,7 @@ from flightmode.errors import RequestWrong
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.logs import local
 from flightmode.operations.logs.sources import LogPeriod, find_source
-from tests.unit.operations.logs.test_machines import TOML
+from tests.unit.operations.logs.machines_setup import TOML
 
 
 def test_a_file_is_read_from_a_time_on(tmp_path: Path) -> None:

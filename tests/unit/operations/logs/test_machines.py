@@ -20,29 +20,11 @@ from flightmode.operations.logs.sources import LogPeriod, find_source
 from flightmode.remote import ssh_pool
 from tests.integration.ssh_server import ssh_server
 from tests.unit.commands import Ran, flightmode
-from tests.unit.operations.app.test_one_off import STAGING_TABLES
+from tests.unit.operations.app.one_off_setup import STAGING_TABLES
+from tests.unit.operations.logs.machines_setup import TOML
 from tests.wait import until
 
 Capsys = pytest.CaptureFixture[str]
-TOML = """
-[cluster]
-name = "main"
-[nodes.ams]
-host = "127.0.0.1"
-[nodes.fra]
-host = "127.0.0.2"
-[nodes.wit]
-host = "127.0.0.3"
-kind = "witness"
-[paths]
-state_dir = "laptop/{{node}}"
-[provision]
-ssh_port = {port}
-ssh_key = "key"
-[app]
-command = "serve"
-workers = {{ mail = "send" }}
-"""
 JOURNALCTL = """#!/bin/sh
 cd "$(dirname "$0")"
 echo "$@" >> asked

@@ -20,8 +20,8 @@ from flightmode.pki.private_files import replace_file_text
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.store import codec
 from tests.unit.operations.fake_cluster import Machine, World
-from tests.unit.operations.nodes.test_move import move
-from tests.unit.operations.nodes.test_replace import by, exchanging
+from tests.unit.operations.nodes.move_setup import move
+from tests.unit.operations.nodes.replace_setup import by, exchanging
 
 ENTRY = '[entry]\ndomains = ["shop.example.org"]\nacme_directory = "https://127.0.0.1:14000/dir"\n'
 

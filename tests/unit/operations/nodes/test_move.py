@@ -11,23 +11,17 @@ from flightmode.errors import ConfigInvalid, HostUnfit, RequestRefused, RequestW
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir, read_config_text
-from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.operations.local.unfinished_node_replacements import record_left_secrets
-from flightmode.operations.nodes.move_cluster import move_cluster
 from flightmode.pki import CertificateAuthority
 from flightmode.pki.private_files import replace_file_text
 from tests.unit.operations.fake_cluster import Cut, World
+from tests.unit.operations.nodes.move_setup import move
 
 
 def elsewhere(text: str) -> str:
     text = replace_node(text, "fra", "vie", NodeSettings(host="10.9.0.2"))
     witness = NodeSettings(kind=NodeKind.WITNESS, host="10.9.0.3")
     return replace_node(text, "wit", "ber", witness)
-
-
-async def move(toml: Path, text: str, world: World, *, drops: bool = False) -> None:
-    here = load_cluster_dir(toml)
-    await move_cluster(here, text, "elsewhere.toml", world, wait_s=0.5, report=ignore_progress, drop_commits=drops)
 
 
 class WorldWithOnlyCopy(World):

@@ -17,7 +17,7 @@ from flightmode.operations.checks import cluster_health
 from flightmode.operations.checks.left_secrets import judge_left_secrets
 from flightmode.operations.checks.missing_locales import plan_locales
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
-from flightmode.operations.local.progress_events import Caution, News, ignore_progress
+from flightmode.operations.local.progress_events import Caution, News
 from flightmode.operations.local.unfinished_node_replacements import (
     reinstall_record_path,
     replace_record_path,
@@ -34,25 +34,7 @@ from flightmode.provision.rollout.reconcile_etcd_members import build_join_drop_
 from flightmode.provision.step import HostPlan, ProvisionStep
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import Cut, World
-
-FOLLOW = "etcd's members change"
-
-
-def by(host: str, out: str = "ams") -> NodeExchange:
-    return NodeExchange(out, "par", NodeSettings(host=host))
-
-
-def exchanging(toml: Path, world: World) -> NodeReplacer:
-    return NodeReplacer(toml, wait_s=0.5, report=ignore_progress, access=world)
-
-
-async def cut_off(toml: Path, world: World, event: str) -> None:
-    world.cut_at(event)
-    with pytest.raises(Cut):
-        await exchanging(toml, world).replace_node(by("10.0.0.4"))
-    assert replace_record_path(toml, "ams").exists()
-    world.told.clear()
-
+from tests.unit.operations.nodes.replace_setup import FOLLOW, anew, by, cut_off, exchanging, numbers
 
 # --------------------------------------------------------------- checks before any change
 
@@ -453,20 +435,12 @@ async def test_another_machine_comes_in_the_place_of_one_that_was_to_come_anew(t
 # ------------------------------------------------------------------- the same name again
 
 
-async def anew(toml: Path, world: World, name: str = "fra", *, force: bool = False) -> None:
-    await begin_reinstall(load_cluster_dir(toml), name, world, force=force, wait_s=0.5, report=ignore_progress)
-
-
 async def anew_cut_off(toml: Path, event: str) -> World:
     world = World()
     world.cut_at(event)
     with pytest.raises(Cut):
         await anew(toml, world, force=True)
     return world
-
-
-def numbers(world: World) -> list[int]:
-    return [each.id for each in world.members.known]
 
 
 async def test_a_machine_that_comes_anew_is_another_member(toml: Path) -> None:

@@ -19,34 +19,17 @@ from flightmode.pki.certificate_checks import read_certificate
 from flightmode.pki.postgres_and_proxy_certificates import read_service_certificates
 from flightmode.pki.revocation import revoke_at_etcd
 from flightmode.provision.apply import plan_all_hosts
-from flightmode.provision.desired.desired_state import ETCD, UNITS, DesiredFile
+from flightmode.provision.desired.desired_state import ETCD, UNITS
 from flightmode.provision.facts.host_facts import render_facts_script
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import Cut, Machine, World
-from tests.unit.operations.nodes.test_replace import by, exchanging
-
-LIST, SERIALS = "/etc/flightmode/etcd-tls/retired.crl", "/etc/flightmode/secrets/revoked-certificates"
-
-
-def read_serial(toml: Path, name: str) -> int:
-    return read_certificate(toml.parent / "nodes" / name / "tls" / "node.crt").serial_number
+from tests.unit.operations.nodes.replace_setup import by, exchanging
+from tests.unit.operations.nodes.revocation_setup import LIST, SERIALS, list_files, read_revoked, read_serial
 
 
 def read_proxy_serial(toml: Path, name: str) -> int:
     pem = read_service_certificates(toml.parent, name)["client.crt"]
     return x509.load_pem_x509_certificate(pem).serial_number
-
-
-def list_files(toml: Path, name: str) -> dict[str, DesiredFile]:
-    return {each.path: each for each in load_desired_host(load_cluster_dir(toml), name).files}
-
-
-def read_revoked(toml: Path, name: str) -> set[int]:
-    """Return what that node refuses.  etcd and the API must agree."""
-    files = list_files(toml, name)
-    at_api = {int(each, 16) for each in files[SERIALS].content.split()} if SERIALS in files else set()
-    assert at_api == {each.serial_number for each in x509.load_der_x509_crl(files[LIST].content)}
-    return at_api
 
 
 async def reinstall(toml: Path, name: str) -> list[News]:

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from tests.unit.operations.fake_cluster import World
-from tests.unit.operations.nodes.test_replace import FOLLOW, by, exchanging
+from tests.unit.operations.nodes.replace_setup import FOLLOW, by, exchanging
 
 
 async def test_the_outgoing_machine_loses_its_seat_before_its_member(toml: Path) -> None:

@@ -14,8 +14,8 @@ from flightmode.operations.local.unfinished_node_replacements import require_not
 from flightmode.operations.nodes.reinstall import begin_reinstall
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
 from tests.unit.operations.fake_cluster import Cut, World
-from tests.unit.operations.nodes.test_replace import FOLLOW, anew, by, exchanging, numbers
-from tests.unit.provision.rollout.test_etcd_members import Members, three
+from tests.unit.operations.nodes.replace_setup import FOLLOW, anew, by, exchanging, numbers
+from tests.unit.provision.rollout.etcd_members_setup import Members, three
 
 
 def one_left(away: set[str]) -> World:

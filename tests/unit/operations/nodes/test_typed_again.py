@@ -10,7 +10,7 @@ from flightmode.operations.local.unfinished_node_replacements import replace_rec
 from flightmode.operations.nodes.replace import NodeReplacer
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import Cut, World
-from tests.unit.operations.nodes.test_replace import FOLLOW, by, exchanging
+from tests.unit.operations.nodes.replace_setup import FOLLOW, by, exchanging
 
 
 @pytest.mark.parametrize(

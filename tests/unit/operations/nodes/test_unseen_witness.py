@@ -10,7 +10,7 @@ import pytest
 from flightmode.errors import RequestRefused
 from flightmode.model.monitoring.status import Status, StatusWitnessWal
 from tests.unit.operations.fake_cluster import World
-from tests.unit.operations.nodes.test_replace import by, exchanging
+from tests.unit.operations.nodes.replace_setup import by, exchanging
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ from flightmode.provision.facts.detect_missed_revocation import CERTIFICATE_ON_H
 from flightmode.provision.plan import HostPlan
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.operations.fake_cluster import World
-from tests.unit.operations.nodes.test_revocation import list_files, read_revoked
+from tests.unit.operations.nodes.revocation_setup import list_files, read_revoked
 
 APP = '\n[provision.apps.web]\nhost = "10.0.0.9"\n'
 

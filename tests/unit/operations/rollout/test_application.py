@@ -31,8 +31,8 @@ from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import AppWork, ProvisionStep
 from flightmode.remote.port import RemoteCommandResult
-from tests.unit.config.text.test_entry_edit import TEXT
-from tests.unit.provision.test_plan import BUNDLE
+from tests.unit.config.text.entry_edit_setup import TEXT
+from tests.unit.provision.plan_setup import BUNDLE
 
 CONFIG = parse_config(f'{TEXT}[app]\ncommand = "serve"\n')
 HERE = ClusterDir(CONFIG, Path("/c/flightmode.toml"))

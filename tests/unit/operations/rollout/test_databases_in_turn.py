@@ -2,21 +2,16 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from flightmode.config import parse_config
 from flightmode.model.monitoring.status import Status
-from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.operations.rollout import apply_config, create_databases, provision
 from flightmode.operations.rollout.hooks import Rollout
-from tests.unit.config.test_parsing import GOOD
 from tests.unit.operations.fake_cluster import Cut
-
-HERE = ClusterDir(parse_config(f"{GOOD}\n[databases.shop]"), Path("flightmode.toml"))
+from tests.unit.operations.rollout.databases_in_turn_setup import HERE
 
 
 def noting(told: list[str], word: str, value: object = 0) -> Callable[..., Awaitable[object]]:

@@ -31,8 +31,8 @@ from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import AppWork
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.store import codec
-from tests.unit.config.text.test_entry_edit import TEXT
-from tests.unit.provision.test_plan import BARE, BUNDLE, NOW_S, RELEASE
+from tests.unit.config.text.entry_edit_setup import TEXT
+from tests.unit.provision.plan_setup import BARE, BUNDLE, NOW_S, RELEASE
 
 AGAIN = "flightmode upgrade --system"
 

@@ -9,7 +9,7 @@ import pytest
 from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.operations.rollout.initial_os_updates import IS_FRESH, describe_pending_updates, list_fresh_candidates
 from flightmode.provision.apt_upgrade import OutdatedSoftware
-from tests.unit.provision.test_plan import want
+from tests.unit.provision.plan_setup import want
 
 
 @pytest.mark.parametrize(

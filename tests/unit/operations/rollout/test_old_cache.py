@@ -17,8 +17,8 @@ from flightmode.parts.cache.provision.plan import plan_restarts
 from flightmode.provision import apt_upgrade
 from flightmode.provision.step import HostPlan
 from flightmode.remote.port import RemoteCommandResult
-from tests.unit.provision.test_cache import TABLE, want
-from tests.unit.provision.test_plan import BARE, TEXT
+from tests.unit.provision.cache_setup import TABLE, want
+from tests.unit.provision.plan_setup import BARE, TEXT
 
 HERE = Mock(config=parse_config(TEXT + TABLE), path=Path("flightmode.toml"), home=Path("/nonexistent"))
 

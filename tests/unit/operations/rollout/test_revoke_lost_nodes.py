@@ -32,7 +32,7 @@ from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import Cut, Machine, World
-from tests.unit.operations.nodes.test_revocation import SERIALS, list_files, read_revoked, read_serial
+from tests.unit.operations.nodes.revocation_setup import SERIALS, list_files, read_revoked, read_serial
 
 NODES = ("ams", "fra", "wit")
 PARTS = """

@@ -9,7 +9,7 @@ from flightmode.model.monitoring.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.rollout import provision, rolling_restarts
 from flightmode.provision.step import HostPlan, ProvisionStep
-from tests.unit.provision.test_plan import CONFIG
+from tests.unit.provision.plan_setup import CONFIG
 
 STEPS = (
     ProvisionStep("mask"),

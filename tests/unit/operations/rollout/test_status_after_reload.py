@@ -8,7 +8,7 @@ import pytest
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.operations.rollout import provision
 from flightmode.operations.rollout.hooks import Rollout
-from tests.unit.operations.rollout.test_databases_in_turn import HERE
+from tests.unit.operations.rollout.databases_in_turn_setup import HERE
 
 
 async def test_the_last_status_is_read_a_while_after_the_reload(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,7 +17,7 @@ from flightmode.provision.service_probes.old_nodes_probe import NONE_FOUND
 from flightmode.provision.uninstall import DELETION, KEPT
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.remote.ssh import SshHost
-from tests.unit.provision.test_plan import BUNDLE, CONFIG
+from tests.unit.provision.plan_setup import BUNDLE, CONFIG
 
 DIRECTORY = ClusterDir(CONFIG, Path("flightmode.toml"))
 NODES = ("ams", "fra", "wit")

@@ -13,7 +13,7 @@ from flightmode.provision.desired.desired_state import AGENT, FENCE, PROXY
 from flightmode.provision.facts.probe_process_releases import HostProcesses
 from flightmode.provision.plan import HostPlan, ProvisionStep, summarize_plans
 from flightmode.remote.port import RemoteCommandResult
-from tests.unit.provision.test_plan import BARE, planned, titles, want
+from tests.unit.provision.plan_setup import BARE, planned, titles, want
 
 OLD_PROXY = HostProcess(PROXY, "proxy", "one")
 

@@ -11,7 +11,7 @@ from flightmode.model.wal.lsn import Lsn
 from flightmode.parts.undo.changes import wal_scan
 from flightmode.parts.undo.changes.table_name_history import CatalogHistory
 from flightmode.parts.undo.changes.waldump_parser import CommittedTransaction
-from tests.unit.postgres.changes.test_tally import AT, FILE, line
+from tests.unit.postgres.changes.tally_setup import AT, FILE, line
 from tests.unit.postgres.sample_node import CONFIG
 
 SIZE = 1 << 20

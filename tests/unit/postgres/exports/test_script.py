@@ -6,7 +6,7 @@ from typing import Any
 from flightmode.parts.exports.dump_rewriter import ScriptRewriter
 from flightmode.parts.exports.source_database_properties import ExportFacts, parse_facts
 from flightmode.parts.imports.postgres.copy_database_settings import MEANING
-from tests.unit.postgres.imports.test_dump_text import build_dump, build_entry
+from tests.unit.postgres.imports.dump_text_setup import build_dump, build_entry
 
 ANSWER: dict[str, Any] = {
     "major": 15,

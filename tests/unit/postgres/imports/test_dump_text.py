@@ -4,18 +4,7 @@ import pytest
 
 from flightmode.parts.imports.postgres.checks import list_changed_keys
 from flightmode.parts.imports.postgres.dump_splitter import DumpSection, DumpSplitter, hash_entries
-
-
-def build_entry(kind: str, name: str, statement: str) -> str:
-    title = "Data for Name" if kind.endswith("DATA") else "Name"
-    return f"--\n-- {title}: {name}; Type: {kind}; Schema: public; Owner: -\n--\n\n{statement}\n\n\n"
-
-
-def build_dump(*entries: str, key: str = "a") -> bytes:
-    start = f"\\restrict {key}\nSELECT pg_catalog.set_config('search_path', '', false);\n\n"
-    end = f"--\n-- PostgreSQL database dump complete\n--\n\n\\unrestrict {key}\n"
-    return "".join((start, *entries, end)).encode()
-
+from tests.unit.postgres.imports.dump_text_setup import build_dump, build_entry
 
 FAKE = build_entry("TABLE", "fake", "SELECT 1;")
 DUMP = build_dump(

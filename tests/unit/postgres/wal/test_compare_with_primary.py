@@ -16,7 +16,7 @@ from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 from flightmode.postgres.wal import compare_with_primary
 from tests.unit.decide.views import STANDBY
 from tests.unit.postgres.sample_node import CONFIG
-from tests.unit.postgres.wal.test_read_samples import SIZE, build_page
+from tests.unit.postgres.wal.read_samples_setup import SIZE, build_page
 
 END = Lsn(2 * SIZE + 96)
 LEADER = CONFIG.peers[0].name

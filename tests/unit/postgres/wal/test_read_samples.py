@@ -1,18 +1,11 @@
 """A sample has only bytes that have really arrived."""
 
-import struct
 from pathlib import Path
 
 from flightmode.model.wal.lsn import WAL_PAGE_BYTES, Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.postgres.wal.read_samples import take_sample
-
-SIZE = 1 << 20
-SWITCH = struct.pack("=IIQBBxx4s", 24, 0, 2 * SIZE + 10, 0x40, 0, b"crc!")
-
-
-def build_page(at: int) -> bytes:
-    return (struct.pack("=QQ", 1, at) + b"x" * 60 + SWITCH).ljust(WAL_PAGE_BYTES, b"\0")
+from tests.unit.postgres.wal.read_samples_setup import SIZE, build_page
 
 
 def test_a_stalled_wal_switch_has_the_sample_of_a_finished_one(tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ from flightmode.provision.facts.host_facts import (
 from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.remote.port import RemoteCommandResult
-from tests.unit.provision.test_plan import ADOPTING, BARE, CONFIG, DEBIAN_S, GIVES_WAY, done, planned, want
+from tests.unit.provision.plan_setup import ADOPTING, BARE, CONFIG, DEBIAN_S, GIVES_WAY, done, planned, want
 
 DATA = "/var/lib/postgresql/15/main"
 OLD = replace(BARE, clusters=(DEBIAN_S,), has_data=True, listeners={5432: "postgres"})

@@ -10,7 +10,7 @@ from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.checks.clock_check import SYNCHRONISED, ClockOffset, HostClock, clocks_disproving_ours
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.remote.port import RemoteCommandResult
-from tests.unit.provision.test_plan import CONFIG, want
+from tests.unit.provision.plan_setup import CONFIG, want
 
 OURS = "the clock of this machine"
 

@@ -37,8 +37,8 @@ from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import HostPlan
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.operations.app.two_machines import WITH_ENTRY
-from tests.unit.provision.test_app_plan import WITH_MAIL, has
-from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, done
+from tests.unit.provision.app_plan_setup import WITH_MAIL, has
+from tests.unit.provision.plan_setup import BUNDLE, NOW_S, RELEASE, done
 
 BEFORE = f'[postgres.parameters]\nwork_mem = "8MB"\n{WITH_MAIL}'
 VARIABLE = f'{BEFORE}environment.MODE = "new"\n'

@@ -17,7 +17,7 @@ from flightmode.provision.databases.database_plan import (
     plan_database_changes,
 )
 from flightmode.provision.databases.database_sql import AvailableExtension, create_extension
-from tests.unit.config.test_parsing import GOOD
+from tests.unit.config.parsing_setup import GOOD
 
 OFFERED = {
     "cube": AvailableExtension(trusted=True),

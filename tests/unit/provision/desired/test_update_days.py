@@ -15,9 +15,9 @@ from flightmode.config import parse_config
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.provision.desired.update_days import UPDATE_CONDITION, UPDATE_TIMER, build_update_day_files
 from flightmode.provision.uninstall import plan_uninstall
-from tests.unit.config.test_parsing import GOOD
-from tests.unit.provision.test_automatic_updates import content, output
-from tests.unit.provision.test_plan import want
+from tests.unit.config.parsing_setup import GOOD
+from tests.unit.provision.automatic_updates_setup import content, output
+from tests.unit.provision.plan_setup import want
 
 
 def test_the_condition_names_the_timer_s_day_and_hour() -> None:

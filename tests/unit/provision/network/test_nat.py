@@ -13,8 +13,8 @@ from flightmode.provision.desired.desired_state import ETCD, PROXY
 from flightmode.provision.facts.host_facts import parse_facts, render_facts_script
 from flightmode.provision.network import nat
 from flightmode.provision.plan import plan_host_steps
-from tests.unit.provision import test_cache
-from tests.unit.provision.test_plan import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, want
+from tests.unit.provision import cache_setup
+from tests.unit.provision.plan_setup import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, want
 
 
 @pytest.mark.parametrize(
@@ -31,7 +31,7 @@ def test_etcd_listens_everywhere_and_advertises_the_public_address(host: str, in
 
 @pytest.mark.parametrize("name", [SERVER_CONF, SENTINEL_CONF])
 def test_the_cache_listens_everywhere_and_announces_the_public_address(name: str) -> None:
-    text = test_cache.text_of(nat.adapt_to_nat(test_cache.want("ams")), name)
+    text = cache_setup.text_of(nat.adapt_to_nat(cache_setup.want("ams")), name)
     assert "\nbind 0.0.0.0\n" in text
     assert "announce-ip 10.0.0.1\n" in text
 

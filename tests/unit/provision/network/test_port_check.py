@@ -3,7 +3,6 @@
 import pytest
 
 from flightmode.errors import HostUnfit
-from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.operations.local.progress_events import Caution
 from flightmode.provision.network.port_check import (
     PortRoundTrip,
@@ -13,8 +12,8 @@ from flightmode.provision.network.port_check import (
     list_required_ports,
 )
 from flightmode.provision.network.port_probe import ProbedPort, parse_probe_output
-from flightmode.remote.port import RemoteCommandResult
-from tests.unit.provision.test_plan import CONFIG, want
+from tests.unit.provision.network.port_check_setup import Answers, checked
+from tests.unit.provision.plan_setup import CONFIG, want
 
 WATCHED = "sees\nready\nend\n"
 TCP, UDP = "tcp/2380", "udp/8009"
@@ -62,23 +61,6 @@ def test_a_probe_is_judged_by_both_ends(port: str, tried: str, target: str, expe
     target = target.replace("ARRIVED", f"arrived {port} 0 10.0.0.1")
     there = parse_probe_output(target.replace("LISTENS", f"listens {port}"))
     assert judge_probe(need, 0, parse_probe_output(f"tried 10.0.0.2/{port} {tried}"), there) is expected
-
-
-class Answers:
-    """A host that prints these texts for the three commands."""
-
-    def __init__(self, *texts: str) -> None:
-        self.texts, self.commands = list(texts), list[str]()
-
-    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
-        self.commands.append(command)
-        return RemoteCommandResult(0, self.texts.pop(0), "")
-
-
-async def checked(ams: Answers, fra: Answers) -> tuple[tuple[PortRoundTrip, ...], list[object]]:
-    said: list[object] = []
-    hosts = [want("ams"), want("fra")]
-    return await check_ports(CONFIG, hosts, {"ams": ams, "fra": fra}, said.append), said
 
 
 SILENT = f"tried 10.0.0.1/{TCP} silent"

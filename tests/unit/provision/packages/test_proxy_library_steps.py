@@ -10,8 +10,8 @@ from flightmode.provision.plan import FENCE_RESTART, TAKEOVER, HostPlan, proxy_t
 from flightmode.provision.release.wheels import NOTHING_NEW, FlightmodeRelease
 from flightmode.provision.rollout.host_restart_order import format_rolling_steps
 from flightmode.provision.uninstall import plan_uninstall
-from tests.unit.provision.test_plan import BARE, RELEASE, done, want
-from tests.unit.provision.test_postgres_check import Node, config, plan_of
+from tests.unit.provision.plan_setup import BARE, RELEASE, done, want
+from tests.unit.provision.postgres_check_setup import Node, config, plan_of
 
 
 async def test_a_new_node_builds_it_after_its_packages_and_before_its_first_start() -> None:

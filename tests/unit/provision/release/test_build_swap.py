@@ -9,7 +9,7 @@ from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.provision.release.build_swap import SWAP_MB, render_lend_swap
 from flightmode.provision.release.compile_on_host import DISK_MB, BuildHost
 from tests.unit.provision.release.parts import INTEL
-from tests.unit.provision.release.test_prepare import Host
+from tests.unit.provision.release.prepare_setup import Host
 
 PROGRAMS = {
     "systemd-run": 'for last; do :; done; echo "$last" > "$HERE/removal"',

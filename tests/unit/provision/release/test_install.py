@@ -12,7 +12,7 @@ import pytest
 from flightmode.model.hosts.host_process_releases import CURRENT, RELEASES
 from flightmode.provision.facts.host_facts import HostFacts, parse_facts, render_facts_script
 from flightmode.provision.release.install import LOCK, unpack_command
-from tests.unit.provision.test_plan import RELEASE, want
+from tests.unit.provision.plan_setup import RELEASE, want
 from tests.wait import WAIT_S
 
 pytestmark = pytest.mark.slow

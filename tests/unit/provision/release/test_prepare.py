@@ -1,8 +1,6 @@
 """A build on a host.  A real shell runs the commands; apt, systemd and cargo are scripts."""
 
-import asyncio
 import os
-from collections.abc import Iterable, Mapping
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -16,93 +14,14 @@ from flightmode.provision.apply import prepare_release_for_plans, run_plans
 from flightmode.provision.desired.desired_state import HostRole
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.cargo import compile_locally
-from flightmode.provision.release.compile_on_host import BUILDS, JOB_MB, LEAST_MB, LOOK, BuildHost, inspect_build_host
-from flightmode.provision.release.prepare import Say, choose_builder, prepare_release_wheels
+from flightmode.provision.release.compile_on_host import JOB_MB, LEAST_MB, LOOK, BuildHost, inspect_build_host
+from flightmode.provision.release.prepare import choose_builder
 from flightmode.provision.release.read_installed_source import RUST
-from flightmode.provision.release.wheels import FlightmodeRelease, release_from_source
-from flightmode.remote.port import RemoteCommandResult
+from flightmode.provision.release.wheels import release_from_source
 from tests.unit.provision.release.parts import ARM, INTEL, TRIXIE, binaries, source
+from tests.unit.provision.release.prepare_setup import ROLES, Host, name_roles, poll_often, prepare_all
 
-PROGRAMS = {
-    "apt-get": 'echo "$*" >> "$HERE/apt"',
-    "dpkg": "true",
-    "fallocate": "true",
-    "mkswap": "true",
-    "swapoff": "true",
-    "swapon": 'stat -c %a "$1" >> "$HERE/swap"; [ ! -e "$HERE/container" ]',
-    "systemctl": '[ -e "$HERE/active" ] && echo deactivating',
-    "systemd-run": """case "$*" in *--unit=flightmode-swap*) echo "$*" >> "$HERE/swap"; exit ;; esac
-touch "$HERE/active"
-printf '%s\\n' "$@" > "$HERE/unit"
-while [ "$1" != /bin/sh ]; do shift; done
-(sed "s|/usr/bin/cargo|cargo|" "$2" | sh >>log 2>&1; rm "$HERE/active") \\
-    </dev/null >/dev/null 2>&1 &""",
-    "cargo": """echo "$*" >> "$HERE/cargo"
-echo "$MALLOC_ARENA_MAX" > "$HERE/arenas"
-cat Cargo.toml >/dev/null || exit 1
-printf '    Building [===>    ] 7/120: ring\\r'
-timeout 60 sh -c 'while [ -e "$HERE/hold" ]; do sleep 0.02; done'
-if [ -e "$HERE/error" ]; then cat "$HERE/error" >&2; exit 101; fi
-mkdir -p target/release && cp "$HERE"/made/* target/release""",
-}
-
-
-@pytest.fixture(autouse=True)
-def poll_often(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("flightmode.provision.release.compile_on_host._POLL_S", 0.05)
-
-
-class Host:
-    """A fake host whose files are in a temporary directory."""
-
-    def __init__(self, here: Path, machine: str = "x86_64", debian: str = "12") -> None:
-        self.cluster_dir, self.ran = here, list[str]()
-        self.facts = f"version {debian}\nmachine {machine}\ncores 8\ndisk 9000\n"
-        self.facts += f"MemAvailable: {2 * JOB_MB + 1}\nSwapFree: 0\n"
-        made = binaries(62 if machine == "x86_64" else 183)
-        files = {f"bin/{name}": f"#!/bin/sh\n{text}\n".encode() for name, text in PROGRAMS.items()}
-        files |= {"made/lib_native.so": made.extension, "made/flightmode-fence": made.fence}
-        files["made/flightmode-wal"] = made.wal
-        for name, content in files.items():
-            (here / name).parent.mkdir(parents=True, exist_ok=True)
-            (here / name).write_bytes(content)
-            (here / name).chmod(0o755)
-
-    def calls(self, program: str) -> list[str]:
-        log = self.cluster_dir / program
-        return log.read_text().splitlines() if log.exists() else []
-
-    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
-        self.ran.append(command)
-        if command == LOOK:
-            return RemoteCommandResult(0, self.facts, "")
-        local = command.replace(BUILDS, f"{self.cluster_dir}/builds").replace("/run/", f"{self.cluster_dir}/")
-        for directory in ("/etc/tmpfiles.d", "/sys/fs/cgroup"):
-            local = local.replace(directory, f"{self.cluster_dir}/{Path(directory).name}")
-        assert "/opt/" not in local
-        environment = {"PATH": f"{self.cluster_dir}/bin:{os.environ['PATH']}", "HERE": str(self.cluster_dir)}
-        pipe = asyncio.subprocess.PIPE
-        shell = await asyncio.create_subprocess_shell(local, pipe, pipe, pipe, env=environment)
-        out, err = await shell.communicate(stdin or b"")
-        return RemoteCommandResult(await shell.wait(), out.decode(), err.decode())
-
-    async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
-        raise AssertionError(f"{path} was written")
-
-    async def close(self) -> None:
-        """There is no connection."""
-
-
-ROLES = {"wit": HostRole.WITNESS, "web": HostRole.APP}
-"""Hosts of other names are database nodes."""
-
-
-def name_roles(names: Iterable[str]) -> dict[str, HostRole]:
-    return {name: ROLES.get(name, HostRole.DATABASE) for name in names}
-
-
-async def prepare_all(release: FlightmodeRelease, hosts: Mapping[str, Host], say: Say) -> None:
-    await prepare_release_wheels(release, hosts, name_roles(hosts), hosts, say)
+__all__ = ["poll_often"]
 
 
 async def test_one_host_of_each_processor_compiles_and_the_next_run_reuses_it(

@@ -2,16 +2,14 @@
 
 import os
 import subprocess
-from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import cast
 
 import pytest
 
 from flightmode.config import parse_config
 from flightmode.config.derived.etcd_command import etcd_argv
-from flightmode.errors import RequestUnfinished, RequestWrong, StoreUnknown
+from flightmode.errors import RequestUnfinished, RequestWrong
 from flightmode.model.cluster.etcd_start import EtcdSeat
 from flightmode.operations.nodes.reinstall import check_replaceable
 from flightmode.provision.rollout.reconcile_etcd_members import (
@@ -29,73 +27,15 @@ from flightmode.provision.rollout.reconcile_etcd_members import (
     remove_stray_member,
 )
 from flightmode.store.etcd_local_member import LocalEtcdMember
-from flightmode.store.etcd_members import EtcdHealth, EtcdMember, EtcdMembers
 from flightmode.store.etcd_rejoin import classify_seat
-from tests.unit.provision.test_plan import CONFIG, TEXT
-from tests.unit.provision.test_uninstall import SYSTEMCTL
+from tests.unit.provision.plan_setup import CONFIG, TEXT
+from tests.unit.provision.rollout.etcd_members_setup import Members, member, three
+from tests.unit.provision.uninstall_setup import SYSTEMCTL
 from tests.unit.statuses import status_of
 from tests.wait import WAIT_S
 
 AWAY = parse_config(TEXT.replace("10.0.0.2", "10.0.0.77"), name="it")
 """The configuration with fra at another address."""
-
-
-def member(number: int, name: str, host: str) -> EtcdMember:
-    return EtcdMember(number, name, (f"https://{host}:2380",), (), learner=False)
-
-
-@dataclass
-class Members:
-    """An in-memory implementation of etcd's membership API."""
-
-    known: tuple[EtcdMember, ...]
-    next: int = 100
-    unsettled: int = 0
-    """How many of the next calls fail with StoreUnknown."""
-    version: str = "3.4.23"
-    asked: Callable[[], None] = lambda: None
-    seats: dict[str, int | None] = field(default_factory=dict)
-
-    async def reserve_seat(self, node: str, number: int | None) -> None:
-        self.seats[node] = number
-
-    async def list(self) -> tuple[EtcdMember, ...]:
-        self.asked()
-        self._settles()
-        return self.known
-
-    def _settles(self) -> None:
-        if self.unsettled:
-            self.unsettled -= 1
-            raise StoreUnknown("no answer (https://a:2379: etcdserver: unhealthy cluster)")
-
-    async def remove(self, number: int) -> None:
-        self._settles()
-        self.known = tuple(each for each in self.known if each.id != number)
-
-    async def add(self, url: str) -> None:
-        self._settles()
-        if any(each.learner for each in self.known):
-            raise StoreUnknown("no answer (etcdserver: too many learner members in cluster)")
-        self.known += (EtcdMember(self.next, "", (url,), (), learner=True),)
-        self.next += 1
-
-    async def promote(self, number: int) -> None:
-        self._settles()
-        self.known = tuple(replace(each, learner=False) if each.id == number else each for each in self.known)
-
-    async def health(self) -> dict[str, object]:
-        urls = (url for each in self.known for url in each.peer_urls)
-        return {url: EtcdHealth(url, 1, 0, self.version, 1, 1, 1, 1) for url in urls}
-
-    @property
-    def calls(self) -> EtcdMembers:
-        return cast("EtcdMembers", self)
-
-
-def three() -> Members:
-    hosts = (("ams", "10.0.0.1"), ("fra", "10.0.0.2"), ("wit", "10.0.0.3"))
-    return Members(tuple(member(n, name, host) for n, (name, host) in enumerate(hosts, start=1)))
 
 
 async def test_a_node_that_comes_anew_is_another_member_and_is_announced_once() -> None:

@@ -23,8 +23,8 @@ from flightmode.provision.rollout.host_restart_order import (
     split_off_etcd_restart,
     split_off_restarts,
 )
-from tests.unit.provision.test_plan import BARE, CONFIG, TEXT, done, planned, want
-from tests.unit.provision.test_service_check import node, status, with_node
+from tests.unit.provision.plan_setup import BARE, CONFIG, TEXT, done, planned, want
+from tests.unit.provision.service_check_setup import node, status, with_node
 from tests.unit.statuses import status_of
 from tests.wait import WAIT_S
 

@@ -1,12 +1,9 @@
 """Tests what `provision` does for `proxy.socket_dir`.  The scripts run for real."""
 
-import os
 import shutil
 import socket
 import stat
 import subprocess
-import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -24,11 +21,12 @@ from flightmode.provision.steps.proxy_socket_dir import (
 )
 from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.provision.golden import ENTRY, bundle, hosts
-from tests.unit.provision.test_plan import NOW_S, RELEASE, TEXT, done
+from tests.unit.provision.plan_setup import NOW_S, RELEASE, TEXT, done
+from tests.unit.provision.steps.proxy_socket_dir_setup import USER, as_root, room
+
+__all__ = ["room"]
 
 WITHOUT = f'{TEXT}[entry]\n{ENTRY}machines = ["ams", "web"]\n'
-USER = "daemon"
-as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a directory away")
 
 
 def toml(directory: str = "/run/flightmode-proxy") -> str:
@@ -112,14 +110,6 @@ grep() { echo grep; exit; }
 """
     argv = ["sh", "-c", fakes + takeover_or_restart_command(str(tmp_path / name))]
     assert subprocess.run(argv, capture_output=True, text=True, check=True).stdout == f"{does}\n"
-
-
-@pytest.fixture
-def room() -> Iterator[Path]:
-    """A directory that every user may enter."""
-    with tempfile.TemporaryDirectory(dir="/tmp") as name:
-        Path(name).chmod(0o755)
-        yield Path(name)
 
 
 def run(directory: Path, *private: Path, former: str = "", loaded: str = USER) -> str:

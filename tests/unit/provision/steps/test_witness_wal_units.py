@@ -12,7 +12,7 @@ from flightmode.provision.network.port_probe import ProbedPort, parse_probe_outp
 from flightmode.provision.plan import HostPlan, plan_host_steps
 from flightmode.provision.service_probes.service_health_scripts import render_service_check
 from flightmode.provision.uninstall import plan_uninstall
-from tests.unit.provision.test_plan import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, planned, titles, want
+from tests.unit.provision.plan_setup import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, planned, titles, want
 
 _RULES = "/etc/flightmode/firewall.nft"
 _ASIDE = "move an earlier cluster's WAL aside"

@@ -18,9 +18,9 @@ from flightmode.parts.drills.hooks.steward import DrillAlertSource
 from flightmode.parts.drills.rules.alerts import OVERDUE_S, WARNS_FOR_S, check_drills
 from flightmode.parts.drills.steward.local_drill_record import DrillCopy
 from flightmode.steward.alerts.outside_heartbeat import build_heartbeat_duty
-from tests.contract.test_alerting import OUTAGE, Cluster, no_waiting
+from tests.contract.alerting_setup import OUTAGE, Cluster, no_waiting
 from tests.unit.drill_values import NOW, PHASE_S, plan, result, running
-from tests.unit.steward.alerts.test_several_failures import Night
+from tests.unit.steward.alerts.several_failures_setup import Night
 
 __all__ = ["no_waiting"]
 

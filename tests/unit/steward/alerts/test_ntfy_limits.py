@@ -18,7 +18,7 @@ from flightmode.errors import NotDelivered
 from flightmode.steward.alerts.deliver import AlertDelivery
 from flightmode.steward.alerts.retries import AddressRetries
 from tests.unit.notify.ntfy_model import DAILY_LIMIT, MIDNIGHT_S, TOO_MANY, NtfyModel
-from tests.unit.steward.alerts.test_several_failures import Phone
+from tests.unit.steward.alerts.several_failures_setup import Phone
 
 HOUR_S = 3600.0
 NAMES = {"jo": "Jo", "anna": "Anna"}

@@ -1,51 +1,16 @@
 """Tests the hourly run of the `flightmode preflight` checks, which feeds the weekly report."""
 
-from collections.abc import Sequence
-from dataclasses import dataclass, field
 from datetime import UTC
-from typing import Any
 
 from flightmode.health.preflight_facts import FlightExpectations
-from flightmode.health.reported_facts import ExpiringToken
-from flightmode.health.weekly_preflight_results import WeekReadiness
 from flightmode.parts.entry.hooks.steward import HOOKS
 from flightmode.steward.alerts.hourly_preflight_checks import WeeklyReportDuty
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
-from tests.unit.health.test_flight_facts import ALERTS, HISTORY, NOW, STATUS
+from tests.unit.health.flight_facts_setup import NOW
 from tests.unit.parts.entry.rules.overviews import WELL
+from tests.unit.steward.alerts.weekly_report_setup import Cluster, no_tokens
 from tests.unit.views import STATE
-
-
-@dataclass
-class Cluster:
-    """What the nodes answer, and the record in etcd."""
-
-    answers: dict[str, Any] = field(
-        default_factory=lambda: {
-            "/status": STATUS,
-            "/alerts": ALERTS,
-            "/history?count=200": HISTORY,
-        }
-    )
-    week: WeekReadiness | None = None
-
-    async def status(self) -> Any:
-        return self.answers.get("/status")
-
-    async def ask(self, path: str) -> Any:
-        return self.answers.get(path)
-
-    async def read_report(self, kind: type, duty: str) -> Any:
-        assert (kind, duty) == (WeekReadiness, "week")
-        return self.week
-
-    async def publish(self, value: Any) -> None:
-        self.week = value
-
-
-async def no_tokens() -> Sequence[ExpiringToken]:
-    return ()
 
 
 async def test_each_look_counts_for_its_day_with_its_reasons() -> None:

@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.alert.signal import AlertLevel
 from flightmode.api.routes.backups import request_rehearsal
 from flightmode.cli.output import render_backup_status
 from flightmode.errors import ArchiveError, ArchiveUnreachable
@@ -16,7 +15,6 @@ from flightmode.model.backups.backup_archive import (
     ArchiveGapCause,
     RehearsalReport,
     StoredFile,
-    WalSegment,
 )
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch, history_file_name, render_history_file
@@ -25,28 +23,12 @@ from flightmode.store.port import Put
 from simulator.memory.repository import MemoryArchive
 from simulator.memory.store import MemoryStore
 from tests.unit.health.judged import backup_signals, concerns_of
-from tests.unit.steward.test_duties import DAY, SIZE, Stage, stage
+from tests.unit.steward.backups.audit_setup import alarms, gaps, name
+from tests.unit.steward.duties_setup import DAY, SIZE, Stage, stage
 
 __all__ = ["stage"]
 
 HOUR = 3600.0
-
-
-def name(number: int, timeline: int = 1) -> str:
-    return WalSegment(timeline, number).file_name(SIZE)
-
-
-async def gaps(stage: Stage, after_s: float = 0.0) -> list[tuple[int, int, ArchiveGapCause]]:
-    stage.world.now += after_s
-    lineage = (await stage.stored(2)).lineage
-    assert lineage is not None
-    found = (gap for branch in lineage.branches for gap in branch.gaps)
-    return [(each.begin // SIZE, each.end // SIZE, each.cause) for each in found]
-
-
-async def alarms(stage: Stage) -> list[str]:
-    found = backup_signals(await stage.stored(), await stage.kept(), None, stage.world.now)
-    return [each.code for each in found if each.level is AlertLevel.ALARM]
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.backups.base_backup import BaseBackupDuty
 from flightmode.steward.duty import DutyContext
 from simulator.memory.repository import MemoryArchive, MemoryRepository
-from tests.unit.steward.test_duties import DAY, Reader, Server
+from tests.unit.steward.duties_setup import DAY, Reader, Server
 from tests.unit.views import STATE
 
 T = TypeVar("T")

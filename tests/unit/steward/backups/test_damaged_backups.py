@@ -12,8 +12,8 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore
 from tests.unit.health.judged import concerns_of
-from tests.unit.operations.backups.test_backup import Person
-from tests.unit.steward.test_duties import DAY, SIZE, Stage, stage
+from tests.unit.operations.backups.backup_setup import Person
+from tests.unit.steward.duties_setup import DAY, SIZE, Stage, stage
 
 __all__ = ["stage"]
 

@@ -10,7 +10,7 @@ from flightmode.errors import MomentUnreachable
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.repository.catalog import read_catalog
 from simulator.memory.repository import MemoryArchive, MemoryRepository
-from tests.unit.steward.test_duties import Server, Stage, World, leader
+from tests.unit.steward.duties_setup import Server, Stage, World, leader
 
 
 async def test_the_report_begins_at_the_oldest_backup_and_the_storage_keeps_every_branch(

@@ -18,13 +18,10 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.repository import MemoryArchive
 from simulator.memory.store import MemoryStore
-from tests.unit.steward.test_duties import DAY, PLAN, SIZE, Stage, keeper, stage
+from tests.unit.steward.backups.expiry_setup import labels
+from tests.unit.steward.duties_setup import DAY, PLAN, SIZE, Stage, keeper, stage
 
 __all__ = ["stage"]
-
-
-def labels(stage: Stage) -> list[str]:
-    return [each.backup.label for each in stage.repository.copies]
 
 
 async def has_passed(stage: Stage, label: str) -> None:

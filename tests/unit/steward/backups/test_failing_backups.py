@@ -12,7 +12,7 @@ from flightmode.steward.backups.base_backup import BaseBackupDuty
 from flightmode.steward.backups.copy_to_second_storage import SecondStorageProgress
 from flightmode.steward.duty import Duty, DutyPlacement
 from simulator.memory.repository import MemoryArchive, MemoryRepository
-from tests.unit.steward.test_duties import DAY, Server, Stage, World, keeper, looks
+from tests.unit.steward.duties_setup import DAY, Server, Stage, World, keeper, looks
 from tests.unit.views import STATE
 
 

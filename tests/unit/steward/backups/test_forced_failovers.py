@@ -11,7 +11,7 @@ from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.loop import Steward
 from simulator.memory.repository import MemoryArchive, MemoryRepository
-from tests.unit.steward.test_duties import SIZE, Reader, Server, Stage, World
+from tests.unit.steward.duties_setup import SIZE, Reader, Server, Stage, World
 
 
 @pytest.mark.parametrize("restarts", [False, True])

@@ -13,8 +13,8 @@ from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from simulator.memory.repository import MemoryArchive
 from simulator.memory.store import MemoryStore
-from tests.unit.steward.backups.test_audit import alarms, gaps, name
-from tests.unit.steward.test_duties import SIZE, Reader, Stage, stage
+from tests.unit.steward.backups.audit_setup import alarms, gaps, name
+from tests.unit.steward.duties_setup import SIZE, Reader, Stage, stage
 
 __all__ = ["stage"]
 

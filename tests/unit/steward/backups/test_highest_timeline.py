@@ -11,7 +11,7 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from flightmode.store.read_freshness_tracker import StoreViewTracker
 from simulator.memory.store import MemoryStore
-from tests.unit.steward.test_duties import World, looks
+from tests.unit.steward.duties_setup import World, looks
 
 
 async def test_the_agents_see_the_highest_number_that_was_reported() -> None:

@@ -7,7 +7,7 @@ from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, WalSegment
 from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from flightmode.steward.duty import Duty, DutyPlacement
 from simulator.memory.repository import MemoryArchive, MemoryRepository
-from tests.unit.steward.test_duties import SIZE, Reader, Server, Stage, World, leader
+from tests.unit.steward.duties_setup import SIZE, Reader, Server, Stage, World, leader
 
 
 async def test_only_a_stanza_without_a_lineage_inherits(tmp_path: Path) -> None:

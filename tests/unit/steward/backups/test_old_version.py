@@ -27,7 +27,7 @@ from flightmode.store.port import Put
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from simulator.memory.store import MemoryStore
 from tests.unit.postgres.major.made_up import config_in, fill
-from tests.unit.steward.test_duties import DAY, PLAN, SIZE, Stage, looks, stage
+from tests.unit.steward.duties_setup import DAY, PLAN, SIZE, Stage, looks, stage
 from tests.unit.views import STATE
 
 __all__ = ["stage"]

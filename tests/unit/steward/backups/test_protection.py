@@ -10,8 +10,8 @@ from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.steward.backups.probe_deletion_protection import ProtectionCheckDuty
 from flightmode.steward.duty import Duty, DutyPlacement
-from tests.unit.daemon.test_check_backup_key import SAFE
-from tests.unit.steward.test_duties import DAY, SIZE, Stage, looks, stage
+from tests.unit.daemon.check_backup_key_setup import SAFE
+from tests.unit.steward.duties_setup import DAY, SIZE, Stage, looks, stage
 
 __all__ = ["stage"]
 

@@ -19,10 +19,10 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore
 from tests.unit.health.judged import backup_signals
+from tests.unit.steward.backups.expiry_setup import labels
 from tests.unit.steward.backups.fake_restore import Storage, backup
-from tests.unit.steward.backups.test_expiry import labels
-from tests.unit.steward.backups.test_rehearsal import DAY, Standby
-from tests.unit.steward.test_duties import Stage, stage
+from tests.unit.steward.backups.rehearsal_setup import DAY, Standby
+from tests.unit.steward.duties_setup import Stage, stage
 
 __all__ = ["stage"]
 

@@ -31,22 +31,9 @@ from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
 from flightmode.steward.duty import Duty, DutyPlacement
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.unit.steward.backups import fake_restore
-from tests.unit.steward.test_duties import DAY, SIZE, Server, World, keeper
+from tests.unit.steward.backups.requests_setup import REQUESTS
+from tests.unit.steward.duties_setup import DAY, SIZE, Server, World, keeper
 
-REQUESTS: Final = {
-    "prepare": 10,
-    "read_contents": 6,
-    "list_segments": 6,
-    "read_lineage": 3,
-    "store_lineage": 1,
-    "push_segment": 3,
-    "fetch_segment": 3,
-    "back_up": 30,
-    "expire_backups": 40,
-    "total_bytes": 25,
-    "restore": 10,
-}
-"""The most requests that each call makes, for a small database."""
 ROUND_S: Final = 600
 
 

@@ -13,7 +13,7 @@ from flightmode.model.backups.second_storage import SecondStorageReport
 from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
 from flightmode.steward.backups.second_rehearsal import AlternatingRehearsals
 from flightmode.store import codec
-from tests.unit.steward.backups.test_rehearsal import DAY, Standby
+from tests.unit.steward.backups.rehearsal_setup import DAY, Standby
 
 
 class Pair(Standby):

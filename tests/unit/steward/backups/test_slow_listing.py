@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.model.backups.backup_archive import StoredFile, WalSegment
 from simulator.memory.repository import MemoryArchive
-from tests.unit.steward.test_duties import SIZE, Stage, stage
+from tests.unit.steward.duties_setup import SIZE, Stage, stage
 from tests.wait import until
 
 __all__ = ["stage"]

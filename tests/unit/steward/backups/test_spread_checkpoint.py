@@ -15,8 +15,8 @@ from flightmode.steward.backups.base_backup import HURRY, BaseBackupDuty
 from flightmode.steward.duty import Duty, DutyPlacement
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from simulator.memory.store import MemoryStore
-from tests.unit.backup.test_due import FIRST, PLAN
-from tests.unit.steward.test_duties import DAY, Server, Stage, World, keeper, looks
+from tests.unit.backup.due_setup import FIRST, PLAN
+from tests.unit.steward.duties_setup import DAY, Server, Stage, World, keeper, looks
 from tests.wait import WAIT_S
 
 

@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 
 from simulator.memory.repository import MemoryArchive, MemoryRepository
-from tests.unit.steward.test_duties import DAY, Server, Stage, World, leader, looks
+from tests.unit.steward.duties_setup import DAY, Server, Stage, World, leader, looks
 
 
 async def test_no_backup_begins_while_a_new_steward_prepares_the_repository(tmp_path: Path) -> None:

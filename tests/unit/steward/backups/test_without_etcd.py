@@ -10,7 +10,7 @@ from flightmode.model.backups.backup_archive import WalSegment
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.store.port import Compare, StoreSnapshot
 from simulator.memory.store import MemoryStore
-from tests.unit.steward.test_duties import SIZE, Stage, stage
+from tests.unit.steward.duties_setup import SIZE, Stage, stage
 
 __all__ = ["stage"]
 

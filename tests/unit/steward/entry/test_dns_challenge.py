@@ -20,8 +20,8 @@ from flightmode.parts.entry.steward.certificate_duty import CertificateDuty
 from flightmode.parts.entry.steward.dns_challenge import DnsChallenge
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.steward.loop import StewardClocks
-from tests.unit.steward.entry import test_certificate
-from tests.unit.steward.entry import test_trial as zones
+from tests.unit.steward.entry import certificate_setup
+from tests.unit.steward.entry import trial_setup as zones
 
 ZONE = zones.ZONE
 NAME, FOREIGN = f"_acme-challenge.{ZONE}", "of another program"
@@ -34,7 +34,7 @@ class Bed:
     """An authority that notes when it is asked to validate, and what DNS has then."""
 
     def __init__(self) -> None:
-        self.world, self.zone = test_certificate.World(), zones.World()
+        self.world, self.zone = certificate_setup.World(), zones.World()
         self.zone.texts[NAME] = (FOREIGN,)
         self.validations: list[tuple[float, int]] = []
         self.interrupts = False
@@ -48,7 +48,7 @@ class Bed:
         """Let a new holder of the duty work for two rounds."""
         bed, world = self, self.world
 
-        class Authority(test_certificate.Authority):
+        class Authority(certificate_setup.Authority):
             async def finish(self, account_key: str, order: OpenOrder) -> tuple[str, IssuedCertificate]:
                 if bed.interrupts:
                     raise asyncio.CancelledError
@@ -102,7 +102,7 @@ async def test_nothing_is_validated_while_a_server_lacks_the_record() -> None:
     assert (len(bed.world.placed), len(bed.world.issued), bed.zone.writes) == (1, 1, 2)
 
 
-@pytest.mark.parametrize("subject", [SUBJECT, test_certificate.SHOP])
+@pytest.mark.parametrize("subject", [SUBJECT, certificate_setup.SHOP])
 async def test_the_next_holder_removes_the_records_of_an_interrupted_one(
     subject: CertificateSubject,
 ) -> None:

@@ -10,7 +10,7 @@ from flightmode.model.web.entry import AddressProbe, EntryProbes
 from flightmode.parts.entry.hooks.steward import build_entry_duties
 from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.config.test_parsing import changed
+from tests.unit.config.parsing_setup import changed
 
 
 async def test_the_hook_beside_the_secrets_is_called_unless_it_is_for_anycast(

@@ -19,7 +19,7 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from flightmode.store.read_reported_facts import read_reported_facts
 from simulator.memory.store import MemoryStore
-from tests.unit.steward.test_duties import DAY, World, looks
+from tests.unit.steward.duties_setup import DAY, World, looks
 from tests.unit.views import member
 
 ORDERS = "base/5/16384"

@@ -47,8 +47,8 @@ from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.app_setup import APPS, NAMES, Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.test_app import APPS, NAMES, Face
 from tests.unit.asgi import Reply, call
 from tests.unit.views import NOW_S, STATE, WALL_S, member, seen, store, view
 

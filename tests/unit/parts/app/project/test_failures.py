@@ -3,10 +3,8 @@
 import pytest
 
 from flightmode.parts.app.project.build_failures import explain_build, explain_migration
+from tests.unit.parts.app.project.failures_setup import TOO_OLD
 
-TOO_OLD = """error: No solution found when resolving dependencies
-  cause: Because the current Python version (3.11.2) does not satisfy
-         Python>=3.12 and django==6.1 depends on Python>=3.12, we can conclude that"""
 TRACEBACK = 'Traceback (most recent call last):\n  File "{}", line 1, in run\n    go()\n'
 ERROR = 'django.db.utils.ProgrammingError: column "a" does not exist'
 PATHS = ["a/migrations/0002_x.py", "shop/migrations/0002_x.py", "db/versions/9c0a_add_hats.py"]

@@ -14,26 +14,13 @@ from flightmode.model.drills.drill import ALL, DrillKind, DrillResultRecord, Dri
 from flightmode.parts.drills.rules.cluster_snapshot import (
     BackupSnapshot,
     DrillEntrySnapshot,
-    DrillSnapshot,
     NodeSnapshot,
 )
 from flightmode.parts.drills.rules.plan import pause_limit_s, plan_drill
 from flightmode.parts.drills.rules.preconditions import list_health_problems, list_refusals
+from tests.unit.parts.drills.rules.guard_setup import BACKUPS, NODES, WELL
 from tests.unit.views import POLICY, STATE, WALL_S
 
-NODES = tuple(NodeSnapshot(each.name) for each in POLICY.nodes)
-BACKUPS = BackupSnapshot(600, WALL_S - 600)
-WELL = DrillSnapshot(
-    "ams",
-    WALL_S,
-    replace(POLICY, people=("jo", "al")),
-    STATE,
-    "ams",
-    NODES,
-    backups=BACKUPS,
-    entries=(DrillEntrySnapshot("web1"), DrillEntrySnapshot("web2")),
-    proxies=("web1",),
-)
 UNSOUND = replace(BACKUPS, rehearsal=RehearsalReport("fra", 0, 0, 0, problem="torn"))
 
 

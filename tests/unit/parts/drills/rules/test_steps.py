@@ -14,46 +14,22 @@ from flightmode.model.drills.drill import (
     DrillResultRecord,
     DrillsRecord,
     DrillVerdict,
-    WriterReport,
 )
 from flightmode.parts.drills.rules.alerts import check_drills
 from flightmode.parts.drills.rules.cluster_snapshot import DrillEntrySnapshot
 from flightmode.parts.drills.rules.plan import plan_drill
 from flightmode.parts.drills.rules.result_retention import KEPT, add_recent_result, add_to_history
-from flightmode.parts.drills.rules.schedule import DrillSchedule, explain_stopped_schedule, find_due_request
+from flightmode.parts.drills.rules.schedule import explain_stopped_schedule, find_due_request
 from flightmode.parts.drills.rules.state_machine import (
-    DrillStep,
-    DrillStepInput,
-    advance_drill,
     begin_next_drill,
     is_fault_wanted,
     writer_orders_for,
 )
-from tests.unit.parts.drills.rules.test_guard import BACKUPS, WELL
+from tests.unit.parts.drills.rules.guard_setup import BACKUPS, WELL
+from tests.unit.parts.drills.rules.steps_setup import NIGHTLY, asked, in_fault, taken, writer
 from tests.unit.views import STATE, WALL_S
 
 DOWN = (DrillEntrySnapshot("web1", "down", is_bypassed=True), DrillEntrySnapshot("web2"))
-NIGHTLY = DrillSchedule("0 9 * * *", "Europe/Berlin", (DrillKind.PRIMARY,), 3600)
-"""It is due at WALL_S."""
-
-
-def taken(drills: DrillsRecord, at_s: float, me: str = "fra", **changes: Any) -> DrillStep:
-    look = replace(WELL, node=me, wall_s=WALL_S + at_s, **changes)
-    return advance_drill(drills, DrillStepInput(me, look.wall_s, look))
-
-
-def asked(kind: DrillKind) -> DrillsRecord:
-    return begin_next_drill(DrillsRecord(), DrillRequest("r", (kind,), "jo", WALL_S, WALL_S + 9000), WALL_S)
-
-
-def writer(kind: DrillKind, **changes: Any) -> tuple[WriterReport]:
-    return (WriterReport(f"r-{kind}", writes=5, proxy="web1", **changes),)
-
-
-def in_fault(kind: DrillKind, me: str = "fra") -> DrillsRecord:
-    found = taken(taken(asked(kind), 0, me).drills, 0, me, writers=writer(kind))
-    assert found.begins
-    return found.drills
 
 
 @pytest.mark.parametrize(

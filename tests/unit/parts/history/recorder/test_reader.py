@@ -23,8 +23,8 @@ from flightmode.parts.history.recorder.reader import PAGE_ROWS, RecordReader
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter
 from flightmode.store import codec
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.app_setup import NAMES, Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.test_app import NAMES, Face
 from tests.unit.asgi import Reply, call
 
 T0 = 20_000.0 * 86400

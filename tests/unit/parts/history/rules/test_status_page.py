@@ -4,36 +4,10 @@ import re
 
 import pytest
 
-from flightmode.model.monitoring.history_record import HistoryEvent, UptimePage, VerdictSpan
 from flightmode.model.monitoring.status import Status
 from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.parts.history.rules.status_page_html import current_verdict, first_day_start_s, render_status_page
-
-DAY_S = 86400
-TODAY_S = 20605.0 * DAY_S
-NOW_S = TODAY_S + 7200
-
-
-def history() -> UptimePage:
-    """Six days: measured, an hour's outage, not measured, half measured, 2 minutes, 3 seconds."""
-    first_s = TODAY_S - 5 * DAY_S
-    spans = (
-        (0, DAY_S + 100, CustomerVerdict.SERVED),
-        (DAY_S + 100, DAY_S + 3700, CustomerVerdict.STOPPED),
-        (DAY_S + 3700, 2 * DAY_S, CustomerVerdict.SERVED),
-        (3.5 * DAY_S, 4 * DAY_S + 100, CustomerVerdict.SERVED),
-        (4 * DAY_S + 100, 4 * DAY_S + 220, CustomerVerdict.HURT),
-        (4 * DAY_S + 220, 5 * DAY_S + 100, CustomerVerdict.SERVED),
-        (5 * DAY_S + 100, 5 * DAY_S + 103, CustomerVerdict.STOPPED),
-        (5 * DAY_S + 103, 5 * DAY_S + 7200, CustomerVerdict.SERVED),
-    )
-    term = HistoryEvent(first_s, "term", "internal reason", "internal_node", term=1)
-    moved = tuple(VerdictSpan(first_s + a, first_s + b, verdict) for a, b, verdict in spans)
-    return UptimePage("internal_node", NOW_S, spans=moved, events=(term,))
-
-
-def bars(text: str) -> list[str]:
-    return re.findall(r'<li class="(\w+)" title', text)
+from tests.unit.parts.history.rules.status_page_setup import DAY_S, NOW_S, TODAY_S, bars, history
 
 
 def test_each_of_90_days_is_shown_as_it_was_measured() -> None:

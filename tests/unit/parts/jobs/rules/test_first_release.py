@@ -13,7 +13,7 @@ from flightmode.node_client import NodeApiClient, NodeReply
 from flightmode.parts.jobs.rules.scheduling import needs_first_release
 from flightmode.parts.jobs.steward import build_duty as job_duty
 from flightmode.steward.hooks import StewardSetup
-from tests.unit.parts.jobs.rules.test_wiring import APP, JOBS
+from tests.unit.parts.jobs.rules.wiring_setup import APP, JOBS
 
 JOB = ScheduledJob("mail", "* * * * *", "send")
 BARE = {"name": "web", "known": True, "release": None, "workers": [], "local_files": None}

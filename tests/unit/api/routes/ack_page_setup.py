@@ -1,0 +1,12 @@
+"""The setup that `test_ack_page.py` shares with other tests."""
+
+from flightmode.alert.ack_links import AckLink, sign_link
+from flightmode.alert.alert_book import AlertBook, apply_signals
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from tests.unit.api.app_setup import TOKEN
+from tests.unit.views import WALL_S
+
+DOWN = AlertSignal("FM652", "", AlertLevel.ALARM, "Nothing <b> works.", "ams & fra are down", "x")
+BOOK = apply_signals(AlertBook(), [DOWN], WALL_S - 60)
+(ALERT,) = BOOK.alerts
+ADDRESS = f"/acknowledge/{sign_link(TOKEN, AckLink(ALERT.acknowledgement_id, 'Jo', WALL_S + 60))}"
