@@ -1,4 +1,4 @@
-"""Unpacks Debian 13's PgBouncer for `bench/proxy.py`.  Debian 12's has no prepared statements.
+"""Unpacks Debian 13's PgBouncer for `bench/pooling/proxy.py`.  Debian 12's has no prepared statements.
 
 python -m hosts.pgbouncer
 """

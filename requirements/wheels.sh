@@ -73,7 +73,7 @@ build_wheels() {
     step "check that wheel" "$see" finish_wheel aarch64 "$ARM/root/usr/bin/python3" "$ARM/run"
     step "compile a proxy that counts what it does" "$see" compile_counting_proxy
     step "put it under load" "$see" \
-        env PYTHONPATH="$SCRATCH/counting:$ROOT" python -B "$ROOT/bench/proxy_train.py" "$SCRATCH/counts"
+        env PYTHONPATH="$SCRATCH/counting:$ROOT" python -B "$ROOT/bench/pooling/proxy_train.py" "$SCRATCH/counts"
     as_owner "$TOOLCHAIN/bin/llvm-profdata" merge -o "$SCRATCH/proxy.profdata" "$SCRATCH"/counts/*.profraw
     step "compile for x86_64, with those counts" "$see" compile_wheel x86_64 "-Cprofile-use=$SCRATCH/proxy.profdata"
     step "check that wheel" "$see" finish_wheel x86_64 "$VENV/bin/python"
@@ -93,7 +93,7 @@ test_arm_wheel() { # test_arm_wheel WHEEL [ARGUMENT OF PYTEST…]
     [ $# -gt 0 ] || set -- tests/contract/test_fence.py tests/integration/{test_wal_program,proxy/test_sessions}.py
     mkdir "$home/bin"
     cp -P "$VENV"/bin/python* "$home/bin"
-    cp "$VENV/pyvenv.cfg" "$ROOT/bench/installed_proxy.py" "$home"
+    cp "$VENV/pyvenv.cfg" "$ROOT/bench/pooling/installed_proxy.py" "$home"
     ln -s "$VENV/lib" "$home/lib"
     for each in "$home"/*.data/scripts/*; do write_emulated "$home/bin/${each##*/}" "$each"; done
     write_emulated "$home/bin/serve" "$ARM/root/usr/bin/python3" -E -S "$home/installed_proxy.py"

@@ -20,8 +20,8 @@ from urllib.parse import parse_qsl, urlsplit
 import dns.query
 import dns.rdatatype
 import dns.tsig
-from ports import free_port
 
+from bench.harness.ports import free_port
 from chaos.knot import ZONE, real_knot
 
 TOKEN = "right-token-" + "x" * 52

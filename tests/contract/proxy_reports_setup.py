@@ -1,7 +1,6 @@
 """The setup that `test_proxy_reports.py` shares with other tests."""
 
-from ports import free_port
-
+from bench.harness.ports import free_port
 from tests.integration.proxy.frames import HOST
 
 

@@ -20,7 +20,7 @@ from typing import Any
 import pytest
 import trustme
 
-from bench.ports import free_port
+from bench.harness.ports import free_port
 from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
 from flightmode.config import parse_config

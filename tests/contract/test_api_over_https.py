@@ -10,9 +10,9 @@ from pathlib import Path
 import aiohttp
 import pytest
 import uvicorn
-from ports import free_port
 from structlog.testing import capture_logs
 
+from bench.harness.ports import free_port
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind

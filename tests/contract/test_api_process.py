@@ -15,8 +15,8 @@ from typing import Any
 import aiohttp
 import psutil
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.agent.journal import FileJournal
 from flightmode.api.server.socket import bind
 from flightmode.config import parse_config

@@ -12,8 +12,8 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.api.server.socket import bind
 from flightmode.api.state.agent_snapshot import AgentSnapshot, AgentStateMirror, encode_frame
 from flightmode.api.state.agent_state_interface import DecisionSummary

@@ -11,8 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.api.state.agent_state_interface import DecisionSummary, summarize_decision
 from flightmode.model.cluster.cluster_state import (
     ClusterPause,

@@ -12,8 +12,8 @@ import dns.message
 import dns.rcode
 import dns.tsig
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from chaos.knot import ZONE, Knot, real_knot
 from flightmode.config import parse_config
 from flightmode.config.plain_objects import to_plain_config

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import psutil
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.config.text.reference_docs import render_sample_config
 from flightmode.pki import CertificateAuthority, client_context
 from tests.contract.api_over_https_setup import ask

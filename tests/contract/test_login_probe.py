@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 import tomlkit
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind

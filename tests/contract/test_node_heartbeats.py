@@ -8,8 +8,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.heartbeat import network
 from flightmode.heartbeat.datagram import HeartbeatMessage, encode_heartbeat
 from flightmode.heartbeat.last_heard import HeartbeatChannel

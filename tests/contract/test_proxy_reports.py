@@ -10,8 +10,8 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.config import parse_config
 from flightmode.daemon.proxy import ProxyProcess
 from flightmode.model.traffic.proxy_traffic import IdleProbeResult

@@ -11,8 +11,8 @@ from time import monotonic, time
 from typing import Any
 
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from chaos.ntfy_server import RealNtfy, real_ntfy
 from flightmode.alert.alert_book import AlertBook, apply_signals
 from flightmode.alert.due_messages import EscalationPlan

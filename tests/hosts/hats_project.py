@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import tomlkit
-from web_site import DOMAIN
 
+from bench.web.web_site import DOMAIN
 from flightmode.pki.private_files import write_private
 from hosts.installation import CHECKOUT
 from tests.hosts.web_lab import ENTRIES, TTL_S, Shop

@@ -13,8 +13,8 @@ from shutil import copytree
 from uuid import UUID
 
 import tomlkit
-from web_customers import Customers, Orders
 
+from bench.web.web_customers import Customers, Orders
 from flightmode.errors import UnexpectedError
 from flightmode.process.durable_write import write_file
 from hosts.commands import HostsFailed

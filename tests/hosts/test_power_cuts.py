@@ -9,8 +9,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from web_customers import Customers
 
+from bench.web.web_customers import Customers
 from flightmode import version
 from flightmode.pki.password_change_log import CHANGES
 from hosts.image import image

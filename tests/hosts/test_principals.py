@@ -15,10 +15,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import psycopg
 import pytest
 import tomlkit
-import web_site
-from ports import free_port
-from web_site import DOMAIN
 
+from bench.harness.ports import free_port
+from bench.web import web_site
+from bench.web.web_site import DOMAIN
 from flightmode.pki import write_private
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.cache_load import use_cache

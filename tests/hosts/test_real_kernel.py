@@ -19,8 +19,8 @@ from select import select
 import psycopg
 import pytest
 import tomlkit
-from web_site import PAGE
 
+from bench.web.web_site import PAGE
 from flightmode.model.hosts.host_process_releases import CURRENT, RELEASES
 from flightmode.provision.desired.desired_state import KERNEL
 from hosts.cloud_image import cloud_layers, compiled_layer

@@ -11,8 +11,8 @@ from contextlib import closing
 from uuid import UUID
 
 import pytest
-from web_customers import Customers, Orders, send, summary
 
+from bench.web.web_customers import Customers, Orders, send, summary
 from tests.hosts.machines import Ran, missing
 from tests.hosts.shop_lab import WEBS, bare_hosts, killed, running, types
 from tests.hosts.shop_setup import retitle, visit

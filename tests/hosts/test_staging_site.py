@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import pytest
 import tomlkit
-import web_site
 
+from bench.web import web_site
 from flightmode.model.app.app_paths import PRODUCTION, STAGING
 from flightmode.model.web.staging_site import SECRET, authorization_header
 from flightmode.parts.app.provision.staging_site_isolation import FIREWALL_UNIT

@@ -14,9 +14,9 @@ import dns.query
 import dns.tsig
 import dns.update
 import pytest
-from web_customers import Customers, Orders, failures, summary
-from web_site import DOMAIN
 
+from bench.web.web_customers import Customers, Orders, failures, summary
+from bench.web.web_site import DOMAIN
 from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.parts.entry.rules.address_health import health_by_address
 from tests.hosts.machines import NODES, missing

@@ -14,11 +14,11 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import tomlkit
-import web_site
-from ports import free_port
-from web_customers import Customers, Door, summary
-from web_site import DOMAIN
 
+from bench.harness.ports import free_port
+from bench.web import web_site
+from bench.web.web_customers import Customers, Door, summary
+from bench.web.web_site import DOMAIN
 from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
 from flightmode.model.web.entry_overview import EntryOverview

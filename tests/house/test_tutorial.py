@@ -4,8 +4,8 @@ import ast
 from pathlib import Path
 
 import pytest
-import web_site
 
+from bench.web import web_site
 from flightmode.config import parse_config
 from flightmode.config.text.reference_docs import render_sample_config
 from tests.hosts import shop_lab, web_lab

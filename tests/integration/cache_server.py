@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import redis
-from ports import free_port
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from bench.harness.ports import free_port
 from flightmode.config import parse_config
 from flightmode.model.app import cache
 from flightmode.parts.cache.local_node import LocalCacheNode

@@ -4,8 +4,8 @@ from collections.abc import AsyncIterator, Generator, Iterator
 
 import pytest
 import pytest_asyncio
-from scratch import in_memory
 
+from bench.harness.scratch import in_memory
 from chaos.no_apt import none_to_look_for
 from flightmode.demo.lab.cleanup_record import PARENT
 from tests.integration.live_cluster import FAILED, Live, Shared

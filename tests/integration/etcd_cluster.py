@@ -23,8 +23,8 @@ from typing import Any, Self
 
 import aiohttp
 import trustme
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.demo.lab.cpu_priority import raise_cpu_priority
 from tests.failure_logs import keep_logs
 from tests.wait import until

@@ -8,8 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from postgres_servers import BIN
-
+from bench.harness.postgres_servers import BIN
 from flightmode.postgres.proxy_library.installation import PostgresInstallation, read_installation
 from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
 

@@ -11,8 +11,8 @@ from urllib.parse import quote
 
 import psycopg
 import tomlkit
-from postgres_servers import Server, give, room
 
+from bench.harness.postgres_servers import Server, give, room
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.provision.desired.desired_state import ETC

@@ -16,8 +16,8 @@ from types import TracebackType
 from typing import Final, Self
 
 import trustme
-from ports import free_port
 
+from bench.harness.ports import free_port
 from chaos.storage import BUCKET, WEED, server_argv, serves, write_identity
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind

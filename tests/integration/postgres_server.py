@@ -26,11 +26,11 @@ from typing import Any, LiteralString, Self
 import psutil
 import psycopg
 import pytest
-from ports import free_port
 from psycopg import sql
 from psycopg.conninfo import make_conninfo
-from scratch import scratch_dir
 
+from bench.harness.ports import free_port
+from bench.harness.scratch import scratch_dir
 from chaos.programs import bin_dir
 from flightmode.demo.lab.kill_processes import kill_until_none, remove_dir_and_shm
 from flightmode.model.postgres.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView

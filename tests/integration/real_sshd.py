@@ -7,8 +7,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from chaos.programs import ROOT
 from flightmode.remote.ssh import SshHost, SshLogin
 from flightmode.remote.ssh_pool import close_masters

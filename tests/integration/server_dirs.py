@@ -5,8 +5,7 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import TypeVar
 
-import postgres_servers
-
+from bench.harness import postgres_servers
 from flightmode.demo.lab.lab_interface import Lab
 from tests.failure_logs import keep_logs
 

@@ -17,8 +17,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
-from ports import free_port
-
+from bench.harness.ports import free_port
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.repository.pgbackrest_settings import SSH_KEY

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import asyncssh
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.process import _kill_process_group
 from flightmode.remote.ssh_pool import close_masters
 from tests.wait import until

@@ -17,8 +17,8 @@ from typing import Any
 import psycopg
 import pytest
 import tomlkit
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.daemon import proxy as daemon
 from flightmode.errors import DatabaseNotMade, ExtensionMissing
 from flightmode.operations.clients.psql import SuperuserPsql

@@ -6,8 +6,8 @@ import subprocess
 import sys
 
 import pytest
-import web_site
 
+from bench.web import web_site
 from flightmode.model.app.cache import NODE
 from tests.integration.cache_server import run_cache_server
 from tests.integration.server_dirs import room

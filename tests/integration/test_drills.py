@@ -12,8 +12,8 @@ from typing import Any
 
 import psycopg
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from chaos.ntfy_server import RealNtfy, real_ntfy
 from flightmode.alert import reachability_test_alarm
 from flightmode.demo.cluster.cluster import DemoCluster

@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(900
 
 
 def bench(name: str, *arguments: str) -> str:
-    argv = [sys.executable, str(ROOT / "bench" / f"{name}.py"), *arguments]
+    argv = [sys.executable, str(next(ROOT.glob(f"bench/*/{name}.py"))), *arguments]
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, env=environment) as process:
         try:

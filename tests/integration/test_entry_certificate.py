@@ -12,7 +12,7 @@ import dns.tsig
 import dns.update
 import pytest
 
-from bench.ports import free_port
+from bench.harness.ports import free_port
 from chaos.entries import DOMAIN
 from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble

@@ -8,7 +8,7 @@ from typing import Any, cast
 
 import pytest
 
-from bench.ports import free_port
+from bench.harness.ports import free_port
 from chaos.knot import ZONE, Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
 from flightmode.config import Config, parse_config

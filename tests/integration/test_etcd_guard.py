@@ -14,8 +14,8 @@ from typing import Any
 import aiohttp
 import pytest
 import pytest_asyncio
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind

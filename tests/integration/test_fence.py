@@ -13,8 +13,8 @@ from pathlib import Path
 import psutil
 import psycopg
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.errors import FenceRefused, FenceUnreachable
 from flightmode.fence.client import FenceClient
 from flightmode.fence.port import FenceEvent, FenceStartRequest, PostmasterExited, PrimaryFenced, ProcessTreeEmpty

@@ -1,10 +1,10 @@
 """A few seeds of `./dev bench schemas`."""
 
 import pytest
-from schema_grammar import generate_case
-from schema_verdict import Grade
-from schemas import check_batch, list_commands
 
+from bench.databases.schema_grammar import generate_case
+from bench.databases.schema_verdict import Grade
+from bench.databases.schemas import check_batch, list_commands
 from tests.integration.postgres_server import need
 from tests.tiers import rotation
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from ports import free_port
-from postgres_servers import give
 
+from bench.harness.ports import free_port
+from bench.harness.postgres_servers import give
 from flightmode.errors import (
     CopyDiffers,
     ExportFailed,

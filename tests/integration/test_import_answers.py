@@ -7,8 +7,8 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from postgres_servers import Server, room
 
+from bench.harness.postgres_servers import Server, room
 from flightmode.errors import CopyDiffers, ImportRefused, NotFollowing
 from flightmode.model.monitoring.status import Status
 from flightmode.operations import database_url_and_shell

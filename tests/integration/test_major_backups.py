@@ -7,9 +7,9 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
-from ports import free_port
 from structlog.testing import capture_logs
 
+from bench.harness.ports import free_port
 from flightmode.config.backup import Backup
 from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import BeforeUpgrade, MomentUnreachable, ProgramMissing

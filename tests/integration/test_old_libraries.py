@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 import redis
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.model.app.cache import APP, NODE, QUEUE, QUEUE_DATABASE
 from flightmode.parts.cache.provision.credentials import account_password
 from hosts.image import CACHE, made_once

@@ -11,8 +11,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from postgres_servers import BIN, give
 
+from bench.harness.postgres_servers import BIN, give
 from chaos.programs import bin_dir
 from flightmode.errors import PostgresCommandFailed
 from flightmode.postgres.proxy_library import build

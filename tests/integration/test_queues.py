@@ -7,8 +7,8 @@ import tomllib
 from pathlib import Path
 
 import pytest
-import web_site
 
+from bench.web import web_site
 from flightmode.parts.cache.provision.credentials import cache_url, queue_url
 from tests.integration.cache_setup import NODES, Machines, wait_for_replica
 from tests.integration.cache_setup import machines as machines

@@ -1,11 +1,12 @@
 """The checker of `./dev bench schemas` sees each kind of difference, and judges it."""
 
 import pytest
-from postgres_servers import BIN, Server, room
-from schema_comparison import Difference, Leeway, compare_answers
-from schema_grammar import Case, generate_case
-from schema_servers import Site
-from schema_verdict import Grade, Trial
+
+from bench.databases.schema_comparison import Difference, Leeway, compare_answers
+from bench.databases.schema_grammar import Case, generate_case
+from bench.databases.schema_servers import Site
+from bench.databases.schema_verdict import Grade, Trial
+from bench.harness.postgres_servers import BIN, Server, room
 
 pytestmark = pytest.mark.integration
 

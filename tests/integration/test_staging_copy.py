@@ -20,9 +20,9 @@ from typing import Any, cast
 import psutil
 import psycopg
 import pytest
-from ports import free_port
 from psycopg.conninfo import make_conninfo
 
+from bench.harness.ports import free_port
 from flightmode.config import parse_config
 from flightmode.errors import MomentUnreachable, PostgresError, RequestWrong
 from flightmode.model.backups.backup_archive import BackupKind

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import boto3
 import pytest
-import web_site
 from botocore.exceptions import ClientError
 from dotenv import dotenv_values
 
+from bench.web import web_site
 from chaos.storage import BUCKET, missing
 from tests.integration.object_storage import SECRETS, ObjectStorage
 

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 from cryptography import x509
-from postgres_servers import HOST, Server, give
 
+from bench.harness.postgres_servers import HOST, Server, give
 from flightmode.errors import WitnessWalUnavailable
 from flightmode.model.backups.witness_wal import FetchedWal
 from flightmode.model.wal.timeline import parse_history_file

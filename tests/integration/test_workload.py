@@ -16,8 +16,8 @@ from pathlib import Path
 import psutil
 import psycopg
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from chaos.direct_workload import DirectWorkload
 from flightmode.demo.load.connection import DeadlineConnection
 from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, check_ledger, longest_write_gap

@@ -8,9 +8,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from ports import free_port
-from postgres_servers import HOST, Server
-
+from bench.harness.ports import free_port
+from bench.harness.postgres_servers import HOST, Server
 from flightmode.model.wal.lsn import Lsn
 from flightmode.pki.authority import CertificateAuthority
 from flightmode.witness_wal.fetch import find_program

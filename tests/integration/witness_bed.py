@@ -5,8 +5,7 @@ import os
 import shutil
 import subprocess
 
-from ports import free_port
-
+from bench.harness.ports import free_port
 from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.pki import CertificateAuthority
 from flightmode.witness_wal.fetch import find_program

@@ -20,12 +20,11 @@ import psycopg
 import typer
 from psycopg.conninfo import make_conninfo
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "bench"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-import clean_exit
-from ports import free_port
-from postgres_servers import HOST, give
-
+from bench.harness import clean_exit
+from bench.harness.ports import free_port
+from bench.harness.postgres_servers import HOST, give
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from bench.scratch import in_memory
+from bench.harness.scratch import in_memory
 from flightmode.signals import reset_signals
 from tests.tiers import durations, resumable, rotation
 from tests.tiers.checkout import git, imports_from

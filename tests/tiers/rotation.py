@@ -45,7 +45,7 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
         "flightmode/parts/undo/repair/",
         "flightmode/postgres/restore/",
         "flightmode/postgres/major_upgrade/",
-        "bench/schemas.py",
+        "bench/databases/schemas.py",
     ): (f"{_IN}test_generated_schemas.py",),
     ("flightmode/alert/", "flightmode/notify/", "flightmode/health/"): (
         f"{_IN}test_alerts.py",

@@ -1,4 +1,4 @@
-//! A login benchmark for `bench/proxy.py`. Each client repeatedly connects over TLS with its
+//! A login benchmark for `bench/pooling/proxy.py`. Each client repeatedly connects over TLS with its
 //! password, runs one query, and disconnects. Prints the number of logins and the seconds.
 //!
 //! The clients share one thread and one TLS configuration. libpq builds a new one for each

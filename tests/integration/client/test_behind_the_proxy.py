@@ -17,9 +17,9 @@ import asyncpg
 import psycopg
 import pytest
 import sqlalchemy
-from postgres_servers import Server
 from sqlalchemy.ext.asyncio import create_async_engine
 
+from bench.harness.postgres_servers import Server
 from flightmode_client import Trouble, last_known, retrying, trouble_of
 from tests.integration.proxy.in_process import InProcess, in_process
 from tests.integration.proxy.stage import PATIENT

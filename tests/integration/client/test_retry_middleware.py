@@ -18,9 +18,9 @@ from pathlib import Path
 import aiohttp
 import pytest
 import sqlalchemy
-from postgres_servers import Server
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
+from bench.harness.postgres_servers import Server
 from tests.integration.server_dirs import room
 from tests.wait import WAIT_S
 

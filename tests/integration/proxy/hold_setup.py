@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import psycopg
-from postgres_servers import HOST, Server
-from proxy_peers import Flightmode, Front
 from psycopg.rows import dict_row
 
+from bench.harness.postgres_servers import HOST, Server
+from bench.pooling.proxy_peers import Flightmode, Front
 from tests.integration.server_dirs import room
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 

@@ -5,9 +5,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from postgres_servers import HOST
-from proxy_peers import Flightmode, Front
-
+from bench.harness.postgres_servers import HOST
+from bench.pooling.proxy_peers import Flightmode, Front
 from tests.integration.proxy.frames import Script, Sham, Wire, sham
 from tests.integration.proxy.stage import PATIENT_LOGINS
 from tests.integration.server_dirs import room

@@ -7,8 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from ports import free_port
-
+from bench.harness.ports import free_port
 from flightmode import _native
 from flightmode.model.traffic.proxy_traffic import PoolCounts, ProxySample
 from flightmode.proxy.traffic_report_encoding import sample_from_stats

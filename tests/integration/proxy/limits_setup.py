@@ -4,8 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from postgres_servers import give
-
+from bench.harness.postgres_servers import give
 from tests.integration.proxy.stage import PATIENT_LOGINS, Stage, staged
 
 

@@ -5,7 +5,7 @@ import hmac
 from base64 import b64encode
 from pathlib import Path
 
-from postgres_servers import give
+from bench.harness.postgres_servers import give
 
 SCRAM = {"type": "host", "method": "scram-sha-256"}
 ASLEEP = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"

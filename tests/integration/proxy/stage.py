@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any, cast
 
 import psycopg
-from postgres_servers import BIN, HOST, Server, give
-from proxy_peers import Flightmode, Front
 from psycopg.rows import dict_row
 
+from bench.harness.postgres_servers import BIN, HOST, Server, give
+from bench.pooling.proxy_peers import Flightmode, Front
 from tests.integration.server_dirs import room
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 

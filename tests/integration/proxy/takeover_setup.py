@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
-from postgres_servers import HOST, Server
-from proxy_peers import Flightmode, Front
 
+from bench.harness.postgres_servers import HOST, Server
+from bench.pooling.proxy_peers import Flightmode, Front
 from flightmode import _native
 from flightmode.proxy.process_takeover_protocol import (
     TakeoverReceiver,

@@ -29,7 +29,7 @@ def bench(name: str, *arguments: str, **environment: str) -> str:
     process = subprocess.Popen(
         [
             sys.executable,
-            ROOT / "bench" / f"{name}.py",
+            next(ROOT.glob(f"bench/*/{name}.py")),
             "--quick",
             *([] if OURS else ["--no-ours"]),
             *arguments,
@@ -59,7 +59,7 @@ def test_the_bench_of_costs_measures_both_sides_in_one_run():
 
 
 def test_the_proxy_as_it_is_installed_takes_the_place_of_the_data_path():
-    shipped = str(ROOT / "bench/installed_proxy.py")
+    shipped = str(ROOT / "bench/pooling/installed_proxy.py")
     printed = bench("proxy", "--only", "latency", FLIGHTMODE_SERVE=shipped)
     assert "Flightmode" in printed
 

@@ -5,13 +5,13 @@ import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
-import proxy_load as load
 import psycopg
 import pytest
-from postgres_servers import HOST, Server, give
-from proxy import trusting
-from proxy_peers import Flightmode, Front
 
+from bench.harness.postgres_servers import HOST, Server, give
+from bench.pooling import proxy_load as load
+from bench.pooling.proxy import trusting
+from bench.pooling.proxy_peers import Flightmode, Front
 from tests.integration.proxy.stage import staged
 from tests.integration.server_dirs import room
 

@@ -12,9 +12,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from ports import free_port
 from psycopg.conninfo import conninfo_to_dict
 
+from bench.harness.ports import free_port
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(240
 
 
 def bench(name: str, *arguments: str) -> str:
-    argv = [sys.executable, str(ROOT / "bench" / f"{name}.py"), *arguments]
+    argv = [sys.executable, str(next(ROOT.glob(f"bench/*/{name}.py"))), *arguments]
     env = environ | {"PYTHONPATH": pathsep.join([str(ROOT), str(ROOT / "client")])}
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, env=env) as process:
         try:

@@ -8,8 +8,8 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST
 
+from bench.harness.postgres_servers import HOST
 from flightmode import _native
 from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.takeover_setup import Hall, count, hall

@@ -13,8 +13,8 @@ from typing import Any
 import psutil
 import psycopg
 import pytest
-from postgres_servers import HOST, Server
 
+from bench.harness.postgres_servers import HOST, Server
 from flightmode.model.traffic.proxy_traffic import ServerLibraryUse
 from flightmode.proxy.traffic_report_encoding import library_use_from_stats
 from tests.integration.faulty_library import FAULTS, break_library, own_postgres, repair_library

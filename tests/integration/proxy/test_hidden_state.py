@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 import pytest
-from postgres_servers import HOST
 
+from bench.harness.postgres_servers import HOST
 from tests.integration.proxy.frames import SYNC, Wire, bind, client, execute, frame, parse, query, words
 from tests.integration.proxy.hidden_state_setup import MAJORS, answer
 from tests.integration.proxy.replay.library_setup import programs

@@ -1,4 +1,4 @@
-"""The judge of `bench/replay_histories.py` accepts what one server can do, and nothing else.
+"""The judge of `bench/replays/replay_histories.py` accepts what one server can do, and nothing else.
 
 A history is written as lines of `label statement -> answer`. A statement that ends in `...` gets
 its answer in a later line `label -> answer`.
@@ -9,11 +9,12 @@ import re
 from collections.abc import Iterator
 
 import pytest
-import replay_histories
-from history_grammar import Role, Step
-from history_judge import Judge, start_judge
-from history_rules import CLOCK, KEY, Answer, Event, History, Result, find_replayed_write
-from postgres_servers import BIN
+
+from bench.harness.postgres_servers import BIN
+from bench.replays import replay_histories
+from bench.replays.history_grammar import Role, Step
+from bench.replays.history_judge import Judge, start_judge
+from bench.replays.history_rules import CLOCK, KEY, Answer, Event, History, Result, find_replayed_write
 
 pytestmark = pytest.mark.integration
 

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 
 import psycopg
 import pytest
-from hold_setup import dropping
-from proxy_peers import ROOT
 from psycopg.pq import ExecStatus
 
+from bench.pooling.hold_setup import dropping
+from bench.pooling.proxy_peers import ROOT
 from tests.integration.proxy import frames
 from tests.integration.proxy.frames import query, words
 from tests.integration.proxy.hold_setup import Connection, Stage, stage

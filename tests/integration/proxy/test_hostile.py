@@ -12,9 +12,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
-from postgres_servers import HOST, Server
-from proxy_peers import ROOT, Flightmode, Front, flightmode_binary
 
+from bench.harness.postgres_servers import HOST, Server
+from bench.pooling.proxy_peers import ROOT, Flightmode, Front, flightmode_binary
 from tests.integration.proxy.frames import (
     READY_IDLE,
     SSL_REQUEST,

@@ -4,8 +4,8 @@ from contextlib import ExitStack
 
 import psycopg
 import pytest
-from postgres_servers import Server
 
+from bench.harness.postgres_servers import Server
 from tests.integration.proxy.stage import Stage, reloaded, staged
 from tests.wait import WAIT_S, until_blocking
 

@@ -11,9 +11,9 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST
 from psycopg import errors
 
+from bench.harness.postgres_servers import HOST
 from tests.integration.proxy.frames import Wire, client, extended, fields, query, startup
 from tests.integration.proxy.limits_setup import asking_stage
 from tests.integration.proxy.stage import PATIENT_LOGINS, Stage, certificate, reloaded, staged

@@ -9,8 +9,8 @@ from contextlib import ExitStack, contextmanager, suppress
 
 import asyncpg
 import pytest
-from postgres_servers import HOST
 
+from bench.harness.postgres_servers import HOST
 from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.frames import (
     SYNC,

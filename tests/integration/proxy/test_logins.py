@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from postgres_servers import HOST, give
-from proxy_peers import Flightmode, Front
 
+from bench.harness.postgres_servers import HOST, give
+from bench.pooling.proxy_peers import Flightmode, Front
 from flightmode.config import parse_config
 from flightmode.provision.service_probes.service_health_scripts import render_proxy_probe
 from tests.integration.proxy.frames import READY_IDLE, Script, Sham, Wire, fields, frame, sham, startup

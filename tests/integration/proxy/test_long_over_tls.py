@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
-from postgres_servers import HOST, Server
-from proxy_peers import Flightmode, Front
 
+from bench.harness.postgres_servers import HOST, Server
+from bench.pooling.proxy_peers import Flightmode, Front
 from tests.integration.proxy.frames import SSL_REQUEST, Wire, client, query, startup
 from tests.integration.proxy.stage import certificate
 from tests.integration.server_dirs import room

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 import psycopg
 import pytest
-from postgres_servers import HOST
-from proxy_peers import PGBOUNCER, Front, PgBouncer
 
+from bench.harness.postgres_servers import HOST
+from bench.pooling.proxy_peers import PGBOUNCER, Front, PgBouncer
 from tests.integration.proxy.stage import Console, Stage, staged
 
 pytestmark = [

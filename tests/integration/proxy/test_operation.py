@@ -14,9 +14,9 @@ from functools import partial
 import psycopg
 import pytest
 import pytest_asyncio
-from ports import free_port
 from prometheus_client.parser import text_string_to_metric_families
 
+from bench.harness.ports import free_port
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab

@@ -7,8 +7,8 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import Server
 
+from bench.harness.postgres_servers import Server
 from flightmode.model.traffic.proxy_traffic import GAVE_UP, STALLED_S
 from tests.integration.proxy.frames import FLUSH, HOST, TERMINATE, Wire, client, extended, frame, parse, query, startup
 from tests.integration.proxy.in_process import InProcess, in_process

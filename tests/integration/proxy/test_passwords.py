@@ -10,8 +10,8 @@ from typing import Any, cast
 
 import psycopg
 import pytest
-from postgres_servers import HOST
 
+from bench.harness.postgres_servers import HOST
 from tests.integration.proxy.frames import startup
 from tests.integration.proxy.limits_setup import asked, asking_stage
 from tests.integration.proxy.own_user_setup import ASLEEP, SCRAM, private, scram_secret

@@ -4,9 +4,9 @@ from contextlib import ExitStack
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server
 from psycopg.errors import LockNotAvailable
 
+from bench.harness.postgres_servers import HOST, Server
 from tests.integration.proxy.in_process import in_process
 from tests.integration.server_dirs import room
 

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server
-from proxy_peers import ROOT, Flightmode, Front
 
+from bench.harness.postgres_servers import HOST, Server
+from bench.pooling.proxy_peers import ROOT, Flightmode, Front
 from tests.integration.proxy.frames import (
     FLUSH,
     SYNC,

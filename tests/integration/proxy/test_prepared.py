@@ -9,8 +9,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import asyncpg
 import pytest
-from postgres_servers import HOST
 
+from bench.harness.postgres_servers import HOST
 from tests.integration.proxy.frames import SYNC, bind, client, execute, extended, parse, query
 from tests.integration.proxy.stage import Stage, staged
 from tests.wait import WAIT_S

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from ports import free_port
-from postgres_servers import Server
 
+from bench.harness.ports import free_port
+from bench.harness.postgres_servers import Server
 from flightmode.config.proxy import Proxy
 from flightmode.proxy.probe_primary_when_idle import probe_own_port, wrap_native_probe
 from tests.integration.proxy.frames import HOST

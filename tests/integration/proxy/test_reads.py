@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import pytest
-from postgres_servers import Server
 
+from bench.harness.postgres_servers import Server
 from tests.integration.server_dirs import room
 
 pytestmark = pytest.mark.integration

@@ -8,9 +8,9 @@ from contextlib import ExitStack, contextmanager
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server
-from proxy_peers import ROOT, Flightmode, Front
 
+from bench.harness.postgres_servers import HOST, Server
+from bench.pooling.proxy_peers import ROOT, Flightmode, Front
 from tests.integration.proxy.frames import (
     READY_IDLE,
     SYNC,

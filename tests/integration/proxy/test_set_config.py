@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from itertools import islice
 
 import pytest
-from postgres_servers import HOST
 from psycopg import connect
 
+from bench.harness.postgres_servers import HOST
 from tests.integration.proxy.frames import SYNC, Wire, bind, client, execute, fields, frame, query
 from tests.integration.proxy.stage import Console, Stage, staged
 

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 import tomlkit
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.config import parse_config
 from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.wait import WAIT_S, until_blocking

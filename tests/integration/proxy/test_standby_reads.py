@@ -12,10 +12,10 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server
-from proxy_peers import Flightmode, Front
 from psycopg import errors
 
+from bench.harness.postgres_servers import HOST, Server
+from bench.pooling.proxy_peers import Flightmode, Front
 from tests.integration.proxy.stage import PATIENT, Console, reloaded
 from tests.integration.server_dirs import room
 from tests.wait import WAIT_S, until_blocking

@@ -7,9 +7,9 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server
 from psycopg.pq import ConnStatus, PGconn
 
+from bench.harness.postgres_servers import HOST, Server
 from tests.integration.proxy.frames import SYNC, bind, client, describe, execute, parse, query
 from tests.integration.proxy.stage import Stage, staged
 from tests.wait import until_blocking

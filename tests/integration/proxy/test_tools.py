@@ -9,9 +9,9 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server
-from proxy_peers import ROOT, Flightmode, Front
 
+from bench.harness.postgres_servers import HOST, Server
+from bench.pooling.proxy_peers import ROOT, Flightmode, Front
 from tests.integration.postgres_server import FLAVOURS, installed
 from tests.integration.server_dirs import room
 from tests.wait import WAIT_S, until_blocking

@@ -3,7 +3,8 @@
 from pathlib import Path
 
 import pytest
-from build_label import describe_other_build
+
+from bench.harness.build_label import describe_other_build
 
 BENCH = Path(__file__).parents[3] / "bench"
 
@@ -30,7 +31,7 @@ def test_only_a_release_build_has_no_label(
 
 
 def test_every_bench_that_dev_runs_labels_its_figures() -> None:
-    texts = (path.read_text() for path in BENCH.glob("*.py"))
+    texts = (path.read_text() for path in BENCH.glob("*/*.py"))
     benches = [text for text in texts if "\n    ./dev bench " in text and "__main__" in text]
     assert len(benches) > 10
     unlabelled = (text for text in benches if "clean_exit.run(" not in text and "label_other_build()" not in text)

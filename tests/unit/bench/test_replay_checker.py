@@ -1,7 +1,8 @@
 """The checker of the crash bench finds each kind of lie, and accepts the truth."""
 
 import pytest
-from replay_checker import Addition, Row, Told, View, check
+
+from bench.replays.replay_checker import Addition, Row, Told, View, check
 
 ORDER = Row("orders", 7, "a")
 LINE = Row("lines", 3, "a", "7")

@@ -6,8 +6,8 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.clock import SystemClock
 from flightmode.api.server.socket import bind

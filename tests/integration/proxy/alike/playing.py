@@ -20,9 +20,8 @@ from itertools import cycle
 from pathlib import Path
 from socket import socket
 
-import origins
-from postgres_servers import BIN, eventually
-
+from bench.harness import origins
+from bench.harness.postgres_servers import BIN, eventually
 from flightmode.postgres.system.bin_dir import read_programs_major
 from tests.integration.proxy import frames
 from tests.integration.proxy.alike import texts

@@ -2,8 +2,7 @@
 
 from pathlib import Path
 
-from postgres_servers import BIN
-
+from bench.harness.postgres_servers import BIN
 from chaos.programs import bin_dir
 
 SANITIZERS = ("-fsanitize=address,undefined", "-fno-sanitize-recover=all")

@@ -8,8 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal
 
-from postgres_servers import HOST
-
+from bench.harness.postgres_servers import HOST
 from tests.wait import WAIT_S
 
 READY = b"Z\0\0\0\x05"

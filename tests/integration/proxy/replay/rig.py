@@ -10,9 +10,9 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server
-from proxy_peers import Flightmode, Front
 
+from bench.harness.postgres_servers import HOST, Server
+from bench.pooling.proxy_peers import Flightmode, Front
 from flightmode.model.postgres.replication_origins import NAMES, origin_limit_setting
 from flightmode.postgres.replication_origins import FUNCTIONS
 from tests.integration.postgres_server import FLAVOURS, need

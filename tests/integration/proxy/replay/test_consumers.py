@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import psycopg
 import pytest
-from postgres_servers import HOST
 
+from bench.harness.postgres_servers import HOST
 from flightmode.postgres.replication_origins import FUNCTIONS
 from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import (

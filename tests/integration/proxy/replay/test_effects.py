@@ -4,8 +4,8 @@ The effect is a row that a second connection to the same server writes into `wit
 """
 
 import pytest
-from postgres_servers import HOST
 
+from bench.harness.postgres_servers import HOST
 from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import (
     COMMITTED,

@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from postgres_servers import HOST, Server
 
+from bench.harness.postgres_servers import HOST, Server
 from chaos.programs import bin_dir
 from tests.integration.proxy.frames import Message, Wire, extended, query, startup
 from tests.integration.proxy.replay.library_setup import SANITIZERS, programs

@@ -5,8 +5,8 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST
 
+from bench.harness.postgres_servers import HOST
 from tests.integration.proxy.frames import (
     SYNC,
     Wire,

@@ -2,8 +2,8 @@
 
 import psycopg
 import pytest
-from postgres_servers import Server
 
+from bench.harness.postgres_servers import Server
 from tests.integration.proxy.replay.rig import Rig, cluster
 from tests.wait import until_blocking
 

@@ -3,8 +3,8 @@
 import subprocess
 
 import pytest
-from postgres_servers import BIN
 
+from bench.harness.postgres_servers import BIN
 from tests.integration.proxy.frames import extended, query
 from tests.integration.proxy.replay.rig import ORDER, READ_ORDERS, Rig, say
 

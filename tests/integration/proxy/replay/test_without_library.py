@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 import pytest
-from postgres_servers import Server
 
+from bench.harness.postgres_servers import Server
 from tests.integration.proxy.frames import extended, query
 from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import COMMITTED, ORDER, READ_ORDERS, RETRY, UNKNOWN, Rig, cluster, primary, say

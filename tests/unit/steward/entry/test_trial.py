@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
-from ports import free_port
 
+from bench.harness.ports import free_port
 from chaos.knot import ZONE, real_knot
 from flightmode.config import parse_config
 from flightmode.config.derived.derive_entry_site import site_of

@@ -1,0 +1,241 @@
+"""Measures an application's daily commands on hosts, beside those of another checkout.
+
+    ./dev bench deploys [--beside CHECKOUT] [--rounds N] [--minutes N] [--worker] [--verbose]
+
+It needs root.  A small Django project runs behind the entries of two machines.  After the first
+deploy, each round deploys a change of code, provisions with nothing to do, and then changes a
+variable of [app.environment] together with a secret.
+
+The checkouts don't alternate.  Each needs its own release on the hosts, two clusters would share
+the processors, and a new cluster takes longer than all its rounds.  So each has one first deploy.
+
+"Own starts" is the sum of both web servers' times from their start until they have loaded the
+project.  All else counts as Flightmode's, also `collectstatic`, `migrate` and gunicorn's stop.
+The hosts have no network delay, no disk flushes, and their wheels on the disk.  After a failed
+request or command, the other checkout is still measured, and the status is 1.
+"""
+
+import io
+import json
+import os
+import statistics
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from bench.harness.build_label import label_other_build
+from bench.harness.other_checkout import ROOT, run_child
+from bench.web.deploys_timeline import Lines, draw_phases, format_lines, time_lines
+from bench.web.web_customers import Customers, Request, summary
+from bench.web.web_site import DOMAIN
+from flightmode.model.app.app_paths import HOME, WEB_UNIT
+from flightmode.model.web.entry import REPORT_EVERY_S
+from hosts.image import image_with_packages
+from hosts.installation import Installation
+from hosts.machine import Disk
+from tests.hosts.hats_project import PAGE, PROJECT, URLS, describe_project
+from tests.hosts.machines import FLIGHTMODE, NODES
+from tests.hosts.shop_lab import make_wheels_layer
+from tests.hosts.web_lab import ENTRIES, GENEROUS_S, Shop, lab_of, until_served
+from tests.unit.operations.app.projects import commit
+
+_BENCH: Final = Path(__file__).resolve().parent
+_FIRST, _CODE, _VARIABLE, _EMPTY = "first deploy", "code-only deploy", "changed variable", "empty provision"
+_LIST_STARTS: Final = "systemctl show --property=Id,SubState,ExecMainStartTimestampMonotonic 'flightmode-*.service'"
+
+UnitStarts = dict[tuple[str, str], float]
+"""When each running unit has started, by machine and name."""
+
+
+@dataclass(frozen=True, slots=True)
+class Timing:
+    """One command."""
+
+    case: str
+    lines: Lines
+    own_s: float
+    restarted: Sequence[tuple[str, str]]
+    requests: Sequence[Request]
+
+    @property
+    def took_s(self) -> float:
+        return self.lines[-1][0]
+
+
+@dataclass(slots=True)
+class DeployBench:
+    """Times the commands of one cluster."""
+
+    site: Shop
+    project: Path
+    is_verbose: bool
+    timings: list[Timing] = field(default_factory=list)
+
+    def run_command(self, *words: str) -> Lines:
+        """Type a command of this cluster's Flightmode."""
+        me = self.site.me
+        lines = time_lines([*me.program, *words, "--config", str(me.toml)], me.environment or os.environ)
+        if self.is_verbose:
+            print(format_lines(lines))
+        return lines
+
+    def measure_command(self, case: str, verb: str, customers: Customers | None = None) -> None:
+        """Time a command, and print its figures."""
+        before, began_s = self.read_unit_starts(), time.monotonic()
+        lines = self.run_command(verb)
+        after = self.read_unit_starts()
+        restarted = sorted(each for each, at_s in after.items() if before.get(each) != at_s)
+        webs = [name for name, unit in restarted if unit == WEB_UNIT]
+        if case != _EMPTY and webs != list(ENTRIES):
+            raise RuntimeError(f"{format_lines(lines)}\n{case}: the web server has restarted only on {webs}")
+        if case == _EMPTY and not any("nothing to do" in text for _, text in lines):
+            print(format_lines(lines))
+            case = "provision that was not empty"
+        own_s = sum(self.measure_own_start(name, after[name, WEB_UNIT]) for name in webs)
+        if customers is not None:
+            until_served(customers)
+        timing = Timing(case, lines, own_s, restarted, customers.since(began_s) if customers else [])
+        self.timings.append(timing)
+        print(f"{case}: {timing.took_s:.1f} s, own starts {own_s:.1f} s", end="")
+        print(f"; {summary(timing.requests)}" if customers else "")
+
+    def read_unit_starts(self) -> UnitStarts:
+        """Ask systemd on each host."""
+        starts = UnitStarts()
+        for name in NODES:
+            for block in self.site.me.hosts.ssh(name, _LIST_STARTS).split("\n\n"):
+                unit = dict(line.split("=", 1) for line in block.splitlines())
+                if unit["SubState"] == "running":
+                    starts[name, unit["Id"]] = int(unit["ExecMainStartTimestampMonotonic"]) / 1e6
+        return starts
+
+    def measure_own_start(self, name: str, started_s: float) -> float:
+        """Return how long the web server took until its first process had loaded the project."""
+        loaded = map(float, self.site.me.hosts.ssh(name, f"cat {HOME}/loaded").split())
+        return min(at_s - started_s for at_s in loaded if at_s > started_s)
+
+    def wait_for_idle_entries(self) -> None:
+        """The entries hurry after a command.  A user's next command comes later, and must not gain by that."""
+        self.site.until(
+            lambda seen: any(each.ago_s > REPORT_EVERY_S / 2 for each in seen.entries), "idle entries", GENEROUS_S
+        )
+
+    def measure_round(self, number: int, customers: Customers) -> None:
+        """Time each daily command once."""
+        commit(self.project, {"hats/urls.py": f"{URLS}ROUND = {number}\n"})
+        self.wait_for_idle_entries()
+        self.measure_command(_CODE, "deploy", customers)
+        self.measure_command(_EMPTY, "provision", customers)
+        self.site.me.edits("\n[app.environment]\n", f'\n[app.environment]\nMODE_{number} = "new"\n')
+        with (self.site.me.home / "secrets/app.env").open("a") as variables:
+            variables.write(f"\nROUND_{number}=yes\n")
+        self.wait_for_idle_entries()
+        self.measure_command(_VARIABLE, "provision", customers)
+
+    def measure_rounds(self, rounds: int, until_s: float) -> None:
+        """Measure under customers' requests.  Begin no further round that would end after `until_s`."""
+        with Customers(self.site.door, 4, 0.2, lambda *_: ("/", None)) as customers:
+            until_served(customers)
+            for number in range(rounds):
+                began_s = time.monotonic()
+                self.measure_round(number, customers)
+                if 2 * time.monotonic() - began_s > until_s:
+                    break
+
+
+def prepare_release(side: Path) -> tuple[Installation, Disk]:
+    """Return a checkout's Flightmode, and a host's disk that has it.  Both are cached."""
+    image = image_with_packages()
+    with tempfile.NamedTemporaryFile() as file:
+        run_child(side, [f"{side}/.venv/bin/python", str(_BENCH / "deploys_release.py"), str(image), file.name])
+        home, downloads, layer = map(Path, json.load(file))
+    return Installation(home, downloads), Disk((make_wheels_layer(), layer, image), syncs=False)
+
+
+@contextmanager
+def boot_hosts(side: Path, installed: Installation, disk: Disk) -> Iterator[Shop]:
+    """Boot three hosts, whose operator has that checkout's Flightmode."""
+    environment = installed.environment() | {"PATH": f"{ROOT}/tests/ssh_wrapper:{os.environ['PATH']}"}
+    with lab_of(PAGE, dict.fromkeys(NODES, disk), environment, (), 90 * 86400) as site:
+        yield replace(site, me=replace(site.me, program=(f"{side}/.venv/bin/python", *FLIGHTMODE[1:])))
+
+
+def create_project(site: Shop, *, has_worker: bool) -> Path:
+    """Commit the project, and type `init`."""
+    project = site.me.home.parent / "hats"
+    procfile = PROJECT["Procfile"] + ("worker: sleep infinity\n" if has_worker else "")
+    wsgi = (_BENCH / "deploys_wsgi.py").read_text()
+    # With the hosts' own Python, no checkout downloads one.
+    commit(project, PROJECT | {"Procfile": procfile, "hats/wsgi.py": wsgi, ".python-version": "3.11\n"})
+    words = [f"--database={name}={site.address(name)}" for name in ENTRIES]
+    words += [f"--witness=wit={site.address('wit')}", f"--ssh-key={site.me.hosts.key}", "--postgres=15"]
+    describe_project(site, project, *words, domain=DOMAIN)
+    return project
+
+
+def format_spread(values: Sequence[float]) -> str:
+    """Return the median, the least and the most."""
+    return f"{statistics.median(values):.1f} ({min(values):.1f} to {max(values):.1f})"
+
+
+def print_summary(side: Path, timings: Sequence[Timing]) -> None:
+    """Print each case's figures, its restarts, and the drawings of the deploys."""
+    print(f"\n{side}: median seconds (least to most)")
+    for case in dict.fromkeys(each.case for each in timings):
+        runs = [each for each in timings if each.case == case]
+        took, own = format_spread([each.took_s for each in runs]), format_spread([each.own_s for each in runs])
+        beyond = format_spread([each.took_s - each.own_s for each in runs])
+        print(f"{case}, n={len(runs)}: {took}, own starts {own}, beyond them {beyond}")
+        if case != _FIRST:
+            units = {f"{unit.removesuffix('.service')}@{name}" for each in runs for name, unit in each.restarted}
+            print(f"  {summary([request for each in runs for request in each.requests])}")
+            print(f"  restarted: {', '.join(sorted(units)) or 'nothing'}")
+        if case in (_FIRST, _CODE):
+            print(draw_phases([each.lines for each in runs]))
+
+
+def main(
+    beside: Annotated[Path | None, typer.Option(help="Another checkout, with its .venv.", exists=True)] = None,
+    rounds: Annotated[int, typer.Option(min=1)] = 3,
+    minutes: Annotated[float, typer.Option(help="Leave out rounds to end by then.  One always runs.")] = 20.0,
+    worker: Annotated[bool, typer.Option(help="Add a worker, which must stay up for 5 s on each machine.")] = False,
+    verbose: Annotated[bool, typer.Option(help="Print the commands' lines with their times.")] = False,
+) -> None:
+    """Measure this checkout, and then the other."""
+    assert isinstance(sys.stdout, io.TextIOWrapper)
+    sys.stdout.reconfigure(line_buffering=True)
+    sides = [ROOT, *([beside.resolve()] if beside else [])]
+    releases = {side: prepare_release(side) for side in sides}
+    began_s, failures = time.monotonic(), list[str]()
+    for number, side in enumerate(sides, 1):
+        print(f"\n{side}: {os.cpu_count()} processors, load {os.getloadavg()[0]:.1f}")
+        timings = list[Timing]()
+        try:
+            with boot_hosts(side, *releases[side]) as site:
+                bench = DeployBench(site, create_project(site, has_worker=worker), verbose, timings)
+                print(f"first provision: {bench.run_command('provision')[-1][0]:.1f} s")
+                bench.measure_command(_FIRST, "deploy")
+                bench.run_command("entry", "--wait")
+                bench.measure_rounds(rounds, began_s + 60 * minutes * number / len(sides))
+        except Exception:
+            traceback.print_exc()
+            failures.append(f"{side} was not measured to the end")
+        finally:
+            print_summary(side, timings)
+        if any(request.failure for each in timings for request in each.requests):
+            failures.append(f"requests have failed with {side}")
+    if failures:
+        raise SystemExit("\n".join(failures))
+
+
+if __name__ == "__main__":
+    with label_other_build():
+        typer.run(main)
