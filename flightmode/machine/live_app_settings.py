@@ -1,7 +1,7 @@
 """Follows the few settings of [app] that services take from this machine's flightmode.toml while they run.
 
-`provision` restarts no agent for them (`provision/checks/edits_without_restart.py`).  It tells an older release by the
-fields in this file (`parts/app/provision/facts.py`).
+`provision` restarts no agent for them (`provision/checks/edits_without_restart.py`).  So a new one needs a
+new `Ability`.
 """
 
 from dataclasses import dataclass

@@ -11,10 +11,12 @@ from flightmode.model.app import cache
 from flightmode.model.app.app_paths import STAGING
 from flightmode.model.app.app_paths import USER as APP_USER
 from flightmode.model.cluster.etcd_start import GUARD_DIR
+from flightmode.model.hosts.ability import Ability
 from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.model.node_users import PROXY_USER
 from flightmode.model.web.entry_controller_settings import CONTROLLER
 from flightmode.model.web.entry_controller_settings import USER as ENTRY_USER
+from flightmode.older_releases.refused_settings import list_unknown_settings
 from flightmode.pki.passwords import HEARTBEAT_KEY
 from flightmode.provision.adopt.adopt_cutover_script import cutover_steps, start_guard_step
 from flightmode.provision.adopt.adopt_obstacles import find_cluster_to_adopt
@@ -69,7 +71,6 @@ from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.network import nat, ufw_and_firewalld
 from flightmode.provision.packages.install_postgres_packages import NO_DEFAULT_CLUSTER, install_step
 from flightmode.provision.postpone_user_separation import postpone_separation
-from flightmode.provision.settings_old_release_refuses import list_unknown_settings
 from flightmode.provision.step import HostPlan as HostPlan
 from flightmode.provision.step import ProvisionStep as ProvisionStep
 from flightmode.provision.steps import user_separation
@@ -102,7 +103,7 @@ def plan_host_steps(
     `library`: the steps for the proxy's library.
     """
     unfit: tuple[str, ...] = ()
-    if facts.predates_node_group and facts.release == release:
+    if Ability.NODE_GROUP in facts.find_lasting_lacks(release):
         wanted, unfit = postpone_separation(wanted, facts)
     present = frozenset(path for path, held in facts.held.items() if held.digest)
     unfit = _list_obstacles(config, wanted, facts, release, now_s, present) + unfit
@@ -151,7 +152,7 @@ def _list_obstacles(
     config: Config, wanted: DesiredHost, facts: HostFacts, release: str, now_s: float, present: Present
 ) -> tuple[str, ...]:
     unfit = list_host_problems(config, wanted, facts, now_s)
-    unfit += list_unknown_settings(config, facts, release)
+    unfit += list_unknown_settings(config, facts.find_lasting_lacks(release))
     unfit += tuple(each for part in load_host_hooks() for each in part.list_obstacles(config, wanted, facts, release))
     unfit += (*list_missing_files(wanted, present), *wanted.conflicts)
     unfit += nat.list_nat_port_conflicts(wanted, config.proxy.port) if facts.behind_nat else ()
@@ -269,7 +270,7 @@ def _needs_new_release(step: ProvisionStep, facts: HostFacts, release: str) -> b
     """
     paths = {TOML, f"{cache.DIRECTORY}/{cache.SERVER_CONF}"}
     given = {each.path for each in step.files if each.owned.owner.startswith(f"{PROXY_USER}:")}
-    paths |= {path for path in given & facts.held.keys() if facts.predates_node_group}
+    paths |= {path for path in given & facts.held.keys() if Ability.NODE_GROUP in facts.release_lacks}
     return facts.release not in ("", release) and any(each.path in paths for each in step.files)
 
 

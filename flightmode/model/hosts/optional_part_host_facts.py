@@ -23,8 +23,6 @@ class EntryHostFacts:
     """Whether any part of an entry is there."""
     lacks_rules: bool = False
     """Whether the rules for the peer port are not loaded."""
-    release_predates: bool = False
-    """Whether the installed release knows no [entry]."""
     debian_unit: str = ""
     """`masked`, `used` if it runs or starts at boot, or empty."""
     holders: tuple[PortHolder, ...] = ()
@@ -46,10 +44,6 @@ class CacheFacts:
     peers: tuple[str, ...] = ()
     """The addresses of the replicas and Sentinels that its Sentinel knows."""
     lacks_rules: bool = False
-    release_predates: bool = False
-    """Whether the installed release knows no [cache]."""
-    lacks_eviction: bool = False
-    """Whether the installed release would leave a full cache as it is."""
     memory_mb: int | None = None
     holders: tuple[PortHolder, ...] = ()
 
@@ -62,13 +56,7 @@ class AppFacts:
     has_release: bool = False
     is_unfinished: bool = False
     """Whether a change of its settings was interrupted."""
-    flightmode_predates: bool = False
-    """Whether the installed Flightmode knows no [app]."""
     has_staging_site: bool = False
-    predates_live_settings: bool = False
-    """Whether the installed Flightmode follows fewer keys of [app] than this one while it runs."""
-    predates_staging_site: bool = False
-    """Whether the installed Flightmode knows no [app.staging], and none of the keys as new."""
     units: Mapping[str, str] = field(default_factory=dict)
     """The state of each installed unit, like `active`."""
     enabled: frozenset[str] = frozenset()

@@ -11,6 +11,7 @@ from functools import partial
 from flightmode.config.schema import Postgres
 from flightmode.model.app.app_paths import JOB_SETTINGS
 from flightmode.model.cluster.etcd_start import GUARD_DIR
+from flightmode.model.hosts.ability import Ability
 from flightmode.model.hosts.host_process_releases import AGAIN, CURRENT, release_from_path
 from flightmode.model.hosts.optional_part_host_facts import AppFacts, CacheFacts, EntryHostFacts
 from flightmode.process.landlock import CREATE_RULESET, LEAST_VERSION
@@ -34,6 +35,7 @@ from flightmode.provision.desired.desired_state import (
 from flightmode.provision.facts import probe_process_releases
 from flightmode.provision.facts.detect_missed_revocation import CERTIFICATE_ON_HOST, REVOKED_ON_HOST
 from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE
+from flightmode.provision.facts.probe_abilities import ABILITIES_PROBE, parse_lacking_abilities
 from flightmode.provision.facts.probe_files import render_file_probe
 from flightmode.provision.facts.probe_process_releases import HostProcesses
 from flightmode.provision.facts.probe_units import render_unit_probe
@@ -118,6 +120,8 @@ class HostFacts:
     """Its wall clock, unix time."""
     release: str = ""
     """The release that `/opt/flightmode/current` points to.  Empty if there is no complete one."""
+    release_lacks: frozenset[Ability] = frozenset()
+    """What this release can do, and the installed one can't."""
     fence: str = ""
     """The release of the running fence.  Empty if none runs."""
     running: HostProcesses = field(default_factory=HostProcesses)
@@ -126,8 +130,6 @@ class HostFacts:
     """The version of pgBackRest's package, if it is installed."""
     extensions: tuple[str, ...] = ()
     """`postgres.extensions` in the host's own flightmode.toml."""
-    predates_extensions: bool = False
-    """Whether the installed release refuses that key."""
     trial: AptSimulation = field(default_factory=AptSimulation)
     """What apt says about the PostgreSQL packages that it lacks.  `postgres_package_check.py` asks."""
     users: frozenset[str] = frozenset()
@@ -161,17 +163,6 @@ class HostFacts:
     """A node's own certificate, in PEM."""
     revoked: bytes = b""
     """The host's list of revoked serial numbers."""
-    predates_replay: bool = False
-    """Whether the installed release refuses the key `proxy.replay`."""
-    predates_server_library: bool = False
-    predates_tune: bool = False
-    """Whether the installed release refuses the key `postgres.tune`."""
-    predates_access: bool = False
-    """Whether the installed release refuses the table `[api]`."""
-    predates_node_group: bool = False
-    """Whether the installed release needs PostgreSQL to read the node's own certificate."""
-    predates_wal: bool = False
-    """Whether the installed release lacks `flightmode-wal`, and refuses its settings and `[backup.second]`."""
     has_stored_wal: bool = False
     has_etcd_markers: bool = False
     lacks_landlock: bool = False
@@ -192,6 +183,10 @@ class HostFacts:
     """Whether it is an Ubuntu without the part of its archive that has etcd and pgBackRest."""
     reboots_by_itself: bool = False
     """Whether apt.conf overrides our file, and lets unattended-upgrades reboot."""
+
+    def find_lasting_lacks(self, release: str) -> frozenset[Ability]:
+        """Return what the host still can't do after a plan for `release`.  A new release brings everything."""
+        return self.release_lacks if self.release == release else frozenset()
 
     def lacks_file(self, file: DesiredFile) -> bool:
         """Whether the file is missing, or has another content, mode or owner."""
@@ -283,7 +278,7 @@ done
 {ufw_and_firewalld.render_firewall_probe(wanted)}
 {_UNIVERSE}
 {REBOOT_SCRIPT}
-{_UNKNOWN_KEYS}
+{ABILITIES_PROBE}
 {_USERS}
 [ ! -e {GUARD_DIR} ] || echo etcdmarkers
 ! nft list table inet flightmode_firewall >/dev/null 2>&1 || echo firewall
@@ -296,20 +291,7 @@ echo "end"
 """
 
 
-_PROXY_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/proxy.py"
-_API_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/api.py"
-_NODE_USERS = f"{CURRENT}/lib/python3*/site-packages/flightmode/model/node_users.py"
-_EXTENSIONS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/extensions.py"
-_TUNING = f"{CURRENT}/lib/python3*/site-packages/flightmode/model/postgres_tuning.py"
-_UNKNOWN_KEYS = f"""\
-[ ! -e {CURRENT} ] || grep -qs ReplayMode {_PROXY_KEYS} || echo unreplayed
-[ ! -e {CURRENT} ] || grep -qs server_library {_PROXY_KEYS} || echo no_library_key
-[ ! -e {CURRENT} ] || ls {_EXTENSIONS} >/dev/null 2>&1 || echo unextended
-[ ! -e {CURRENT} ] || ls {_TUNING} >/dev/null 2>&1 || echo untuned
-[ ! -e {CURRENT} ] || ls {_API_KEYS} >/dev/null 2>&1 || echo unguarded
-[ ! -e {CURRENT} ] || [ -e {CURRENT}/bin/flightmode-wal ] || echo unwitnessed"""
 _USERS = f"""\
-[ ! -e {CURRENT} ] || ls {_NODE_USERS} >/dev/null 2>&1 || echo ungrouped
 perl -e 'exit(syscall({CREATE_RULESET}, 0, 0, 1) < {LEAST_VERSION})' || echo nolandlock
 pid=$(systemctl show --property=MainPID --value flightmode-proxy.service 2>/dev/null)
 echo "pooler $(stat -c %U "/proc/${{pid:-0}}" 2>/dev/null)" """
@@ -411,12 +393,12 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
         fsync_ms=max((int(took) for (took,) in rows("fsync", 1)), default=0) / 1e6,
         clock_s=float(one("clock", "0")),
         release=one("release", "").rpartition("/")[2].removesuffix(AGAIN),
+        release_lacks=parse_lacking_abilities(found.get("abilities", [])),
         fence=release_from_path(one("fence", "")),
         running=probe_process_releases.parse_process_probe(answer),
         packages=frozenset(found.get("package", [])),
         backrest=one("backrest", ""),
         extensions=tuple(" ".join(found.get("extensions", [])).split()),
-        predates_extensions="unextended" in found,
         users=frozenset(found.get("user", [])),
         held={path: _parse_file_state(*words) for *words, path in rows("held", 4)},
         units={name: _parse_unit_state(states.split()) for name, states in rows("unit", 2)},
@@ -434,12 +416,6 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
         password_change="".join(found.get("password", [])),
         certificate=_decode_base64(one("certificate", "")),
         revoked=_decode_base64(one("revoked", "")),
-        predates_replay="unreplayed" in found,
-        predates_server_library="no_library_key" in found,
-        predates_tune="untuned" in found,
-        predates_access="unguarded" in found,
-        predates_node_group="ungrouped" in found,
-        predates_wal="unwitnessed" in found,
         has_stored_wal="wal" in found,
         has_etcd_markers="etcdmarkers" in found,
         lacks_landlock="nolandlock" in found,

@@ -2,6 +2,7 @@
 
 import os.path
 
+from flightmode.model.hosts.ability import Ability
 from flightmode.model.web.entry_controller_settings import CONTROLLER, DIRECTORY
 from flightmode.pki.passwords import API_TOKEN
 from flightmode.provision.desired.desired_state import AGENT, ETC, STEWARD, DesiredHost, HostRole, list_unwanted_files
@@ -26,6 +27,6 @@ def list_units_using_removed(wanted: DesiredHost, facts: HostFacts, release: str
 
 def _list_unwanted_files(wanted: DesiredHost, facts: HostFacts, release: str) -> tuple[str, ...]:
     """A witness that keeps an older release still takes its turn at DNS, and signs links."""
-    if wanted.role is HostRole.WITNESS and facts.predates_access and facts.release == release:
+    if wanted.role is HostRole.WITNESS and Ability.API_TABLE in facts.find_lasting_lacks(release):
         return ()
     return list_unwanted_files(wanted)

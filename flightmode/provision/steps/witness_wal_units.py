@@ -17,6 +17,7 @@ from flightmode.config.derived.derived_values import (
 )
 from flightmode.machine.nat_listen_address import wildcard_address
 from flightmode.model.backups.witness_wal import PROGRAM
+from flightmode.model.hosts.ability import Ability
 from flightmode.postgres.settings import minimum_settings
 from flightmode.provision.commands.symlink_safe_commands import render_as_user
 from flightmode.provision.desired.desired_state import (
@@ -84,7 +85,7 @@ def adapt_wal_units(config: Config, wanted: DesiredHost, facts: HostFacts, relea
     Another program on the store's port also keeps its clients: no rule of ours closes that port.
     """
     has_store = WAL_STORE in wanted.units
-    if (facts.predates_wal and facts.release == release) or _find_port_holder(config, wanted, facts):
+    if (Ability.WITNESS_WAL in facts.find_lasting_lacks(release)) or _find_port_holder(config, wanted, facts):
         if has_store:
             port = config.nodes[wanted.name].wal_port
             wanted = _change_file(wanted, _RULES, remove_guarded_port(_read_rules(wanted), port))

@@ -12,6 +12,7 @@ from flightmode.config import parse_config
 from flightmode.config.cache import CacheTable
 from flightmode.errors import ConfigInvalid
 from flightmode.model.app.cache import DIRECTORY, PROXY, PROXY_CONF, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
+from flightmode.model.hosts.ability import Ability
 from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.model.hosts.optional_part_host_facts import CacheFacts, PortHolder
 from flightmode.operations.credentials.renew_certificates import issue_certificates
@@ -202,7 +203,7 @@ def test_what_a_host_lacks_is_refused_before_any_change() -> None:
     assert "server_port = 7000" in refusal(running("ams", server_port=7000))
     assert not refusal(running("ams", server_port=6380))
     assert "at most 255" in refusal(running("ams", memory_mb=1535))
-    assert "knows no [cache]" in refusal(running("ams", release_predates=True))
+    assert "knows no [cache]" in refusal(replace(running("ams"), release_lacks=frozenset({Ability.CACHE_TABLE})))
     assert "cache.server_port" in refusal(running("ams", holders=(PortHolder(6380, "", "nc"),)))
     assert not refusal(running("ams", memory_mb=1536, holders=(PortHolder(6380, SERVER, "redis"),)))
 
@@ -273,22 +274,11 @@ def test_a_missing_locale_of_the_host_stops_no_server_and_no_sentinel() -> None:
 
 
 def test_a_host_that_keeps_an_older_release_keeps_the_server_s_own_eviction() -> None:
-    old = replace(running("ams"), held={}, cache=cache_facts.parse_cache_facts("cache unevicted"))
+    old = replace(running("ams"), held={}, release_lacks=frozenset({Ability.CACHE_EVICTION}))
     for release, policy in ((RELEASE, b"allkeys-lru"), ("newer", b"noeviction")):
         steps = plan_host_steps(parse_config(TEXT + TABLE), want("ams"), old, release, NOW_S).steps
         written = b"".join(file.content for step in steps for file in step.files)
         assert b"\nmaxmemory-policy %b\n" % policy in written
-
-
-def test_this_release_passes_for_no_older_one(tmp_path: Path) -> None:
-    """The facts script knows a release by the paths of its modules, so a module that moves must be followed."""
-    packages = tmp_path / "lib/python3.11/site-packages"
-    packages.mkdir(parents=True)
-    lines = (line for line in render_facts_script(want("ams")).splitlines() if "site-packages/flightmode" in line)
-    script = "\n".join(lines).replace(CURRENT, str(tmp_path))
-    assert "cache unevicted" in subprocess.check_output(["sh", "-c", script], text=True)
-    (packages / "flightmode").symlink_to(Path(cache_facts.__file__).parents[3])
-    assert subprocess.check_output(["sh", "-c", script], text=True) == ""
 
 
 def test_an_older_release_never_starts_with_the_settings_of_a_newer_one() -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
+from flightmode.model.hosts.ability import Ability
 from flightmode.model.hosts.optional_part_host_facts import EntryHostFacts, PortHolder
 from flightmode.model.web.entry_controller_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, EntrySettings
 from flightmode.parts.entry.provision import host_facts
@@ -141,7 +142,7 @@ def test_a_file_that_is_no_longer_named_is_removed(name: str, path: str, reader:
 
 
 def test_a_release_without_the_entry_gets_no_file_that_it_can_t_read() -> None:
-    facts = running("wit", entry=EntryHostFacts(release_predates=True))
+    facts = running("wit", release_lacks=frozenset({Ability.ENTRY_TABLE}))
     assert "knows no [entry]" in planned("wit", facts).unfit[0]
     assert planned("wit", facts, "newer").unfit == ()
 
@@ -175,8 +176,8 @@ def test_the_script_names_the_program_on_a_port() -> None:
 
 
 def test_the_script_s_lines_are_read() -> None:
-    said = "entry installed\nentry open\nentry predates\nentry debian used\nentry holder 80 - a b"
-    assert host_facts.parse_facts(said) == EntryHostFacts(True, True, True, "used", (PortHolder(80, "", "a b"),))
+    said = "entry installed\nentry open\nentry debian used\nentry holder 80 - a b"
+    assert host_facts.parse_facts(said) == EntryHostFacts(True, True, "used", (PortHolder(80, "", "a b"),))
 
 
 def test_the_port_of_an_application_that_we_run_is_closed_to_strangers() -> None:

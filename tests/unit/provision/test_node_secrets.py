@@ -13,6 +13,7 @@ import tomlkit
 from flightmode.daemon.check_command_checks import check_secrets
 from flightmode.errors import BundleMissing
 from flightmode.model.cluster.member import NodeKind
+from flightmode.model.hosts.ability import Ability
 from flightmode.model.web import staging_site
 from flightmode.operations.alert_recipients import remove_person
 from flightmode.operations.local.cluster_dir import load_cluster_dir
@@ -142,7 +143,7 @@ def test_a_witness_that_keeps_an_older_release_keeps_what_its_duties_need() -> N
     host = replace(want("wit"), unwanted=())
     names = ("secrets/api-token", "secrets/dns", "secrets/floating", "floating-hook")
     held = {f"{ETC}/{name}": FileState(0o600, "x:x", "1") for name in names}
-    old = replace(done(host), held={**done(host).held, **held}, predates_access=True)
+    old = replace(done(host), held={**done(host).held, **held}, release_lacks=frozenset({Ability.API_TABLE}))
     assert list_removed_files(host, old, old.release) == []
     assert list_units_using_removed(host, old, old.release) == set()
     assert set(list_removed_files(host, old, "newer")) == set(held)

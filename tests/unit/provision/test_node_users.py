@@ -16,6 +16,7 @@ from flightmode.api.server.auth import AccessControl, CallerKind
 from flightmode.api.server.https import common_name
 from flightmode.daemon.proxy import check_proxy_can_start
 from flightmode.errors import BundleMissing
+from flightmode.model.hosts.ability import Ability
 from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
@@ -59,7 +60,9 @@ def describe_shared_user(host: DesiredHost) -> HostFacts:
     held |= dict.fromkeys(CLOSED, FileState(0o700, "postgres:postgres", ""))
     held[f"{UNITS}/{PROXY}"] = FileState(0o644, "root:root", "old")
     listeners = {**facts.listeners, 6432: "systemd"}
-    return replace(facts, held=held, listeners=listeners, proxy_user="postgres", predates_node_group=True)
+    return replace(
+        facts, held=held, listeners=listeners, proxy_user="postgres", release_lacks=frozenset({Ability.NODE_GROUP})
+    )
 
 
 def plan_node(toml: Path, facts: HostFacts, release: str) -> HostPlan:

@@ -9,6 +9,7 @@ from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.errors import HostUnfit
 from flightmode.machine.pending_update_queries import count_security_updates
 from flightmode.model.backups.stanza import ClusterOrigin
+from flightmode.model.hosts.ability import Ability
 from flightmode.provision.checks.forbidden_config_edits import find_forbidden_edits
 from flightmode.provision.checks.postgres_package_check import find_uncertain_packages, list_dropped_extensions
 from flightmode.provision.desired.desired_state import TOML, DesiredHost, HostBundle
@@ -156,7 +157,7 @@ def test_a_minor_release_from_pgdg_counts_as_a_security_update() -> None:
 
 
 def test_a_release_that_would_refuse_the_key_does_not_get_it() -> None:
-    old = replace(edited(config()), predates_extensions=parse_facts("unextended\nend").predates_extensions)
+    old = replace(edited(config()), release_lacks=frozenset({Ability.EXTENSIONS_KEY}))
     assert "knows no postgres.extensions" in planned("ams", old, config()).unfit[0]
     assert planned("ams", replace(old, release="older"), config()).unfit == ()
     assert planned("ams", old).unfit == ()
@@ -164,7 +165,7 @@ def test_a_release_that_would_refuse_the_key_does_not_get_it() -> None:
 
 def test_a_release_without_tuning_does_not_get_its_key() -> None:
     tuned = config("[]\ntune = false")
-    old = replace(edited(tuned), predates_tune=parse_facts("untuned\nend").predates_tune)
+    old = replace(edited(tuned), release_lacks=frozenset({Ability.TUNE_KEY}))
     assert "knows no postgres.tune" in planned("ams", old, tuned).unfit[0]
     assert planned("ams", replace(old, release="older"), tuned).unfit == ()
     assert planned("ams", old, config()).unfit == ()

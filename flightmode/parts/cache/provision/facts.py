@@ -2,7 +2,6 @@
 
 from flightmode.model.app import cache
 from flightmode.model.app.cache import DIRECTORY, STATE_DIR
-from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.model.hosts.optional_part_host_facts import CacheFacts, PortHolder
 from flightmode.parts.cache.provision.units import TABLE
 from flightmode.parts.entry.provision.host_facts import port_holders_script
@@ -16,12 +15,7 @@ for unit in {" ".join(cache.UNITS)}; do [ ! -e {UNITS}/$unit ] || echo "cache un
 """
     if not wanted.cache_ports:
         return of_all
-    has = f"[ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode"
-    # Earlier releases have eviction.py outside parts/.
-    return f"""{of_all}{has}/config/cache.py >/dev/null 2>&1 || echo "cache predates"
-{has}/parts/cache/eviction.py >/dev/null 2>&1 || \
-{has}/cache/eviction.py >/dev/null 2>&1 || echo "cache unevicted"
-nft list table {TABLE} >/dev/null 2>&1 || echo "cache open"
+    return f"""{of_all}nft list table {TABLE} >/dev/null 2>&1 || echo "cache open"
 awk '$1 == "MemTotal:" {{ print "cache memory", int($2 / 1024) }}' /proc/meminfo
 sed -n 's|.*/usr/bin/\\([a-z]*\\)-server.*|cache program \\1\\n|p' \
 {DIRECTORY}/{cache.SETTINGS} 2>/dev/null
@@ -54,8 +48,6 @@ def parse_cache_facts(answer: str) -> CacheFacts:
         server_port=next(map(int, found.get("port", ())), None),
         peers=tuple(found.get("peer", ())),
         lacks_rules="open" in found,
-        release_predates="predates" in found,
-        lacks_eviction="unevicted" in found,
         memory_mb=next(map(int, found.get("memory", ())), None),
         holders=tuple(dict.fromkeys(holders)),
     )

@@ -9,11 +9,12 @@ from flightmode.config import Config
 from flightmode.config.derived.derived_values import cache_of
 from flightmode.model.app import cache as names
 from flightmode.model.app.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER
-from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.hosts.ability import Ability
 from flightmode.parts.cache.provision.conf import NO_EVICTION
 from flightmode.parts.cache.provision.units import LOAD_RULES, RELOAD_PROXY, RELOAD_SERVER, RULES, TABLE, daemon_command
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 from flightmode.provision.facts.host_facts import HostFacts
+from flightmode.provision.facts.probe_abilities import render_ability_test
 from flightmode.provision.service_probes.service_health_scripts import KNOCK, PYTHON
 from flightmode.provision.step import ProvisionStep
 
@@ -21,12 +22,12 @@ RULES_GONE: Final = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete tab
 RENEW_PROXY: Final = ProvisionStep(
     f"reload or restart {PROXY}", f"{RELOAD_PROXY} || systemctl restart {PROXY}", in_turn=True
 )
-_CAN_STEP_DOWN: Final = f"ls {CURRENT}/lib/python3*/site-packages/flightmode/parts/cache/rules/planned_stop.py"
+_CAN_STEP_DOWN: Final = render_ability_test(Ability.CACHE_STEP_DOWN)
 STEP_DOWN: Final = ProvisionStep(
     "hand over the cache's primary, if it is here",
     f"""state=$(systemctl show --value -p ActiveState {SERVER}) || exit
 if [ "$state" = inactive ] || [ "$state" = failed ]; then :
-elif {_CAN_STEP_DOWN} >/dev/null 2>&1; then {daemon_command("step-down")}
+elif {_CAN_STEP_DOWN}; then {daemon_command("step-down")}
 else echo "this node's release is too old for that, so the cache may lose writes"
 fi""",
     tells=True,
@@ -42,7 +43,7 @@ _KEYS: Final = {PROXY: "port", SERVER: "server_port", SENTINEL: "sentinel_port"}
 def list_host_obstacles(config: Config, wanted: DesiredHost, facts: HostFacts, release: str) -> Iterator[str]:
     """List why the cache can't run on this host.  Each sentence continues after its name."""
     table, found = config.cache, facts.cache
-    if found.release_predates and facts.release == release != "":
+    if Ability.CACHE_TABLE in facts.find_lasting_lacks(release):
         yield "runs a release that knows no [cache]: run `flightmode provision` instead"
     needs_valkey = "valkey-server" in {*wanted.packages} - facts.packages
     if SENTINEL in wanted.units and needs_valkey and facts.version == "12":
@@ -77,7 +78,7 @@ def keep_server_eviction(config: Config, wanted: DesiredHost, facts: HostFacts, 
 
     A refusal would block `node replace`, and a cluster that has lost a node can't upgrade first.
     """
-    if not (facts.cache.lacks_eviction and facts.release == release != ""):
+    if Ability.CACHE_EVICTION not in facts.find_lasting_lacks(release):
         return wanted
     path, policy = f"{DIRECTORY}/{names.SERVER_CONF}", f"maxmemory-policy {config.cache.eviction}"
     files = (

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable
 
-from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.model.hosts.optional_part_host_facts import EntryHostFacts, PortHolder
 from flightmode.model.web import nginx_paths
 from flightmode.model.web.entry_controller_settings import DIRECTORY, HAPROXY
@@ -15,9 +14,7 @@ def build_facts_script(wanted: DesiredHost) -> str:
 
     Every host is asked whether it has an entry, because flightmode.toml may no longer say so.
     """
-    module = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/entry.py"
     of_all = f"""[ ! -e {DIRECTORY} ] && [ ! -e {UNITS}/{HAPROXY} ] || echo "entry installed"
-[ ! -e {CURRENT} ] || ls {module} >/dev/null 2>&1 || echo "entry predates"
 """
     if not wanted.entry_ports:
         return of_all
@@ -77,7 +74,6 @@ def parse_facts(answer: str) -> EntryHostFacts:
     return EntryHostFacts(
         is_installed="installed" in words,
         lacks_rules="open" in words,
-        release_predates="predates" in words,
         debian_unit=debian,
         holders=tuple(dict.fromkeys(holders)),
         has_foreign_nginx="nginx" in words,

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.config import Config, parse_config
+from flightmode.model.hosts.ability import Ability
 from flightmode.provision.desired.desired_state import TOML, UNITS, WAL_SENDER, WAL_STORE, WAL_UNITS
 from flightmode.provision.facts.host_facts import HostFacts, UnitState
 from flightmode.provision.network.port_check import judge_all_probes, list_required_ports
@@ -31,7 +32,7 @@ def before_the_upgrade(name: str) -> HostFacts:
     return replace(
         facts,
         release="0.0.9-old",
-        predates_wal=True,
+        release_lacks=frozenset({Ability.WITNESS_WAL}),
         held={path: each for path, each in facts.held.items() if "-wal-" not in path and path != _RULES},
         units={unit: each for unit, each in facts.units.items() if unit not in WAL_UNITS},
         listeners={},
