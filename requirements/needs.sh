@@ -47,30 +47,38 @@ install_packages() { # install_packages PACKAGE…
 
 # ------------------------------------------------------------------ what verbs need
 
+# Hosts run this one, whatever else is on the PATH.
+PYTHON=/usr/bin/python3
+
 python_works() {
-    command -v python3 >/dev/null &&
-        python3 -c 'import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
+    "$PYTHON" -c 'import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
 }
+
+venv_fits() { [ "$VENV/bin/python" -ef "$PYTHON" ] && [ -x "$VENV/bin/pip" ]; }
 
 # missing_* print the Debian packages that a need lacks, one a line.
 missing_python() {
-    [ -x "$VENV/bin/python" ] || python_works || printf '%s\n' python3 python3-venv ca-certificates
+    venv_fits || python_works || printf '%s\n' python3 python3-venv ca-certificates
 }
 
-missing_servers() {
+missing_product() {
     [ -x "$PG_BIN/postgres" ] || echo postgresql-15
     command -v etcd >/dev/null || echo etcd-server
     command -v ip >/dev/null || echo iproute2
     command -v nft >/dev/null || echo nftables
     command -v pgbackrest >/dev/null || echo pgbackrest
     command -v openssl >/dev/null || echo openssl
+    command -v ssh >/dev/null || echo openssh-client
+    missing_compiler
+}
+
+missing_servers() {
+    missing_product
     command -v haproxy >/dev/null || echo haproxy
     command -v nginx >/dev/null || echo nginx
     command -v knotd >/dev/null || echo knot
     command -v pebble >/dev/null || echo pebble
     command -v rclone >/dev/null || echo rclone
-    command -v ssh >/dev/null || echo openssh-client
-    missing_compiler
     missing_cache
     missing_shellcheck
 }
@@ -154,22 +162,32 @@ need_unpacked() { # need_unpacked PACKAGE [LIBRARY…]
         rm ./*.deb; ln -s usr/bin bin; touch .complete' - "$home" "$@"
 }
 
-need_python() {
+need_venv() {
+    if venv_fits; then return; fi
     need python
-    if [ ! -x "$VENV/bin/python" ]; then
-        python_works || die "python3 is older than 3.11" "use Debian 12 or newer"
-        step "make the virtual environment .venv" "rm -rf .venv and try again" \
-            as_owner python3 -m venv "$VENV"
+    python_works || die "$PYTHON is older than 3.11" "use Debian 12 or newer"
+    step "make the virtual environment .venv with $PYTHON" "rm -rf .venv and try again" \
+        as_owner "$PYTHON" -m venv --clear "$VENV"
+}
+
+need_python() { need_packages packages; }
+
+need_packages() { # need_packages packages|dependencies: all that are pinned, or those that build and run the product
+    need_venv
+    local pins=$ROOT/requirements/constraints.txt want listed
+    local which=(--requirement "$pins")
+    want=$(cat "$ROOT/pyproject.toml" "$pins" | sha256sum)
+    if grep -qsxF "$want" "$STAMPS/packages" "$STAMPS/$1"; then return; fi
+    if [ "$1" = dependencies ]; then
+        listed=$("$PYTHON" -c 'import sys, tomllib; toml = tomllib.load(sys.stdin.buffer)
+print(*toml["build-system"]["requires"], *toml["project"]["dependencies"], sep="\n")' <"$ROOT/pyproject.toml")
+        mapfile -t which <<<"$listed"
+        which+=(--constraint "$pins")
     fi
-    local want
-    want=$(cat "$ROOT/pyproject.toml" "$ROOT/requirements/constraints.txt" | sha256sum)
-    if [ "$want" != "$(cat "$STAMPS/packages" 2>/dev/null)" ]; then
-        step "install the Python packages of requirements/constraints.txt" \
-            "see $LOG: can pip reach its package index?" as_owner "$VENV/bin/python" -m pip \
-            install --quiet --disable-pip-version-check \
-            --requirement "$ROOT/requirements/constraints.txt"
-        put_stamp packages "$want"
-    fi
+    as_owner rm -f "$STAMPS"/{packages,dependencies}
+    step "install the Python $1" "see $LOG: can pip reach its package index?" \
+        as_owner "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check "${which[@]}"
+    put_stamp "$1" "$want"
 }
 
 put_stamp() { # put_stamp NAME TEXT
@@ -203,30 +221,49 @@ build_is_stale() { # build_is_stale [PROFILE]: any build will do, or it has to b
     [ "$(build_wanted)" != "$sources" ] || [ "${1:-$profile}" != "$profile" ]
 }
 
-# The profile of the tests is built in two minutes, and shares what it depends on with them.  What is
-# measured is built as users get it: need_build release.
-need_build() { # need_build [PROFILE]
-    local profile=${1:-dev}
-    need_python
-    if build_is_stale "$@"; then
-        need_cargo
-        [ -d "$ROOT/target" ] || say "the first build compiles everything, for some minutes"
-        # One of another name would be imported in place of the new one.
-        as_owner find "$ROOT/flightmode" -maxdepth 1 -name '_native*.so' -delete
-        step "build flightmode and its compiled parts into .venv" "./dev rust shows the compiler's words" \
-            as_owner env SETUPTOOLS_RUST_CARGO_PROFILE="$profile" \
-            "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check \
-            --no-deps --no-build-isolation --editable "$ROOT"
-        put_stamp build "$(build_wanted) $profile"
-    fi
-    # Where Python writes no such files by itself, each process would compile our modules anew.
-    as_owner "$VENV/bin/python" -m compileall -q "$ROOT"/{flightmode,bench,chaos,simulator}
+# With the options and variables of setup.py, which then finds the work done.
+compile_rust() { # compile_rust PROFILE
+    LOG=${LOG%.log}-cargo.log step "compile the proxy and the fence" "./dev rust shows the compiler's words" \
+        as_owner env -C "$ROOT" PYO3_BUILD_EXTENSION_MODULE=1 PYO3_PYTHON="$VENV/bin/python" \
+        cargo build --locked --workspace --profile "$1"
 }
 
-need_all() { # need_all [PROFILE]
-    if build_is_stale "$@"; then need servers python cargo; else need servers python; fi
-    need_build "$@"
+need_programs() { # need_programs DEBIAN PYTHON: the arguments of `need` and of `need_packages`
+    need "$1"
+    need_packages "$2"
+    # Where Python writes no such files by itself, each process would compile our modules again.
+    as_owner "$VENV/bin/python" -m compileall -q "$ROOT/flightmode"
+    [ "$2" = dependencies ] || as_owner "$VENV/bin/python" -m compileall -q "$ROOT"/{bench,chaos,simulator}
 }
+
+# The profile of the tests is built in two minutes, and shares what it depends on with them.  What is
+# measured is built as users get it, with the profile `release`.
+need_installed() { # need_installed DEBIAN PYTHON [PROFILE]
+    local profile=${3:-dev}
+    if venv_fits && ! build_is_stale "${3:-}"; then
+        need_programs "$1" "$2"
+        return
+    fi
+    need python cargo
+    need_cargo
+    need_venv
+    [ -d "$ROOT/target" ] || say "the first build compiles everything, for some minutes"
+    # Nothing goes through this pipe. It runs both at once, and Ctrl-C reaches both, unlike with `&`.
+    compile_rust "$profile" | need_programs "$1" "$2"
+    # One of another name would be imported in place of the new one.
+    as_owner find "$ROOT/flightmode" -maxdepth 1 -name '_native*.so' -delete
+    step "install flightmode and its compiled parts into .venv" "./dev rust shows the compiler's words" \
+        as_owner env SETUPTOOLS_RUST_CARGO_PROFILE="$profile" \
+        "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check \
+        --no-deps --no-build-isolation --editable "$ROOT"
+    put_stamp build "$(build_wanted) $profile"
+}
+
+need_product() { need_installed product dependencies; }
+
+need_build() { need_installed python packages; }
+
+need_all() { need_installed servers packages "${1:-}"; } # need_all [PROFILE]
 
 # The proxy with nothing around it, which tests put between real clients and servers.  It does what
 # the shipped one does, is built in a fraction of the time, and stops at a number that overflows.
