@@ -57,9 +57,10 @@ def test_every_source_file_that_a_page_names_exists(page: Path) -> None:
 
 def test_the_figures_of_the_readme_are_those_of_the_page_that_has_their_method() -> None:
     figures = (ROOT / "README.md").read_text().partition("## Figures")[2].partition("\n## ")[0]
-    table = "\n".join(line for line in figures.splitlines() if line.startswith("|"))
-    assert re.search(r"\d s", table)
-    assert table in (ROOT / "docs" / "guarantees.md").read_text()
+    tables = re.findall(r"(?m)(?:^\|.*\n)+", figures)
+    assert re.search(r"\d s", tables[0])
+    page = (ROOT / "docs" / "reference" / "figures.md").read_text()
+    assert [table for table in tables if table not in page] == []
 
 
 @pytest.mark.parametrize("page", PAGES, ids=[str(page.relative_to(ROOT)) for page in PAGES])
