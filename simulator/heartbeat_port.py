@@ -13,7 +13,7 @@ BEAT_S = 0.25
 """Rarer than the real ones, for speed."""
 
 
-class SimPulse:
+class SimHeartbeatService:
     """Implements `flightmode.heartbeat.port.HeartbeatService`, for one agent."""
 
     def __init__(

@@ -12,7 +12,7 @@ from typing import Any
 
 from flightmode.heartbeat.last_heard import HeartbeatChannel, HeartbeatSerial
 from flightmode.model.cluster.lease import PeerLease
-from simulator.heartbeat_port import BEAT_S, SimPulse
+from simulator.heartbeat_port import BEAT_S, SimHeartbeatService
 from simulator.network import Network, Stream
 from simulator.node import SimNode
 
@@ -82,7 +82,7 @@ class Heartbeats:
             return
         agent_runs = node.agent_runs
         of_fence = () if node.fence is None else node.fence.heartbeats_to
-        by_agent = [self._next_sign(node, HeartbeatChannel.AGENT_UDP, node.pulse)] if agent_runs else []
+        by_agent = [self._next_sign(node, HeartbeatChannel.AGENT_UDP, node.heartbeats)] if agent_runs else []
         by_fence = [self._next_sign(node, HeartbeatChannel.FENCE, node.fence.fence)] if node.fence and of_fence else []
         if self.muted[node.name]:
             return
@@ -170,48 +170,48 @@ class Heartbeats:
         if number > self._newest.get((source, target, kind), 0):
             self._newest[source, target, kind] = number
             self.signs.note(source, target, node.host.loop.now_s)
-        pulse = node.pulse
-        if pulse is None or not node.agent_runs:
+        heartbeats = node.heartbeats
+        if heartbeats is None or not node.agent_runs:
             return
-        if pulse.gate.accept_if_new(source, kind, _THIS_LIFE_S, number):
-            pulse.hear(source, channel, serial)
+        if heartbeats.gate.accept_if_new(source, kind, _THIS_LIFE_S, number):
+            heartbeats.hear(source, channel, serial)
 
     def _arrive(self, source: str, target: str, channel: HeartbeatChannel) -> None:
         node = self._nodes[target]
         self.signs.note(source, target, node.host.loop.now_s)
-        if node.pulse is not None and node.agent_runs:
-            node.pulse.hear(source, channel)
+        if node.heartbeats is not None and node.agent_runs:
+            node.heartbeats.hear(source, channel)
 
     # ------------------------------------------------------------------ peer leases
 
     def _ask(self, source: str) -> None:
-        pulse = self._nodes[source].pulse
-        wish = None if pulse is None or pulse.leases is None else pulse.leases.promises_needed()
-        if pulse is not None and wish is not None:
+        heartbeats = self._nodes[source].heartbeats
+        wish = None if heartbeats is None or heartbeats.leases is None else heartbeats.leases.promises_needed()
+        if heartbeats is not None and wish is not None:
             term, targets = wish
             for target in targets:
                 number = next(self._sent)
-                pulse.open.add(number)
-                self._send(source, target, self._asked, (number, term, pulse.now_s, pulse))
+                heartbeats.open.add(number)
+                self._send(source, target, self._asked, (number, term, heartbeats.now_s, heartbeats))
 
-    def _asked(self, source: str, target: str, what: tuple[int, int, float, SimPulse]) -> None:
+    def _asked(self, source: str, target: str, what: tuple[int, int, float, SimHeartbeatService]) -> None:
         node = self._nodes[target]
-        if node.pulse is None or node.pulse.leases is None or not node.agent_runs:
+        if node.heartbeats is None or node.heartbeats.leases is None or not node.agent_runs:
             return
         number, term, _, _ = what
-        if not node.pulse.gate.accept_if_new(source, _QUESTION, _THIS_LIFE_S, number):
+        if not node.heartbeats.gate.accept_if_new(source, _QUESTION, _THIS_LIFE_S, number):
             return
-        for_s = node.pulse.leases.give_promise(source, term)
+        for_s = node.heartbeats.leases.give_promise(source, term)
         if for_s is not None:
-            until_s = node.pulse.now_s + for_s
+            until_s = node.heartbeats.now_s + for_s
             self.granted(target, source, term, node.host.clock.until_s(until_s))
             self._send(target, source, self._answered, (*what, for_s))
 
-    def _answered(self, source: str, target: str, what: tuple[int, int, float, SimPulse, float]) -> None:
+    def _answered(self, source: str, target: str, what: tuple[int, int, float, SimHeartbeatService, float]) -> None:
         """To the agent that asked, and to no later one; once."""
         number, term, sent_s, asker, for_s = what
         node = self._nodes[target]
-        if node.pulse is not asker or asker.leases is None or not node.agent_runs:
+        if node.heartbeats is not asker or asker.leases is None or not node.agent_runs:
             return
         if number in asker.open:
             asker.open.remove(number)

@@ -20,7 +20,7 @@ from flightmode.model.cluster.view import View
 from flightmode.postgres.port import OtherCopies
 from flightmode.witness_wal.port import WalSender
 from simulator.fence import FenceProcess, SimFence
-from simulator.heartbeat_port import SimPulse
+from simulator.heartbeat_port import SimHeartbeatService
 from simulator.history import Began, Broke, Extended, History, Stood
 from simulator.host import Host
 from simulator.logins import SimLogins
@@ -93,7 +93,7 @@ class SimNode:
         self.waits_for_witness = policy.wait_for_witness
         self.upgrade_disk = Disk()
         self.agent: Agent | None = None
-        self.pulse: SimPulse | None = None
+        self.heartbeats: SimHeartbeatService | None = None
         self.agent_hung = False
         self.agent_since_s = 0.0
         self.fence_since_s = 0.0
@@ -151,19 +151,19 @@ class SimNode:
             fence = SimFence(self.fence, self._gate, self._extended)
         nodes = tuple(node for node in self._policy.nodes if node.name not in self.unknown)
         peers = tuple(node.name for node in nodes if node.name != self.name)
-        self.pulse = SimPulse(self.host, peers, self._gate, lambda: self._etcd.moods.round_trip_s)
+        self.heartbeats = SimHeartbeatService(self.host, peers, self._gate, lambda: self._etcd.moods.round_trip_s)
         placing = SimPlacing(self._etcd, self._gate)
-        clock, pulse = self.host.clock, self.pulse
-        hands = AgentAdapters(
-            clock, store, CLUSTER, postgres, fence, placing, pulse, refilling=postgres, local_wal=postgres
+        clock, heartbeats = self.host.clock, self.heartbeats
+        adapters = AgentAdapters(
+            clock, store, CLUSTER, postgres, fence, placing, heartbeats, refilling=postgres, local_wal=postgres
         )
         wal_orders = None if self.wal_sender is None else WalOrderKeeper(self.wal_sender)
-        hands = replace(hands, major=major, wal_orders=wal_orders, completer=self.build_completer(gate))
+        adapters = replace(adapters, major=major, wal_orders=wal_orders, completer=self.build_completer(gate))
         if self.server is not None:
-            hands = replace(hands, logins=LoginProber(clock, SimLogins(self.server, self._gate)))
+            adapters = replace(adapters, logins=LoginProber(clock, SimLogins(self.server, self._gate)))
         identity = NodeIdentity(self.node, f"machine-{self.host.name}", "sim")
         policy = replace(self._policy, nodes=nodes, ttl_s=self.ttl_s, wait_for_witness=self.waits_for_witness)
-        self.agent = Agent(identity, policy, hands, self.journal)
+        self.agent = Agent(identity, policy, adapters, self.journal)
         self.agent_since_s = self.host.loop.time()
         self._history.add(Began(self.agent_since_s, self.name))
         self._task = asyncio.get_running_loop().create_task(self.agent.run())

@@ -203,7 +203,7 @@ MUTANTS = (
             (
                 "agent/action_executor.py",
                 "        if state.leader == self._me:\n            self._tracker.renewed",
-                "        sent_s = self._hands.clock.now_s()\n"
+                "        sent_s = self._adapters.clock.now_s()\n"
                 "        if state.leader == self._me:\n            self._tracker.renewed",
             ),
         ),
@@ -312,8 +312,8 @@ MUTANTS = (
         (
             (
                 "agent/action_executor.py",
-                "self._hands.store.commit((compare,), tuple(ops))",
-                "self._hands.store.commit((), tuple(ops))",
+                "self._adapters.store.commit((compare,), tuple(ops))",
+                "self._adapters.store.commit((), tuple(ops))",
             ),
         ),
     ),

@@ -32,9 +32,9 @@ CALM = (
         (
             (
                 "agent/loop.py",
-                "                    await self.bell.wait(decision.wake_s)\n",
-                "                    await self.bell.wait(decision.wake_s)\n"
-                "                    if self._hands.clock.now_s() % 30 < 1:\n"
+                "                    await self.wakeup.wait(decision.wake_s)\n",
+                "                    await self.wakeup.wait(decision.wake_s)\n"
+                "                    if self._adapters.clock.now_s() % 30 < 1:\n"
                 "                        await asyncio.sleep(4.6)\n",
             ),
         ),

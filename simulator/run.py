@@ -293,8 +293,8 @@ def _longer_wait_s(world: World, plan: Plan, leader: str | None) -> float:
     if not plan.fast or not any(fault.node == "leader" for fault in losses):
         return 0.0
     policy = plan.policy
-    observers = (node.pulse for node in world.nodes.values() if node.pulse and node.name != leader)
-    stalls_s = (stall.lasted_s for pulse in observers for stall in pulse.received_heartbeats().stalls)
+    observers = (node.heartbeats for node in world.nodes.values() if node.heartbeats and node.name != leader)
+    stalls_s = (stall.lasted_s for heartbeats in observers for stall in heartbeats.received_heartbeats().stalls)
     longest_s = max((each_s for each_s in stalls_s if each_s <= policy.ttl_s), default=0.0)
     return max(0.0, min(2 * longest_s, survivable_stall_s(policy)) - policy.suspect_after_s)
 

@@ -19,7 +19,7 @@ from flightmode.agent.list_copies import list_copies
 from flightmode.agent.major_upgrade_steps import MajorSteps
 from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.stop_postgres_gracefully import stop_postgres
-from flightmode.agent.wakeup import WakeupBell
+from flightmode.agent.wakeup import Wakeup
 from flightmode.decide.only_copy import judge_old_data
 from flightmode.errors import AgentError, FenceError, FlightmodeError
 from flightmode.fence.port import Fence, FenceStartRequest
@@ -87,20 +87,20 @@ class ActionExecutor:
     def __init__(
         self,
         me: str,
-        hands: AgentAdapters,
+        adapters: AgentAdapters,
         tracker: StoreViewTracker,
         jobs: JobRunner,
         leases: LeaseBook,
         steps: MajorSteps | None = None,
     ) -> None:
         self._me = me
-        self._hands = hands
-        self._state_key = keys.state(hands.cluster)
-        self._member_key = keys.member(hands.cluster, me)
+        self._adapters = adapters
+        self._state_key = keys.state(adapters.cluster)
+        self._member_key = keys.member(adapters.cluster, me)
         self._tracker = tracker
         self._jobs = jobs
         self._leases = leases
-        self._steps = steps or MajorSteps(None, hands.clock, WakeupBell())
+        self._steps = steps or MajorSteps(None, adapters.clock, Wakeup())
 
     async def run_actions(self, decision: Decision, counted_s: float) -> tuple[ActionOutcome, ...]:
         """Run the actions in order, and stop at the first failure, except one of `WITNESS_ACTIONS`.
@@ -134,8 +134,8 @@ class ActionExecutor:
                 await self._publish_member(action)
             case verbs.Ask():
                 request = action.request
-                key = keys.request(self._hands.cluster, request.kind, request.node)
-                await self._hands.store.commit((Compare(key, 0),), (Put(key, codec.dump(request)),))
+                key = keys.request(self._adapters.cluster, request.kind, request.node)
+                await self._adapters.store.commit((Compare(key, 0),), (Put(key, codec.dump(request)),))
             case verbs.FinishRequest():
                 await self._finish_request(action)
             case verbs.ExtendRequest():
@@ -205,7 +205,7 @@ class ActionExecutor:
                 self._require_term(action.term)
                 self._jobs.begin(JobKind.COMPLETE, action.term, self._complete_standby(action), source=action.leader)
             case verbs.ListCopies():
-                self._jobs.begin(JobKind.COPIES, action.term, list_copies(action, self._wal, self._hands.completer))
+                self._jobs.begin(JobKind.COPIES, action.term, list_copies(action, self._wal, self._adapters.completer))
             case verbs.MatchWal():
                 self._jobs.begin(JobKind.MATCH, action.term, self._wal.match_wal(action.standby, action.own))
             case verbs.Rewind():
@@ -248,35 +248,35 @@ class ActionExecutor:
 
     @property
     def _postgres(self) -> Postgres:
-        if self._hands.postgres is None:
+        if self._adapters.postgres is None:
             raise AgentError("this node has no database")
-        return self._hands.postgres
+        return self._adapters.postgres
 
     @property
     def _wal(self) -> LocalWal:
-        if self._hands.local_wal is None:
+        if self._adapters.local_wal is None:
             raise AgentError("this node has no database, so it has no WAL")
-        return self._hands.local_wal
+        return self._adapters.local_wal
 
     @property
     def _fence(self) -> Fence:
-        if self._hands.fence is None:
+        if self._adapters.fence is None:
             raise AgentError("this node has no database, so it has no fence")
-        return self._hands.fence
+        return self._adapters.fence
 
     def _member_wal_position(self, node: str) -> Lsn:
-        member = self._tracker.cached_member(keys.member(self._hands.cluster, node))
+        member = self._tracker.cached_member(keys.member(self._adapters.cluster, node))
         return NOWHERE if member is None else member.position
 
     # -------------------------------------------------------------- the store
 
     async def _publish_member(self, action: verbs.Publish) -> None:
         member = action.member
-        txn = await self._hands.store.commit((), (Put(self._member_key, codec.dump_without_defaults(member)),))
+        txn = await self._adapters.store.commit((), (Put(self._member_key, codec.dump_without_defaults(member)),))
         if member.parting:
-            self._hands.notice.mark_announced(StopAnnouncement(member.term, txn.revision))
+            self._adapters.notice.mark_announced(StopAnnouncement(member.term, txn.revision))
         else:
-            self._hands.notice.mark_withdrawn()
+            self._adapters.notice.mark_withdrawn()
 
     async def _claim_leadership(self, action: verbs.SwapState) -> None:
         """Claim leadership, unless this node has promised not to since the view was taken (S6)."""
@@ -289,17 +289,17 @@ class ActionExecutor:
 
     async def _swap_state(self, action: verbs.SwapState) -> None:
         """One compare-and-swap. The tracker gets the new state as soon as etcd confirms it."""
-        state, cluster = action.state, self._hands.cluster
+        state, cluster = action.state, self._adapters.cluster
         ops: list[Put | Delete] = [Put(self._state_key, codec.dump(state))]
         if action.history is not None:
             ops.append(Put(keys.term_history(cluster, state.term), codec.dump(action.history)))
             if state.term > _HISTORY:
                 ops.append(Delete(keys.term_history(cluster, state.term - _HISTORY)))
-        sent_s = self._hands.clock.now_s()
+        sent_s = self._adapters.clock.now_s()
         ours = state if state.leader == self._me else None
         compare = Compare(self._state_key, action.expected_revision)
         try:
-            txn = await self._hands.store.commit((compare,), tuple(ops))
+            txn = await self._adapters.store.commit((compare,), tuple(ops))
         except Exception:
             # Once the swap was sent, it may have been applied, whatever the error is (S1).
             self._tracker.record_uncertain_write(action.expected_revision, ours)
@@ -309,15 +309,15 @@ class ActionExecutor:
         self._tracker.record_confirmed_write(state, txn.revision)
         if state.leader == self._me:
             self._tracker.renewed = LastRenewal(state.term, sent_s, state.mode is CommitMode.SOLO)
-        if action.purpose == "renew" and self._hands.fence is not None:
-            await self._leases.extend_fence_on_renewal(self._hands.fence)
+        if action.purpose == "renew" and self._adapters.fence is not None:
+            await self._leases.extend_fence_on_renewal(self._adapters.fence)
         if action.purpose != "renew":
             _log.info("state changed", purpose=action.purpose, term=state.term, leader=state.leader)
 
     async def _finish_request(self, action: verbs.FinishRequest) -> None:
         """Remove exactly this request: a late write must not delete a newer one of its kind."""
-        request, cluster = action.request, self._hands.cluster
-        wall_s = self._hands.clock.wall_s()
+        request, cluster = action.request, self._adapters.cluster
+        wall_s = self._adapters.clock.wall_s()
         outcome = RequestOutcome(
             request.id,
             request.kind,
@@ -333,7 +333,7 @@ class ActionExecutor:
         event = keys.request_outcome(cluster, request.kind, request.node)
         same = Compare(key, self._tracker.request_revision(key))
         ops = (Delete(key), Put(event, codec.dump(outcome)))
-        txn = await self._hands.store.commit((same,), ops)
+        txn = await self._adapters.store.commit((same,), ops)
         if not txn.succeeded:
             raise SwapLost(f"the {request.kind} request changed after it was read")
         _log.info("request ended", kind=request.kind, ok=action.ok, why=action.why)
@@ -341,18 +341,18 @@ class ActionExecutor:
     async def _extend_request(self, action: verbs.ExtendRequest) -> None:
         """Replace exactly this request: a late write must not bring back one that has ended."""
         request = action.request
-        key = keys.request(self._hands.cluster, request.kind, request.node)
+        key = keys.request(self._adapters.cluster, request.kind, request.node)
         same = Compare(key, self._tracker.request_revision(key))
-        if not (await self._hands.store.commit((same,), (Put(key, codec.dump(request)),))).succeeded:
+        if not (await self._adapters.store.commit((same,), (Put(key, codec.dump(request)),))).succeeded:
             raise SwapLost(f"the {request.kind} request changed after it was read")
 
     # -------------------------------------------------------------- Postgres
 
     def _stop_postgres(self, action: verbs.StopPostgres) -> Coroutine[None, None, None]:
-        clock, told = self._hands.clock, self._hands.notice
+        clock, told = self._adapters.clock, self._adapters.notice
         last = self._steps.record_logical_slots if action.notes_slots else None
         postgres, fence = self._postgres, self._fence
-        dismiss = None if self._hands.wal_orders is None else self._hands.wal_orders.withdraw_order
+        dismiss = None if self._adapters.wal_orders is None else self._adapters.wal_orders.withdraw_order
         return stop_postgres(action, postgres, fence, clock, self._member_wal_position, told, last, dismiss)
 
     async def _mark_or_detach(self, action: verbs.Detach | verbs.MarkAhead) -> None:
@@ -364,24 +364,24 @@ class ActionExecutor:
 
     def _clone(self, action: verbs.Clone) -> Coroutine[None, None, None]:
         leader = action.leader
-        state, source = self._tracker.state, self._tracker.cached_member(keys.member(self._hands.cluster, leader))
+        state, source = self._tracker.state, self._tracker.cached_member(keys.member(self._adapters.cluster, leader))
         judge = None if state is None or source is None else partial(judge_old_data, self._me, state, source)
         return self._postgres.clone(leader, None if action.keeps_old else judge)
 
     async def _refill_wal(self, leader: str) -> None:
-        if self._hands.refilling is None:
+        if self._adapters.refilling is None:
             raise AgentError("this node has no access to the backups")
-        await self._hands.refilling.fetch_missing_wal(leader)
+        await self._adapters.refilling.fetch_missing_wal(leader)
 
     async def _complete_standby(self, action: verbs.CompleteStandby) -> StandbyCompletion:
-        if self._hands.completer is None:
+        if self._adapters.completer is None:
             return StandbyCompletion(NOWHERE, witness_unused="this node has no access to the witness")
         start = verbs.StartPostgres(PostgresRole.STANDBY, action.term, None, None)
         return await CompletionJob(
             action,
-            self._hands.completer,
+            self._adapters.completer,
             stop=lambda: self._stop_postgres(verbs.StopPostgres(action.term, fast=False, patience_s=0.0)),
-            start=lambda: self._start_postgres(start, self._hands.clock.now_s()),
+            start=lambda: self._start_postgres(start, self._adapters.clock.now_s()),
         ).run()
 
     async def _promote(self, action: verbs.Promote) -> None:

@@ -27,7 +27,7 @@ class AgentAdapters:
     fence: Fence | None
     placing: StoreLeaderPlacement | None = None
     """Moves etcd's leader.  With None, it stays where it is."""
-    pulse: HeartbeatService | None = None
+    heartbeats: HeartbeatService | None = None
     """Sends and receives heartbeats.  With None, a failover waits for the whole ttl."""
     surveyor: ReadinessSurveyor | None = None
     """Checks what the next failover needs.

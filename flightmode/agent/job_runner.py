@@ -11,7 +11,7 @@ from typing import Any
 import structlog
 
 from flightmode.agent.clock import Clock
-from flightmode.agent.wakeup import WakeupBell
+from flightmode.agent.wakeup import Wakeup
 from flightmode.errors import AgentError, FlightmodeError
 from flightmode.model.cluster.cluster_state import StandbyCompletion
 from flightmode.model.cluster.view import JobResult, RunningAgentJob
@@ -31,9 +31,9 @@ class JobRunnerBusy(AgentError):
 class JobRunner:
     """Runs at most one job at a time and remembers the last result of each kind."""
 
-    def __init__(self, clock: Clock, bell: WakeupBell) -> None:
+    def __init__(self, clock: Clock, wakeup: Wakeup) -> None:
         self._clock = clock
-        self._bell = bell
+        self._wakeup = wakeup
         self._task: asyncio.Task[None] | None = None
         self._results: dict[str, JobResult] = {}
         self.running: RunningAgentJob | None = None
@@ -78,7 +78,7 @@ class JobRunner:
                 job.kind, job.term, self._clock.now_s(), error, completion, copies, case, preview, match
             )
             self.running = None
-            self._bell.ring()
+            self._wakeup.set()
 
     def cancel_if_source_stale(self, leader: str) -> None:
         """Cancel the running job if it depends on a node other than the current `leader`.

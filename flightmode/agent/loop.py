@@ -16,7 +16,7 @@ from flightmode.agent.major_upgrade_steps import MajorSteps
 from flightmode.agent.observe import NodeIdentity, NodeObserver
 from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.primary_probe import PrimaryProber
-from flightmode.agent.wakeup import WakeupBell
+from flightmode.agent.wakeup import Wakeup
 from flightmode.decide import decide
 from flightmode.decide.builders import SOON_S
 from flightmode.decide.duplicate_node_name import find_duplicate_machine
@@ -54,22 +54,22 @@ _LAST_LOOKS = 2
 class Agent:
     """One node's loop."""
 
-    def __init__(self, identity: NodeIdentity, policy: Policy, hands: AgentAdapters, journal: Journal) -> None:
-        self._hands = hands
+    def __init__(self, identity: NodeIdentity, policy: Policy, adapters: AgentAdapters, journal: Journal) -> None:
+        self._adapters = adapters
         self._journal = journal
         self._me = identity.node.name
-        self._member_key = keys.member(hands.cluster, self._me)
-        self.bell = WakeupBell()
-        self.jobs = JobRunner(hands.clock, self.bell)
-        self.tracker = StoreViewTracker(hands.store, hands.cluster, hands.clock.now_s, policy.renew_every_s)
-        self.leases = LeaseBook(self._me, policy, self.tracker, hands.clock)
-        self.prober = PrimaryProber(hands.clock, self.bell)
-        self.steps = MajorSteps(hands.major, hands.clock, self.bell)
+        self._member_key = keys.member(adapters.cluster, self._me)
+        self.wakeup = Wakeup()
+        self.jobs = JobRunner(adapters.clock, self.wakeup)
+        self.tracker = StoreViewTracker(adapters.store, adapters.cluster, adapters.clock.now_s, policy.renew_every_s)
+        self.leases = LeaseBook(self._me, policy, self.tracker, adapters.clock)
+        self.prober = PrimaryProber(adapters.clock, self.wakeup)
+        self.steps = MajorSteps(adapters.major, adapters.clock, self.wakeup)
         self.observer = NodeObserver(
-            identity, policy, hands, self.tracker, self.jobs, self.leases, self.prober, self.steps
+            identity, policy, adapters, self.tracker, self.jobs, self.leases, self.prober, self.steps
         )
-        self.executor = ActionExecutor(self._me, hands, self.tracker, self.jobs, self.leases, self.steps)
-        self.memory = DecisionMemory(is_wal_unproven=hands.local_wal is not None)
+        self.executor = ActionExecutor(self._me, adapters, self.tracker, self.jobs, self.leases, self.steps)
+        self.memory = DecisionMemory(is_wal_unproven=adapters.local_wal is not None)
         self.looked = asyncio.Event()
         """Set once the first iteration, including its actions, has finished."""
         self.view: View | None = None
@@ -85,29 +85,29 @@ class Agent:
                     tasks.create_task(restart_on_failure(beside))
                 while True:
                     decision = await self.step()
-                    await self.bell.wait(decision.wake_s)
+                    await self.wakeup.wait(decision.wake_s)
         finally:
             await self.jobs.cancel()
             await self.steps.jobs.cancel()
 
     def _background_tasks(self) -> Iterator[Callable[[], Awaitable[None]]]:
         """The background tasks that run beside the loop."""
-        hands = self._hands
+        adapters = self._adapters
         yield self._listen_to_fence
         yield self._send_heartbeats
         yield self._listen_to_store
-        if hands.postgres is not None:
-            yield partial(self.prober.run, hands.postgres, lambda: self.view)
-        if hands.logins is not None:
-            yield partial(hands.logins.run, lambda: self.view)
-        if hands.placing is not None:
-            yield partial(keep_etcd_leader_placed, hands.placing, hands.clock, lambda: self.view)
-        if hands.surveyor is not None:
-            yield partial(hands.surveyor.run, lambda: self.view)
-        if hands.keeper is not None:
-            yield partial(hands.keeper.run, lambda: self.view)
-        if hands.wal_orders is not None:
-            yield hands.wal_orders.run
+        if adapters.postgres is not None:
+            yield partial(self.prober.run, adapters.postgres, lambda: self.view)
+        if adapters.logins is not None:
+            yield partial(adapters.logins.run, lambda: self.view)
+        if adapters.placing is not None:
+            yield partial(keep_etcd_leader_placed, adapters.placing, adapters.clock, lambda: self.view)
+        if adapters.surveyor is not None:
+            yield partial(adapters.surveyor.run, lambda: self.view)
+        if adapters.keeper is not None:
+            yield partial(adapters.keeper.run, lambda: self.view)
+        if adapters.wal_orders is not None:
+            yield adapters.wal_orders.run
 
     async def renew_before_exit(self) -> None:
         """Renew one last time. Call this before cancelling `run` to make way for another agent.
@@ -116,7 +116,7 @@ class Agent:
         not from an earlier renewal.
         """
         self.observer.ending = True
-        self.bell.ring()
+        self.wakeup.set()
         await self._ended.wait()
 
     async def step(self) -> Decision:
@@ -129,8 +129,8 @@ class Agent:
             self.jobs.cancel_nowait("the request for the failover has ended")
         if needs_disk_probe(view):
             self.prober.request_probe_now()
-        if self._hands.wal_orders is not None:
-            self._hands.wal_orders.follow_view(view)
+        if self._adapters.wal_orders is not None:
+            self._adapters.wal_orders.follow_view(view)
         decision = _decide_safely(view)
         outcomes = await self.executor.run_actions(decision, view.deadline_base_s)
         self._journal.write(view, decision, outcomes)
@@ -146,7 +146,7 @@ class Agent:
     def _count_final_iteration(self) -> None:
         self._last_looks += 1
         if self._last_looks < _LAST_LOOKS:
-            self.bell.ring()
+            self.wakeup.set()
         else:
             self._ended.set()
 
@@ -156,14 +156,14 @@ class Agent:
         A witness handles no requests, so it watches only the state key. It needs that watch: a
         renewal that it read late would look like a later sign of life of the leader.
         """
-        cluster, witness = self._hands.cluster, self._hands.postgres is None
+        cluster, witness = self._adapters.cluster, self._adapters.postgres is None
         prefix = keys.state(cluster) if witness else keys.cluster_prefix(cluster)
         while True:
             try:
                 if self.tracker.revision:
-                    async for changes in self._hands.store.watch(prefix, self.tracker.revision + 1):
+                    async for changes in self._adapters.store.watch(prefix, self.tracker.revision + 1):
                         if not changes or any(map(self._should_wake, changes)):
-                            self.bell.ring()
+                            self.wakeup.set()
             except StoreError as failure:
                 _log.info("watch ended", why=str(failure))
             await asyncio.sleep(_RELISTEN_S)
@@ -184,17 +184,17 @@ class Agent:
 
     async def _send_heartbeats(self) -> None:
         """Send the agent's heartbeats, and repeat the targets to the fence in case it restarted."""
-        pulse = self._hands.pulse
-        if pulse is None:
+        heartbeats = self._adapters.heartbeats
+        if heartbeats is None:
             return
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(pulse.run(self.leases))
-            fence = self._hands.fence
+            tasks.create_task(heartbeats.run(self.leases))
+            fence = self._adapters.fence
             if fence is not None:
                 tasks.create_task(self.leases.extend_fence_on_promises(fence))
             while fence is not None:
                 try:
-                    await fence.send_heartbeats(pulse.targets)
+                    await fence.send_heartbeats(heartbeats.targets)
                 except FenceError as failure:
                     _log.debug("the fence sends no heartbeats", why=str(failure))
                 await asyncio.sleep(_TELL_FENCE_S)
@@ -202,13 +202,13 @@ class Agent:
     async def _listen_to_fence(self) -> None:
         """An exit of the postmaster wakes the loop at once."""
         told = ""
-        while self._hands.fence is not None:
+        while self._adapters.fence is not None:
             try:
-                async for event in self._hands.fence.events():
+                async for event in self._adapters.fence.events():
                     told = ""
                     _log.info("event from the fence", news=str(event))
                     if not self._is_awaited_by_stop_job(event):
-                        self.bell.ring()
+                        self.wakeup.set()
             except FenceError as failure:
                 # Log it only once: five lines a second would drown out everything else.
                 if str(failure) != told:

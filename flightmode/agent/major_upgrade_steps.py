@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from flightmode.agent.clock import Clock
 from flightmode.agent.job_runner import JobRunner
-from flightmode.agent.wakeup import WakeupBell
+from flightmode.agent.wakeup import Wakeup
 from flightmode.errors import AgentError, FlightmodeError
 from flightmode.model.cluster.action import UpgradeStep
 from flightmode.model.cluster.view import NO_UPGRADE, MajorView
@@ -21,9 +21,9 @@ from flightmode.postgres.major_upgrade.port import MajorUpgrade
 class MajorSteps:
     """Runs one step at a time."""
 
-    def __init__(self, port: MajorUpgrade | None, clock: Clock, bell: WakeupBell) -> None:
+    def __init__(self, port: MajorUpgrade | None, clock: Clock, wakeup: Wakeup) -> None:
         self._port, self._clock = port, clock
-        self.jobs = JobRunner(clock, bell)
+        self.jobs = JobRunner(clock, wakeup)
         self._id, self._since_s = "", 0.0
         self._cleared = False
         """The upgrade has ended and left nothing here, so the disk need not be read again."""

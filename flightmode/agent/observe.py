@@ -28,7 +28,7 @@ _log = structlog.get_logger("agent.observe")
 _OUTDATED_S = 0.04
 _NO_FENCE = FenceView(reachable=False)
 _NO_SERVER = PostgresView(PostgresRunState.ABSENT)
-_NO_PULSE = ReceivedHeartbeats(deaf="there is no key for heartbeats")
+_NO_HEARTBEATS = ReceivedHeartbeats(deaf="there is no key for heartbeats")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class NodeObserver:
         self,
         identity: NodeIdentity,
         policy: Policy,
-        hands: AgentAdapters,
+        adapters: AgentAdapters,
         tracker: StoreViewTracker,
         jobs: JobRunner,
         leases: LeaseBook,
@@ -59,7 +59,7 @@ class NodeObserver:
         steps: MajorSteps,
     ) -> None:
         self._identity = identity
-        self._hands = hands
+        self._adapters = adapters
         self._tracker = tracker
         self._jobs = jobs
         self._leases = leases
@@ -73,7 +73,7 @@ class NodeObserver:
         # Read the job first: if it ends during the observations, they may still show it running.
         job, results = self._jobs.running, self._jobs.results
         major = self._steps.current_progress()
-        clock, pulse = self._hands.clock, self._hands.pulse
+        clock, heartbeats = self._adapters.clock, self._adapters.heartbeats
         looked_s = clock.now_s()
         store, (fence, server), local_s = await self._read_etcd_and_node()
         if store.reachable and self._is_local_state_stale(local_s - looked_s, clock.now_s() - local_s):
@@ -98,16 +98,16 @@ class NodeObserver:
             job=job,
             results=results,
             memory=memory,
-            listening=_NO_PULSE if pulse is None else pulse.received_heartbeats(),
+            listening=_NO_HEARTBEATS if heartbeats is None else heartbeats.received_heartbeats(),
             probe=self._prober.seen,
-            logins=NO_LOGINS if self._hands.logins is None else self._hands.logins.seen,
+            logins=NO_LOGINS if self._adapters.logins is None else self._adapters.logins.seen,
             leased=self._leases.promise_requested_since(since_s),
             granted_until_s=self._leases.granted_until_s,
             ending=self.ending,
-            store_room=NOT_MEASURED if self._hands.keeper is None else self._hands.keeper.seen,
-            survey=NOT_SURVEYED if self._hands.surveyor is None else self._hands.surveyor.seen,
+            store_room=NOT_MEASURED if self._adapters.keeper is None else self._adapters.keeper.seen,
+            survey=NOT_SURVEYED if self._adapters.surveyor is None else self._adapters.surveyor.seen,
             major=major,
-            wal_report=None if self._hands.wal_orders is None else self._hands.wal_orders.report,
+            wal_report=None if self._adapters.wal_orders is None else self._adapters.wal_orders.report,
         )
 
     def _is_local_state_stale(self, took_s: float, age_s: float) -> bool:
@@ -115,10 +115,10 @@ class NodeObserver:
 
         Otherwise each step of a takeover that ends meanwhile would cost one more iteration.
         """
-        pulse = self._hands.pulse
-        if pulse is None or age_s < max(_OUTDATED_S, 2 * took_s):
+        heartbeats = self._adapters.heartbeats
+        if heartbeats is None or age_s < max(_OUTDATED_S, 2 * took_s):
             return False
-        return longest_round_trip_s(pulse.received_heartbeats().round_trips) >= NEAR_S
+        return longest_round_trip_s(heartbeats.received_heartbeats().round_trips) >= NEAR_S
 
     async def _read_etcd_and_node(self) -> tuple[StoreView, tuple[FenceView, PostgresView], float]:
         """Read etcd and this node at the same time, so that their timeouts don't add up.
@@ -127,7 +127,7 @@ class NodeObserver:
         """
 
         async def look() -> tuple[tuple[FenceView, PostgresView], float]:
-            return await self._read_fence_and_postgres(), self._hands.clock.now_s()
+            return await self._read_fence_and_postgres(), self._adapters.clock.now_s()
 
         local = asyncio.create_task(look())
         try:
@@ -136,7 +136,7 @@ class NodeObserver:
             local.cancel()
 
     async def _read_fence_and_postgres(self) -> tuple[FenceView, PostgresView]:
-        fence, postgres = self._hands.fence, self._hands.postgres
+        fence, postgres = self._adapters.fence, self._adapters.postgres
         if fence is None or postgres is None:
             return _NO_FENCE, _NO_SERVER
         try:

@@ -11,7 +11,7 @@ from dataclasses import replace
 import structlog
 
 from flightmode.agent.clock import Clock
-from flightmode.agent.wakeup import WakeupBell
+from flightmode.agent.wakeup import Wakeup
 from flightmode.errors import FlightmodeError, ServerConnectTimeout, ServerSilent
 from flightmode.model.cluster.view import View
 from flightmode.model.postgres.postgres_state import NOT_PROBED, PostgresRunState, PrimaryProbe
@@ -27,15 +27,15 @@ _ASKED = (PostgresRunState.PRIMARY, PostgresRunState.SILENT, PostgresRunState.ST
 class PrimaryProber:
     """Probes this node's primary, and tracks since when the probes have been failing."""
 
-    def __init__(self, clock: Clock, bell: WakeupBell) -> None:
+    def __init__(self, clock: Clock, wakeup: Wakeup) -> None:
         self._clock = clock
-        self._bell = bell
-        self._wanted = WakeupBell()
+        self._wakeup = wakeup
+        self._wanted = Wakeup()
         self.seen = NOT_PROBED
 
     def request_probe_now(self) -> None:
         """Run the next probe without the usual delay, because a decision depends on it."""
-        self._wanted.ring()
+        self._wanted.set()
 
     async def run(self, postgres: Postgres, last_view: Callable[[], View | None]) -> None:
         """Probe periodically while PostgreSQL is primary, silent or starting, until cancelled."""
@@ -62,7 +62,7 @@ class PrimaryProber:
                 _log.warning("PostgreSQL fails its probe", why=str(failure))
             seen = record_probe_failure(self.seen, failure, began_s, self._clock.now_s())
             self.seen = replace(seen, unwritten_since_s=since_s, unwritten_why=failure.message)
-            self._bell.ring()
+            self._wakeup.set()
         except FlightmodeError as failure:
             _log.debug("PostgreSQL refuses its probe", why=str(failure))
             self.seen = PrimaryProbe(unwritten_since_s=since_s, unwritten_why=failure.message)

@@ -3,20 +3,20 @@
 import asyncio
 
 
-class WakeupBell:
-    """A wake-up signal for tasks of one event loop.  No ring is lost; several count as one."""
+class Wakeup:
+    """A wake-up signal for tasks of one event loop.  No `set` is lost; several count as one."""
 
     def __init__(self) -> None:
-        self._rung = asyncio.Event()
+        self._event = asyncio.Event()
 
-    def ring(self) -> None:
-        self._rung.set()
+    def set(self) -> None:
+        self._event.set()
 
     async def wait(self, timeout_s: float) -> None:
-        """Wait until the bell rings, for at most `timeout_s`."""
-        timer = asyncio.get_running_loop().call_later(timeout_s, self.ring)
+        """Wait until it is set, for at most `timeout_s`."""
+        timer = asyncio.get_running_loop().call_later(timeout_s, self.set)
         try:
-            await self._rung.wait()
+            await self._event.wait()
         finally:
             timer.cancel()
-            self._rung.clear()
+            self._event.clear()

@@ -1,6 +1,6 @@
 """A background task that keeps the sender's order up to date, and fetches its report."""
 
-from flightmode.agent.wakeup import WakeupBell
+from flightmode.agent.wakeup import Wakeup
 from flightmode.decide.wal_order import build_wal_order, is_wal_order_known
 from flightmode.model.backups.witness_wal import WalSendOrder, WalSendReport
 from flightmode.model.cluster.view import JobKind, View
@@ -16,7 +16,7 @@ class WalOrderKeeper:
 
     def __init__(self, sender: WalSender) -> None:
         self._sender = sender
-        self._bell = WakeupBell()
+        self._wakeup = Wakeup()
         self._order: WalSendOrder | None = None
         self._is_known = False
         """Until then, the order of an earlier agent process stays."""
@@ -38,14 +38,14 @@ class WalOrderKeeper:
     def _change_order(self, order: WalSendOrder | None) -> None:
         if not self._is_known or order != self._order:
             self._is_known, self._order = True, order
-            self._bell.ring()
+            self._wakeup.set()
 
     async def run(self) -> None:
         """Run until cancelled."""
         while True:
             if self._is_known:
                 self.report = await self._pass_order(self._order)
-            await self._bell.wait(_RESTING_S if self._order is None else _SENDING_S)
+            await self._wakeup.wait(_RESTING_S if self._order is None else _SENDING_S)
 
     async def _pass_order(self, order: WalSendOrder | None) -> WalSendReport | None:
         try:

@@ -150,24 +150,24 @@ async def run_agent_and_api(
     notice = StopNotice()
     answering = ApiSupervisor(ApiSetup(config, node), notice.update_proxy_roster, forked)
     reread = ConfigReloader(setup.read, config, node)
-    async with _open_adapters(config, me, places, clock, reread, notice) as hands, contextlib.aclosing(answering):
+    async with _open_adapters(config, me, places, clock, reread, notice) as adapters, contextlib.aclosing(answering):
         with AgentLock(places.state_dir) as turn:
             wait = take_over_as_stand_in if stands_in else take_over_as_agent
             port = partial(bind, listen_address(me.host), me.api_port)
-            waiting = wait(turn, hands, policy, port, answering.prestart_process)
+            waiting = wait(turn, adapters, policy, port, answering.prestart_process)
             listening = await _await_unless_stopped(ends, waiting)
             if listening is None:
                 return
             journal = FileJournal(places.state_dir)
             telling = ForwardingJournal(journal)
-            agent = Agent(identity, policy, hands, telling)
+            agent = Agent(identity, policy, adapters, telling)
             watchdog.require_progress(lambda: agent.view and agent.view.now_s, _LONGEST_ROUND_S)
-            if hands.postgres is not None:
-                cast("CurrentMajor", hands.postgres).state = lambda: agent.tracker.state
+            if adapters.postgres is not None:
+                cast("CurrentMajor", adapters.postgres).state = lambda: agent.tracker.state
             _log.info("agent starting", node=node, version=__version__, stands_in=stands_in)
             try:
                 async with asyncio.TaskGroup() as tasks:
-                    tasks.create_task(_run_then_unlock(agent, turn, hands.postgres), name="agent")
+                    tasks.create_task(_run_then_unlock(agent, turn, adapters.postgres), name="agent")
                     api = answering.serve(listening, telling, after=agent.looked)
                     serving = tasks.create_task(api, name="api")
                     await ends.wait()
@@ -241,17 +241,19 @@ async def _open_adapters(
         wal_orders = _build_wal_order_keeper(config, places)
     refusing = start_lasting_task(guard.answer_refused_forever)
     try:
-        pulse = _build_heartbeats(config, me, places, clock)
+        heartbeats = _build_heartbeats(config, me, places, clock)
         nodes = dict(zip(endpoints, config.nodes, strict=True))
         placing = EtcdPlacement(store.members, nodes)
         secrets = partial(read_secrets_progress, me.kind, places.secrets_dir)
         tails = _build_tail_reader(config, me.name)
         surveyor = ReadinessSurveyor(clock, placing, postgres, places.state_dir, secrets, tails)
         keeper = EtcdSpaceKeeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
-        hands = AgentAdapters(clock, guard, name, postgres, fence, placing, pulse, surveyor, keeper, logins=logins)
-        hands = replace(hands, local_wal=postgres)
+        adapters = AgentAdapters(
+            clock, guard, name, postgres, fence, placing, heartbeats, surveyor, keeper, logins=logins
+        )
+        adapters = replace(adapters, local_wal=postgres)
         copies = None if postgres is None else postgres.build_other_copies()
-        yield replace(hands, refilling=postgres, completer=copies, notice=notice, major=major, wal_orders=wal_orders)
+        yield replace(adapters, refilling=postgres, completer=copies, notice=notice, major=major, wal_orders=wal_orders)
     finally:
         refusing.cancel()
         if postgres is not None:

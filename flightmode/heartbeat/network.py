@@ -24,7 +24,7 @@ from flightmode.model.cluster.heartbeat import ReceivedHeartbeats, RoundTrip
 from flightmode.model.cluster.member import ClusterNode, NodeKind
 from flightmode.timeouts import limit_time
 
-_log = structlog.get_logger("pulse")
+_log = structlog.get_logger("heartbeat")
 
 TICK_S: Final = 0.1
 _BEAT_TICKS: Final = 2

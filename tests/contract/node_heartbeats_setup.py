@@ -42,10 +42,10 @@ async def running(
     key: bytes = KEY,
     leases: Leases | None = None,
 ) -> AsyncIterator[NetworkHeartbeats]:
-    pulse = NetworkHeartbeats(node, nodes, key, now_s)
-    task = asyncio.create_task(pulse.run(leases or Leases()))
+    heartbeats = NetworkHeartbeats(node, nodes, key, now_s)
+    task = asyncio.create_task(heartbeats.run(leases or Leases()))
     try:
-        yield pulse
+        yield heartbeats
     finally:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)

@@ -28,8 +28,8 @@ def nodes() -> tuple[ClusterNode, ...]:
     return tuple(ClusterNode(name, kind, "127.0.0.1", heartbeat_port=free_port()) for name, kind in kinds.items())
 
 
-def heard(pulse: NetworkHeartbeats, name: str) -> HeartbeatTimes:
-    found = pulse.received_heartbeats().times_for_node(name)
+def heard(heartbeats: NetworkHeartbeats, name: str) -> HeartbeatTimes:
+    found = heartbeats.received_heartbeats().times_for_node(name)
     assert found is not None
     return found
 
@@ -38,9 +38,9 @@ async def test_an_agent_that_ends_waits_for_no_peer(nodes: tuple[ClusterNode, ..
     """The peers keep their connections open, and the next agent must start in time to renew."""
     ams, fra, _ = nodes
     async with running(fra, nodes) as other:
-        pulse = NetworkHeartbeats(ams, nodes, KEY, now_s)
-        task = asyncio.create_task(pulse.run(Leases()))
-        await until(lambda: udp_and_tcp(pulse, "fra") and udp_and_tcp(other, "ams"))
+        heartbeats = NetworkHeartbeats(ams, nodes, KEY, now_s)
+        task = asyncio.create_task(heartbeats.run(Leases()))
+        await until(lambda: udp_and_tcp(heartbeats, "fra") and udp_and_tcp(other, "ams"))
         task.cancel()
         ended, _ = await asyncio.wait({task}, timeout=WAIT_S)
         assert ended
@@ -65,8 +65,8 @@ def test_an_agent_that_ends_leaves_no_trace_in_its_log(
     assert caplog.text == ""
 
 
-def udp_and_tcp(pulse: NetworkHeartbeats, name: str) -> bool:
-    of = heard(pulse, name)
+def udp_and_tcp(heartbeats: NetworkHeartbeats, name: str) -> bool:
+    of = heard(heartbeats, name)
     return of.agent_udp_s is not None and of.agent_tcp_s is not None
 
 
@@ -83,30 +83,32 @@ async def test_a_fence_is_heard_beside_its_agent(nodes: tuple[ClusterNode, ...],
     fra, key = nodes[1], tmp_path / "heartbeat"
     key.write_bytes(KEY + b"\n")
     key.chmod(0o600)
-    async with running(fra, nodes) as pulse:
+    async with running(fra, nodes) as heartbeats:
         async with FenceProcess("--heartbeat-key", str(key)) as signed:
             await signed.client.send_heartbeats((f"127.0.0.1:{fra.heartbeat_port}",))
-            await until(lambda: heard(pulse, "ams").fence_s is not None)
-            first = heard(pulse, "ams").fence_s
-            await until(lambda: heard(pulse, "ams").fence_s != first)
-        assert heard(pulse, "ams").agent_udp_s is None
+            await until(lambda: heard(heartbeats, "ams").fence_s is not None)
+            first = heard(heartbeats, "ams").fence_s
+            await until(lambda: heard(heartbeats, "ams").fence_s != first)
+        assert heard(heartbeats, "ams").agent_udp_s is None
 
 
 async def test_a_sender_that_continues_after_a_silence_stood_still(nodes: tuple[ClusterNode, ...]) -> None:
     fra = nodes[1]
-    async with running(fra, nodes) as pulse:
+    async with running(fra, nodes) as heartbeats:
 
         def listened_s() -> float:
-            last_s = max(heard(pulse, "ams").agent_udp_s or 0.0, pulse.received_heartbeats().attentive_since_s)
+            last_s = max(
+                heard(heartbeats, "ams").agent_udp_s or 0.0, heartbeats.received_heartbeats().attentive_since_s
+            )
             return now_s() - last_s
 
-        await until(lambda: pulse.received_heartbeats().since_s is not None)
+        await until(lambda: heartbeats.received_heartbeats().since_s is not None)
         with socket.socket(type=socket.SOCK_DGRAM) as sender:
             first, second = (HeartbeatMessage("ams", HeartbeatChannel.AGENT_UDP, 1.0, each) for each in (1, 3))
             sender.sendto(encode_heartbeat(first, KEY), ("127.0.0.1", fra.heartbeat_port))
-            await until(lambda: heard(pulse, "ams").agent_udp_s is not None and listened_s() > 1.1)
+            await until(lambda: heard(heartbeats, "ams").agent_udp_s is not None and listened_s() > 1.1)
             sender.sendto(encode_heartbeat(second, KEY), ("127.0.0.1", fra.heartbeat_port))
-        await until(lambda: [each.node for each in pulse.received_heartbeats().stalls] == ["ams"])
+        await until(lambda: [each.node for each in heartbeats.received_heartbeats().stalls] == ["ams"])
 
 
 async def test_who_ends_falls_silent_and_who_returns_is_heard_again(
@@ -122,8 +124,8 @@ async def test_who_ends_falls_silent_and_who_returns_is_heard_again(
             await until(lambda: min(times(listener)) > silent_s, "ams is heard again")
 
 
-def times(pulse: NetworkHeartbeats) -> tuple[float, float]:
-    of = heard(pulse, "ams")
+def times(heartbeats: NetworkHeartbeats) -> tuple[float, float]:
+    of = heard(heartbeats, "ams")
     assert of.agent_udp_s is not None
     assert of.agent_tcp_s is not None
     return of.agent_udp_s, of.agent_tcp_s
@@ -142,8 +144,8 @@ async def test_another_key_is_another_cluster(nodes: tuple[ClusterNode, ...]) ->
 
 async def test_a_stranger_on_tcp_is_shown_the_door(nodes: tuple[ClusterNode, ...]) -> None:
     fra = nodes[1]
-    async with running(fra, nodes) as pulse:
-        await until(lambda: pulse.received_heartbeats().deaf is None)
+    async with running(fra, nodes) as heartbeats:
+        await until(lambda: heartbeats.received_heartbeats().deaf is None)
         where = ("127.0.0.1", fra.heartbeat_port)
         for said in (b"GET / HTTP/1.1\r\n\r\n", b"x" * 5000, b"\n\n"):
             reader, writer = await asyncio.open_connection(*where)
@@ -155,7 +157,7 @@ async def test_a_stranger_on_tcp_is_shown_the_door(nodes: tuple[ClusterNode, ...
         genuine = encode_heartbeat(HeartbeatMessage("ams", HeartbeatChannel.AGENT_TCP, 1.0, 1), KEY) + b"\n"
         _, writer = await asyncio.open_connection(*where)
         writer.write(genuine)
-        await until(lambda: heard(pulse, "ams").agent_tcp_s is not None)
+        await until(lambda: heard(heartbeats, "ams").agent_tcp_s is not None)
         writer.transport.abort()
 
 
@@ -164,11 +166,11 @@ async def test_strangers_can_not_take_all_connections_for_long(
     nodes: tuple[ClusterNode, ...],
 ) -> None:
     ams, fra, _ = nodes
-    async with running(fra, nodes) as pulse:
-        await until(lambda: pulse.received_heartbeats().deaf is None)
+    async with running(fra, nodes) as heartbeats:
+        await until(lambda: heartbeats.received_heartbeats().deaf is None)
         links = [await asyncio.open_connection("127.0.0.1", fra.heartbeat_port) for _ in range(40)]
         async with running(ams, nodes):
-            await until(lambda: udp_and_tcp(pulse, "ams"))
+            await until(lambda: udp_and_tcp(heartbeats, "ams"))
         for _, writer in links:
             writer.transport.abort()
 
@@ -178,18 +180,18 @@ async def test_a_port_that_is_taken_is_said_and_tried_again(nodes: tuple[Cluster
     ams = nodes[0]
     with socket.socket(type=socket.SOCK_DGRAM) as taken:
         taken.bind(("127.0.0.1", ams.heartbeat_port))
-        async with running(ams, nodes) as pulse:
-            await until(lambda: "can't listen" in (pulse.received_heartbeats().deaf or ""))
-            assert pulse.received_heartbeats().since_s is None
+        async with running(ams, nodes) as heartbeats:
+            await until(lambda: "can't listen" in (heartbeats.received_heartbeats().deaf or ""))
+            assert heartbeats.received_heartbeats().since_s is None
             taken.close()
-            await until(lambda: pulse.received_heartbeats().since_s is not None)
+            await until(lambda: heartbeats.received_heartbeats().since_s is not None)
 
 
 async def test_the_fence_is_told_numbers_and_not_names(nodes: tuple[ClusterNode, ...]) -> None:
     named = (nodes[0], replace(nodes[1], host="localhost"), nodes[2])
-    async with running(named[0], named) as pulse:
-        await until(lambda: len(pulse.targets) == 2)
-        assert all(each.rpartition(":")[0] in ("127.0.0.1", "[::1]") for each in pulse.targets)
+    async with running(named[0], named) as heartbeats:
+        await until(lambda: len(heartbeats.targets) == 2)
+        assert all(each.rpartition(":")[0] in ("127.0.0.1", "[::1]") for each in heartbeats.targets)
 
 
 async def test_a_promise_is_asked_for_and_given_over_the_same_port(
@@ -221,9 +223,9 @@ async def test_who_promises_nothing_is_not_believed_to(nodes: tuple[ClusterNode,
 
 async def test_a_database_node_measures_its_round_trips(nodes: tuple[ClusterNode, ...]) -> None:
     ams, _, wit = nodes
-    async with running(wit, nodes) as witness, running(ams, nodes) as pulse:
-        await until(lambda: bool(pulse.received_heartbeats().round_trips))
-        assert [each.to for each in pulse.received_heartbeats().round_trips] == ["wit"]
+    async with running(wit, nodes) as witness, running(ams, nodes) as heartbeats:
+        await until(lambda: bool(heartbeats.received_heartbeats().round_trips))
+        assert [each.to for each in heartbeats.received_heartbeats().round_trips] == ["wit"]
         assert witness.received_heartbeats().round_trips == ()
 
 
@@ -243,13 +245,13 @@ async def test_a_link_that_becomes_slow_is_noticed_by_new_handshakes(
             return super().round_trip_ms() if self.speaks else 180
 
     def is_slow() -> bool:
-        link = pulse._links.get("fra")
+        link = heartbeats._links.get("fra")
         speaks = isinstance(link, Slowed) and link.speaks
-        return speaks and pulse.received_heartbeats().round_trips == (RoundTrip("fra", 180),)
+        return speaks and heartbeats.received_heartbeats().round_trips == (RoundTrip("fra", 180),)
 
     monkeypatch.setattr(network, "HeartbeatConnection", Slowed)
     monkeypatch.setattr(network, "_MEASURE_S", 0.02)
-    async with running(nodes[1], nodes), running(nodes[0], nodes) as pulse:
+    async with running(nodes[1], nodes), running(nodes[0], nodes) as heartbeats:
         await until(is_slow)
 
 

@@ -179,21 +179,21 @@ class SimPair:
 
     def __init__(self, seed: int, weather: Weather) -> None:
         self._world = _Quiet(seed, weather, History())
-        self._hands = {name: SimPostgres(self._server(name), _at_once) for name in NODES}
+        self._adapters = {name: SimPostgres(self._server(name), _at_once) for name in NODES}
 
     def _server(self, name: str) -> SimServer:
         return self._world.servers[name]
 
     def hand(self, name: str) -> Postgres:
-        return self._hands[name]
+        return self._adapters[name]
 
     async def empty(self, name: str) -> None:
-        await self._hands[name].initdb()
+        await self._adapters[name].initdb()
         await Stage(self).start(name, PostgresRole.PRIMARY)
-        await self._hands[name].prepare_primary(tuple(each for each in NODES if each != name))
+        await self._adapters[name].prepare_primary(tuple(each for each in NODES if each != name))
 
     async def launch(self, name: str, role: PostgresRole, following: str | None) -> None:
-        command = await self._hands[name].write_start_config(role, following=following, admit=True)
+        command = await self._adapters[name].write_start_config(role, following=following, admit=True)
         self._server(name).start(FenceStartRequest(command, role, 1, None))
 
     async def end(self, name: str, *, orderly: bool) -> None:
@@ -203,7 +203,7 @@ class SimPair:
     async def observe(self, name: str) -> PostgresView:
         server = self._server(name)
         running = server.postmaster() is not None
-        return await self._hands[name].observe(FenceView(True, running=running, tree_empty=server.empty()))
+        return await self._adapters[name].observe(FenceView(True, running=running, tree_empty=server.empty()))
 
     async def commit(self, name: str, row: int) -> str:
         told: asyncio.Future[str] = asyncio.get_running_loop().create_future()

@@ -128,8 +128,8 @@ def listed(
 ) -> None:
     """List the staging copies."""
     cluster_dir = load_cluster_dir(config)
-    hands = build_staging_factory(cluster_dir, make_progress_printer(json=json, words=err))
-    found = asyncio.run(manage_copies.list_copies(cluster_dir, on, hands))
+    build_manager = build_staging_factory(cluster_dir, make_progress_printer(json=json, words=err))
+    found = asyncio.run(manage_copies.list_copies(cluster_dir, on, build_manager))
     silent = {name: each for name, each in found.items() if isinstance(each, FlightmodeError)}
     there = {name: each for name, each in found.items() if isinstance(each, dict)}
     if json:

@@ -34,7 +34,7 @@ Load = Callable[[], Awaitable[None]]
 
 
 async def take_over_as_agent(
-    turn: AgentLock, hands: AgentAdapters, policy: Policy, bind: Callable[[], socket.socket], load: Load
+    turn: AgentLock, adapters: AgentAdapters, policy: Policy, bind: Callable[[], socket.socket], load: Load
 ) -> socket.socket:
     """Take the agent lock, and return the API's socket.  Loads first if a stand-in is running.
 
@@ -44,7 +44,7 @@ async def take_over_as_agent(
         return bind()
     if turn.has_stand_in():
         await load()
-        await wait_until_safe_to_swap(hands, policy)
+        await wait_until_safe_to_swap(adapters, policy)
         turn.stop_stand_in()
     try:
         async with limit_time(_ENDS_WITHIN_S):
@@ -57,7 +57,7 @@ async def take_over_as_agent(
 
 
 async def take_over_as_stand_in(
-    turn: AgentLock, hands: AgentAdapters, policy: Policy, bind: Callable[[], socket.socket], load: Load
+    turn: AgentLock, adapters: AgentAdapters, policy: Policy, bind: Callable[[], socket.socket], load: Load
 ) -> socket.socket | None:
     """Wait until the agent ends, and return the API's socket.  None if no stand-in is needed.
 
@@ -66,7 +66,7 @@ async def take_over_as_stand_in(
     if not turn.register_stand_in():
         return None
     await load()
-    await wait_until_safe_to_swap(hands, policy)
+    await wait_until_safe_to_swap(adapters, policy)
     notify_systemd("READY=1\nSTATUS=ready to stand in when the agent exits")
     try:
         async with limit_time(_NEEDED_WITHIN_S):
@@ -90,27 +90,29 @@ async def _bind_when_port_free(bind: Callable[[], socket.socket], within_s: floa
         await asyncio.sleep(_POLL_S)
 
 
-async def wait_until_safe_to_swap(hands: AgentAdapters, policy: Policy) -> None:
+async def wait_until_safe_to_swap(adapters: AgentAdapters, policy: Policy) -> None:
     """Open all connections, and wait until this machine is fast enough for a change of agents."""
-    while (why := await _find_swap_blocker(hands, policy)) is not None:
+    while (why := await _find_swap_blocker(adapters, policy)) is not None:
         _log.warning("restart delayed", why=why)
         notify_systemd(f"STATUS={why}")
         await asyncio.sleep(_AGAIN_S)
 
 
-async def _find_swap_blocker(hands: AgentAdapters, policy: Policy) -> str | None:
+async def _find_swap_blocker(adapters: AgentAdapters, policy: Policy) -> str | None:
     """Return why a change of agents could cost the primary its permission now, or None."""
-    if hands.fence is None or hands.postgres is None:
+    if adapters.fence is None or adapters.postgres is None:
         return None
-    began_s = hands.clock.now_s()
+    began_s = adapters.clock.now_s()
     try:
-        fence = await hands.fence.status()
+        fence = await adapters.fence.status()
         if fence.role is not PostgresRole.PRIMARY or fence.deadline_s is None:
             return None
-        await asyncio.gather(hands.store.read(keys.cluster_prefix(hands.cluster)), hands.postgres.check_connection())
+        await asyncio.gather(
+            adapters.store.read(keys.cluster_prefix(adapters.cluster)), adapters.postgres.check_connection()
+        )
     except FlightmodeError as failure:
         return f"the agent is delaying its restart: {failure.message}"
-    took_s = hands.clock.now_s() - began_s
+    took_s = adapters.clock.now_s() - began_s
     most_s = policy.ttl_s * (1 - policy.margin) * PART / _LOOKS
     if took_s <= most_s:
         return None

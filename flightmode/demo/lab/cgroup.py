@@ -1,6 +1,6 @@
 """One cgroup per host, so that one write kills everything on it at once.
 
-Source: kernel documentation, "Control Group v2", `cgroup.kill_host` (Linux 5.14).
+Source: kernel documentation, "Control Group v2", `cgroup.kill` (Linux 5.14).
 """
 
 import errno

@@ -6,7 +6,7 @@ from flightmode.agent.action_executor import ActionExecutor
 from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.job_runner import JobRunner
 from flightmode.agent.peer_lease_promises import LeaseBook
-from flightmode.agent.wakeup import WakeupBell
+from flightmode.agent.wakeup import Wakeup
 from flightmode.decide.builders import make_decision
 from flightmode.errors import StoreUnknown
 from flightmode.model.cluster.action import SwapState
@@ -58,9 +58,9 @@ class Node:
         self.store = Sick(self.etcd)
         self.tracker = StoreViewTracker(self.store, CLUSTER, self.clock.now_s)
         self.book = LeaseBook("fra", POLICY, self.tracker, self.clock)
-        hands = AgentAdapters(self.clock, self.store, CLUSTER, None, None)
-        jobs = JobRunner(self.clock, WakeupBell())
-        self.executor = ActionExecutor("fra", hands, self.tracker, jobs, self.book)
+        adapters = AgentAdapters(self.clock, self.store, CLUSTER, None, None)
+        jobs = JobRunner(self.clock, Wakeup())
+        self.executor = ActionExecutor("fra", adapters, self.tracker, jobs, self.book)
 
     def agreed(self, state: ClusterState) -> None:
         self.etcd.commit((), (Put(keys.state(CLUSTER), codec.dump(state)),))

@@ -8,7 +8,7 @@ import pytest
 from flightmode.agent.action_executor import ActionExecutor
 from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.job_runner import JobRunner
-from flightmode.agent.wakeup import WakeupBell
+from flightmode.agent.wakeup import Wakeup
 from flightmode.decide.builders import make_decision
 from flightmode.model.cluster.action import LiftFence
 from flightmode.model.cluster.cluster_state import Handover
@@ -187,8 +187,8 @@ async def test_a_promise_on_its_way_to_the_fence_does_not_overtake_the_lift() ->
     node, fence = Node(), SlowFence()
     node.agreed(replace(SYNC, leader="fra", sync=("ams",)))
     await node.tracker.read()
-    hands = AgentAdapters(node.clock, node.store, CLUSTER, None, fence)  # type: ignore[arg-type]
-    executor = ActionExecutor("fra", hands, node.tracker, JobRunner(node.clock, WakeupBell()), node.book)
+    adapters = AgentAdapters(node.clock, node.store, CLUSTER, None, fence)  # type: ignore[arg-type]
+    executor = ActionExecutor("fra", adapters, node.tracker, JobRunner(node.clock, Wakeup()), node.book)
     extending = asyncio.create_task(node.book.extend_fence_on_promises(fence))  # type: ignore[arg-type]
     node.book.accept_promise(PeerLease("ams", 3, 99.0, 5.0))
     await fence.asked.wait()

@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from flightmode.agent.primary_probe import PrimaryProber, record_probe_failure
-from flightmode.agent.wakeup import WakeupBell
+from flightmode.agent.wakeup import Wakeup
 from flightmode.errors import ServerConnectTimeout, ServerRefusedConnection, ServerSilent
 from flightmode.model.postgres.postgres_state import NOT_PROBED, PrimaryProbe
 from flightmode.postgres.port import PROBE_S
@@ -54,7 +54,7 @@ async def test_refused_writes_add_up_until_one_passes_and_never_count_as_a_hang(
         [ServerRefusedConnection("no XIDs"), STALLED, ServerRefusedConnection("no"), None],
     )
     prober, postgres, seen = (
-        PrimaryProber(clock, WakeupBell()),
+        PrimaryProber(clock, Wakeup()),
         Mock(probe_write=AsyncMock(side_effect=outcomes)),
         [],
     )

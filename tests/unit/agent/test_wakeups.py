@@ -29,10 +29,10 @@ async def test_only_a_stop_job_puts_off_news_of_other_nodes_and_only_until_it_en
 ) -> None:
     etcd = MemoryCluster()
     etcd.commit((), (Put(DISCONNECTED.key, codec.dump(STREAMING)), Put(NEW_TERM.key, codec.dump(SYNC))))
-    hands = AgentAdapters(Clock(), MemoryStore(etcd), CLUSTER, None, None)
+    adapters = AgentAdapters(Clock(), MemoryStore(etcd), CLUSTER, None, None)
     journal = FileJournal(tmp_path)
     request.addfinalizer(journal.close)
-    agent = Agent(NodeIdentity(AMS, "machine", "test"), POLICY, hands, journal)
+    agent = Agent(NodeIdentity(AMS, "machine", "test"), POLICY, adapters, journal)
     await agent.tracker.read()
     ends = asyncio.Event()
     agent.jobs.begin(kind, SYNC.term, ends.wait())
@@ -40,5 +40,5 @@ async def test_only_a_stop_job_puts_off_news_of_other_nodes_and_only_until_it_en
     assert agent._should_wake(NEW_TERM)
     ends.set()
     async with asyncio.timeout(WAIT_S):
-        await agent.bell.wait(NEVER_S)
+        await agent.wakeup.wait(NEVER_S)
     assert agent._should_wake(DISCONNECTED)

@@ -26,7 +26,7 @@ async def load() -> None:
     """Nothing has to be loaded."""
 
 
-def hands() -> AgentAdapters:
+def adapters() -> AgentAdapters:
     """Return the adapters of a witness, which has no fence and so no permission to lose."""
     return AgentAdapters(SystemClock(), MemoryStore(MemoryCluster()), "test", None, None)
 
@@ -36,7 +36,7 @@ async def test_a_stand_in_waits_for_an_agent_that_knows_no_turn(tmp_path: Path) 
     port = free_port()
     old = bind(HOST, port)
     with AgentLock(tmp_path) as turn:
-        taking = take_over_as_stand_in(turn, hands(), POLICY, partial(bind, HOST, port), load)
+        taking = take_over_as_stand_in(turn, adapters(), POLICY, partial(bind, HOST, port), load)
         waiting = asyncio.create_task(taking)
         await asyncio.sleep(0.1)
         assert not waiting.done()
@@ -50,7 +50,7 @@ async def test_a_stand_in_waits_for_an_agent_that_knows_no_turn(tmp_path: Path) 
 async def test_a_new_agent_ends_the_stand_in_and_goes_on(tmp_path: Path) -> None:
     with AgentLock(tmp_path) as turn, another(tmp_path, "register_stand_in", "try_acquire") as stand_in:
         port = partial(bind, HOST, free_port())
-        listening = await take_over_as_agent(turn, hands(), POLICY, port, load)
+        listening = await take_over_as_agent(turn, adapters(), POLICY, port, load)
         listening.close()
         assert stand_in.wait(timeout=WAIT_S) == -15
 
@@ -60,4 +60,4 @@ async def test_without_anybody_there_an_agent_begins_at_once_or_says_who_has_its
 ) -> None:
     port = free_port()
     with AgentLock(tmp_path) as turn, bind(HOST, port), pytest.raises(PortTaken):
-        await take_over_as_agent(turn, hands(), POLICY, partial(bind, HOST, port), load)
+        await take_over_as_agent(turn, adapters(), POLICY, partial(bind, HOST, port), load)

@@ -188,7 +188,7 @@ Here = Callable[[str], StagingCopyManager]
 
 
 async def create_copy_on_node(
-    cluster_dir: ClusterDir, name: str, order: StagingUpOptions, hands: Here, words: Sequence[str]
+    cluster_dir: ClusterDir, name: str, order: StagingUpOptions, build_manager: Here, words: Sequence[str]
 ) -> Any:
     """Create the copy on that node, locally or over SSH.
 
@@ -196,34 +196,36 @@ async def create_copy_on_node(
     """
     check_node_eligible(cluster_dir, name)
     if is_local_node(cluster_dir, name):
-        return await hands(name).create_copy(order)
+        return await build_manager(name).create_copy(order)
     return await _run_over_ssh(cluster_dir, name, ["up", *words], order.wishes.scrub or "", _RESTORE_S)
 
 
-async def delete_copy_on_node(cluster_dir: ClusterDir, name: str, hands: Here) -> bool:
+async def delete_copy_on_node(cluster_dir: ClusterDir, name: str, build_manager: Here) -> bool:
     """Delete the copy on that node, and return whether there was one."""
     check_node_eligible(cluster_dir, name)
     if is_local_node(cluster_dir, name):
-        return await hands(name).delete_copy()
+        return await build_manager(name).delete_copy()
     return bool((await _run_over_ssh(cluster_dir, name, ["down"], "", _RESTORE_S))["deleted"])
 
 
 async def list_copies(
-    cluster_dir: ClusterDir, on: str | None, hands: Here
+    cluster_dir: ClusterDir, on: str | None, build_manager: Here
 ) -> Mapping[str, dict[str, Any] | FlightmodeError | None]:
     """Return each node's copy, None if it has none, or the error if it can't be asked."""
     names = list_database_nodes(cluster_dir.config)
     if on is not None:
         check_node_eligible(cluster_dir, on)
         names = (on,)
-    found = await asyncio.gather(*(_read_node_copy(cluster_dir, name, hands) for name in names))
+    found = await asyncio.gather(*(_read_node_copy(cluster_dir, name, build_manager) for name in names))
     return dict(zip(names, found, strict=True))
 
 
-async def _read_node_copy(cluster_dir: ClusterDir, name: str, hands: Here) -> dict[str, Any] | FlightmodeError | None:
+async def _read_node_copy(
+    cluster_dir: ClusterDir, name: str, build_manager: Here
+) -> dict[str, Any] | FlightmodeError | None:
     try:
         if is_local_node(cluster_dir, name):
-            staged = hands(name).book.read()
+            staged = build_manager(name).book.read()
             return None if staged is None else asdict(staged)
         told = await _run_over_ssh(cluster_dir, name, ["list"], "", _ASK_S)
     except FlightmodeError as failure:
