@@ -12,10 +12,10 @@ from starlette.responses import HTMLResponse, JSONResponse, Response
 from starlette.routing import Route as HttpRoute
 
 from flightmode.api.endpoint import GET, Endpoint, Handler, Route
-from flightmode.api.hooks import ApiContext
 from flightmode.api.openapi import build_openapi_document, render_index_page
 from flightmode.api.routes import bodies
 from flightmode.api.routes.ack_page import AckLinkRoutes
+from flightmode.api.routes.context import ApiContext
 from flightmode.api.routes.legacy_proxy_reports import LegacyClientsRoutes
 from flightmode.api.routes.major_upgrade import MajorUpgradeRoutes
 from flightmode.api.routes.password_rotation_status import PasswordRoutes

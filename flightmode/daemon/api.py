@@ -24,9 +24,10 @@ import structlog
 from flightmode.alert.flight_expectations import read_expectations
 from flightmode.api.app import list_all_routes, make_app
 from flightmode.api.fetch_missing_proxy_reports import poll_proxy_reports
-from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode
+from flightmode.api.hooks import ApiHooks, ApiNode
 from flightmode.api.routes.alerts import AlertSources
 from flightmode.api.routes.build_status_response import ClusterStatus
+from flightmode.api.routes.context import ApiContext
 from flightmode.api.routes.process_releases import ProcessRoutes
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.connection_admission import ConnectionGate
@@ -47,8 +48,7 @@ from flightmode.daemon.skip_uvicorn_command import hide_uvicorn_command
 from flightmode.daemon.startup.json_logging import configure_json_logging
 from flightmode.daemon.startup.tls_buffers import shrink_tls_buffers
 from flightmode.errors import FileMissing, FileUnsafe
-from flightmode.health.customer_evidence import ExpectedReporters
-from flightmode.health.hooks import HealthHooks
+from flightmode.health.facts import ExpectedReporters, HealthHooks
 from flightmode.hooks import load_all_hooks, load_hooks
 from flightmode.machine.processes import provisioned_wall_s
 from flightmode.model.cluster.member import OPERATOR

@@ -6,7 +6,7 @@ from typing import Final
 
 from flightmode.health import classify_client_errors
 from flightmode.health import finding_codes as lacks
-from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.health.facts import CustomerEvidence
 from flightmode.health.finding import Finding
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.text.plural import format_count

@@ -22,9 +22,8 @@ from flightmode.health import (
 )
 from flightmode.health.customer_impact import judge_customer_impact
 from flightmode.health.entry_finding_codes import EXPIRIES, SiteNotUp
-from flightmode.health.facts import HealthFacts
+from flightmode.health.facts import CheckStage, HealthCheck, HealthFacts, HealthHooks
 from flightmode.health.finding import Finding, Level
-from flightmode.health.hooks import CheckStage, HealthCheck, HealthHooks
 from flightmode.health.major_upgrade_status import describe_upgrade_phase, is_planned_wait
 from flightmode.health.silent_machines import mark_silent_machines
 from flightmode.health.worker_finding_codes import WORK_STOPS

@@ -6,8 +6,7 @@ from typing import Final
 from flightmode.health import cluster_checks
 from flightmode.health import finding_codes as lacks
 from flightmode.health.client_findings import FAILS_S, add_cause_to_finding, check_proxy_reports, sanitize_remote_text
-from flightmode.health.customer_evidence import SILENT_S, Heard
-from flightmode.health.facts import HealthFacts
+from flightmode.health.facts import SILENT_S, HealthFacts, Heard
 from flightmode.health.finding import Finding
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.traffic.customer_verdict import CustomerVerdict

@@ -13,7 +13,6 @@ from flightmode.health.disk_checks import check_copy_room
 from flightmode.health.expiry_checks import judge_certificate
 from flightmode.health.finding import Finding, Level, confirm, doubt, wait_for
 from flightmode.health.flight_advice import advise_on_witness_wal, check_stolen_key_risk
-from flightmode.health.hooks import PartReadiness
 from flightmode.health.judge_reports import RULES
 from flightmode.health.machine_load_history import MachineReadings
 from flightmode.health.remedy_machine import find_remedy_machine
@@ -64,6 +63,22 @@ class FlightCheck:
     @property
     def must_be_fixed(self) -> bool:
         return not self.go and not self.pending and not self.part_of
+
+
+@dataclass(frozen=True, slots=True)
+class PartReadiness:
+    """A part's share of one run of the GO/NO-GO checks, made from what it has just asked the nodes."""
+
+    check_service: Callable[["FlightFacts"], Iterable[FlightCheck]] = lambda _: ()
+    """Return the lines about what serves customers.  They come before those about outside services."""
+    check_practice: Callable[["FlightFacts"], Iterable[FlightCheck]] = lambda _: ()
+    """Return the lines about what was tried out.  They come last."""
+    caused_failover: Callable[[str | None, int, float], bool] = lambda *_: False
+    """Whether this part made that leader lose the lead, and so began that term at that time."""
+    is_disturbing: Callable[[float], bool] = lambda _: False
+    """Whether it causes planned trouble at that time.  The checks then say nothing about the day."""
+    events: Sequence[tuple[float, str]] | None = None
+    """The time and the words of each event for the weekly report, oldest first.  None: it can't tell."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,8 +8,7 @@ from flightmode.errors import JobCutOff, JobFailed, JobMissed, JobsUnknown, Reac
 from flightmode.errors.node_reports import SlotsLost
 from flightmode.health import finding_codes as lacks
 from flightmode.health.finding import Finding, doubt
-from flightmode.health.hooks import PartReadiness
-from flightmode.health.preflight import CALM_S, FlightFacts
+from flightmode.health.preflight import CALM_S, FlightFacts, PartReadiness
 from flightmode.health.reported_facts import (
     BackupPace,
     DatesReport,

@@ -11,9 +11,8 @@ from typing import Final
 from flightmode.errors.node_reports import HeartbeatsMissing
 from flightmode.health import finding_codes as lacks
 from flightmode.health.cache_finding_codes import CacheAlone, SentinelSilent
-from flightmode.health.customer_evidence import SILENT_S
 from flightmode.health.entry_finding_codes import DeadAddress, EntriesUnseen, EntryDown, EntrySilent
-from flightmode.health.facts import HealthFacts
+from flightmode.health.facts import SILENT_S, HealthFacts
 from flightmode.health.finding import Finding, Level
 from flightmode.health.worker_finding_codes import WorkersUnseen
 from flightmode.model.cluster.member import NodeKind

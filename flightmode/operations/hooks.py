@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from flightmode.config import Config
-from flightmode.health.hooks import PartReadiness
+from flightmode.health.preflight import PartReadiness
 from flightmode.model.web.entry_overview import AddressChange
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.local.progress_events import Report

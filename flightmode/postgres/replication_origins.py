@@ -13,9 +13,9 @@ from flightmode.model.postgres.replication_origins import (
     origin_limit_setting,
 )
 from flightmode.postgres.datadir.initdb_clone_rewind import connect_to_peer
-from flightmode.postgres.limits.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.settings import MONITOR, PostgresConfig, member_slot_name
 from flightmode.postgres.sql.connection import Connection, fetch_rows, local_connection
+from flightmode.postgres.sql.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.wal import position_and_retention_slot, user_archive_command
 
 _ANSWER_S: Final = 10.0

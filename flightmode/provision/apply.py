@@ -38,7 +38,8 @@ from flightmode.provision.facts.detect_missed_revocation import (
     refuse_missed_revocation,
 )
 from flightmode.provision.facts.detect_stale_local_passwords import refuse_outdated_files
-from flightmode.provision.facts.host_facts import HostFacts, parse_facts, render_facts_script
+from flightmode.provision.facts.host_facts import HostFacts
+from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
 from flightmode.provision.packages.proxy_library_steps import plan_library
 from flightmode.provision.plan import HostPlan, ProvisionStep, plan_host_steps
 from flightmode.provision.release.compile_on_host import inspect_build_host
@@ -120,7 +121,8 @@ async def plan_all_hosts(
     true = right[0].ahead if right else ClockOffset(0.0, 0.0)
     looked = [(each, facts) for each, (facts, _) in zip(hosts, found, strict=True)]
     empty = {each.name for each, facts in looked if facts.serves is None and not facts.has_data}
-    libraries = await asyncio.gather(*(plan_library(each, remotes[each.name], release) for each in hosts))
+    brought = release.name if release else None
+    libraries = await asyncio.gather(*(plan_library(each, remotes[each.name], brought) for each in hosts))
     plans = [
         plan_host_steps(
             config,

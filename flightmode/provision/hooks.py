@@ -4,15 +4,13 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from flightmode.config import Config
 from flightmode.hooks import load_all_hooks, load_hooks
 from flightmode.provision.desired.desired_state import DesiredHost, HostBundle
+from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.step import HostPlan, ProvisionStep
-
-if TYPE_CHECKING:
-    from flightmode.provision.facts.host_facts import HostFacts
 
 AddToState = Callable[[Config, DesiredHost, HostBundle], DesiredHost]
 """Adds packages, files and units.  It returns a host that needs none of them unchanged."""
@@ -53,25 +51,25 @@ class HostHooks:
     """Adds to the desired state."""
     render_facts: Callable[[DesiredHost], str] | None = None
     """Renders the part's lines of the facts script."""
-    parse_facts: Callable[["HostFacts", str], "HostFacts"] = lambda facts, _answer: facts
+    parse_facts: Callable[[HostFacts, str], HostFacts] = lambda facts, _answer: facts
     """Adds what these lines have printed."""
-    list_obstacles: Callable[[Config, DesiredHost, "HostFacts", str], Iterable[str]] = lambda *_: ()
+    list_obstacles: Callable[[Config, DesiredHost, HostFacts, str], Iterable[str]] = lambda *_: ()
     """Says why the host can't have the part with this release.  Each sentence continues after the host's name."""
-    adapt_state: Callable[[Config, DesiredHost, "HostFacts", str], DesiredHost] = lambda _c, host, _facts, _r: host
+    adapt_state: Callable[[Config, DesiredHost, HostFacts, str], DesiredHost] = lambda _c, host, _facts, _r: host
     """Adapts the desired state to the facts and to the release."""
-    list_units_to_mask: Callable[[Config, DesiredHost, "HostFacts"], Iterable[str]] = lambda *_: ()
+    list_units_to_mask: Callable[[Config, DesiredHost, HostFacts], Iterable[str]] = lambda *_: ()
     """Names Debian's units that the part's packages would start."""
-    plan_removal: Callable[[DesiredHost, "HostFacts"], Steps] = lambda *_: ()
+    plan_removal: Callable[[DesiredHost, HostFacts], Steps] = lambda *_: ()
     """Removes what flightmode.toml no longer names."""
-    plan_before_start: Callable[[DesiredHost, "HostFacts", Collection[str]], Steps] = lambda *_: ()
+    plan_before_start: Callable[[DesiredHost, HostFacts, Collection[str]], Steps] = lambda *_: ()
     """Runs before any unit starts.  It gets the paths of the changed files."""
-    plan_after_start: Callable[[Config, DesiredHost, "HostFacts", Collection[str]], Steps] = lambda *_: ()
+    plan_after_start: Callable[[Config, DesiredHost, HostFacts, Collection[str]], Steps] = lambda *_: ()
     """Runs after the core's starts and restarts.  It gets the units that are due for a restart."""
     restart_commands: Mapping[str, str] = field(default_factory=dict)
     """By unit: what `upgrade --system` runs in place of `systemctl restart`."""
     plan_before_reboot: Callable[[DesiredHost], Steps] = lambda _: ()
     """Runs before `upgrade --system` reboots the host.  A failure prevents the reboot."""
-    finish_plan: Callable[[HostPlan, DesiredHost, "HostFacts"], HostPlan] = lambda plan, _host, _facts: plan
+    finish_plan: Callable[[HostPlan, DesiredHost, HostFacts], HostPlan] = lambda plan, _host, _facts: plan
     """Notes what is left to do after the steps of all hosts."""
     check_services: Callable[[Config, DesiredHost], Iterable[str]] = lambda *_: ()
     """Renders shell commands that print a line for each thing that does not serve."""

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
 from flightmode.health.finding import Finding
-from flightmode.health.hooks import PartReadiness
 from flightmode.health.major_upgrade_status import hide_upgrade_findings
+from flightmode.health.preflight import PartReadiness
 from flightmode.health.preflight_facts import FlightExpectations
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.monitoring.status import Status

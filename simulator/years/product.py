@@ -20,8 +20,7 @@ from flightmode.backup.schedule import BackupSchedule, due_backup_kind
 from flightmode.backup.summarize_reports import summarize_backups
 from flightmode.config.backup import Backup
 from flightmode.health import node_checks
-from flightmode.health.customer_evidence import CustomerEvidence
-from flightmode.health.facts import HealthFacts
+from flightmode.health.facts import CustomerEvidence, HealthFacts
 from flightmode.health.judge_reports import judge_reports
 from flightmode.health.machine_load_history import HOURS, HourlyPeak, MachineReadings
 from flightmode.health.preflight import run_flight_checks

@@ -14,7 +14,7 @@ from starlette.types import Receive, Scope, Send
 
 from flightmode.alert.alert_book import AlertBook, apply_signals
 from flightmode.alert.signal import AlertLevel, AlertSignal
-from flightmode.health.customer_evidence import Heard
+from flightmode.health.facts import Heard
 from flightmode.model.traffic.proxy_traffic import PoolTraffic, ProxyTraffic
 from flightmode.store import keys
 from tests.browser import browser

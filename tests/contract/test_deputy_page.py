@@ -20,7 +20,7 @@ from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.first_aid.choose_remedies import choose_remedies
-from flightmode.health.customer_evidence import Heard
+from flightmode.health.facts import Heard
 from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind, RequestOutcome
 from flightmode.model.hosts.deputy_certificate_names import deputy_common_name
 from flightmode.model.monitoring import first_aid

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from flightmode.api.app import list_all_routes, make_app
-from flightmode.api.hooks import ApiContext
 from flightmode.api.routes.alerts import AlertSources
+from flightmode.api.routes.context import ApiContext
 from flightmode.api.routes.process_releases import ProcessRoutes
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer

@@ -16,10 +16,11 @@ from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
 from flightmode.config.derived.derived_values import nodes_of
 from flightmode.model.app import cache
+from flightmode.operations.credentials.hooks import SecretTrial
 from flightmode.operations.credentials.new_authority import create_authorities
 from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.credentials.renewal_record import begin_record, write_secret
-from flightmode.operations.credentials.verify_old_secrets_refused import OldSecretChecks, SecretTrial
+from flightmode.operations.credentials.verify_old_secrets_refused import OldSecretChecks
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.pki import BEFORE, read_secret, server_context

@@ -41,7 +41,8 @@ from flightmode.provision.commands import psql_commands
 from flightmode.provision.commands.rename_together import FINISH_RENAMES, render_renames, render_renames_unit
 from flightmode.provision.desired.desired_state import DesiredFile, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.facts.host_facts import DebianCluster, UnitState, render_facts_script
+from flightmode.provision.facts.host_facts import DebianCluster, UnitState
+from flightmode.provision.facts_with_parts import render_facts_script
 from flightmode.provision.network import port_probe
 from flightmode.provision.packages import install_postgres_packages, proxy_library_steps
 from flightmode.provision.plan import ProvisionStep, plan_host_steps

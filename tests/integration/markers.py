@@ -4,8 +4,8 @@ import re
 from functools import cache
 from pathlib import Path
 
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.settings import MONITOR, REWIND, SUPERUSER, PostgresConfig
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.temporary_role import run_statement
 
 _PRODUCT = Path(__file__).parents[2] / "flightmode"

@@ -9,7 +9,7 @@ import pytest
 from chaos.entries import DOMAIN
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import DrainRefused, EntryUnfinished
-from flightmode.health.customer_evidence import ExpectedReporters
+from flightmode.health.facts import ExpectedReporters
 from flightmode.model.hosts.api_and_ssh_address import NodeContact
 from flightmode.model.web.entry_overview import LatestEntryReport
 from flightmode.operations.clients.api import ClusterClient, NodeResponse

@@ -7,7 +7,7 @@ import pytest
 from flightmode.postgres.health import reindex_advisories
 from flightmode.postgres.health.promotion_readiness import ReadinessChecker
 from flightmode.postgres.health.reindex_advisories import IndexFix, list_fixes, record_outdated_indexes
-from flightmode.postgres.limits.lock_timeout_session import open_short_session, query_rows
+from flightmode.postgres.sql.lock_timeout_session import open_short_session, query_rows
 from tests.integration.major_steps import of, start_closed
 from tests.integration.postgres_server import Machine, Node, need
 

@@ -9,11 +9,11 @@ import pytest
 
 from flightmode.errors import PostgresError, UpgradeBlocked
 from flightmode.model.postgres.postgres_state import PostgresRole
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade import compatibility_probes, rebuild_text_search_indexes
 from flightmode.postgres.major_upgrade.gather_facts import SUPERUSER_TABLES
 from flightmode.postgres.major_upgrade.probe_verdict import compare_probe_results
 from flightmode.postgres.settings import STAND_IN
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.temporary_role import REMARK, run_statement
 from tests.integration.major_answers_setup import STREETS, as_app, ask, open_shop
 from tests.integration.major_directories_setup import promote

@@ -4,10 +4,10 @@ import psycopg
 import pytest
 
 from flightmode.errors import UpgradeFailed
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade import gather_facts
 from flightmode.postgres.major_upgrade.disable_user_functions import disable_functions, enable_functions
 from flightmode.postgres.major_upgrade.pg_upgrade import PgUpgrade
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.system import durable_file_operations
 from tests.integration import major_steps
 from tests.integration.postgres_server import SMALL, Machine, need

@@ -24,7 +24,6 @@ from flightmode.postgres.health.promotion_readiness import ReadinessChecker
 from flightmode.postgres.health.sessions_and_locks import PrimarySessions
 from flightmode.postgres.health.slow_statements import slowest_statements
 from flightmode.postgres.limits import measure_server_wide_usage as server_limits
-from flightmode.postgres.limits.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.limits.measure_per_database_usage import DatabaseLimits
 from flightmode.postgres.major_upgrade import gather_facts, per_database_steps
 from flightmode.postgres.replication_origins import ReplicationOrigins
@@ -32,6 +31,7 @@ from flightmode.postgres.restore.amcheck import check_relations
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.restore.tables import TableRestore
 from flightmode.postgres.settings import MONITOR, REWIND, STAND_IN, PostgresConfig, PostgresPeer
+from flightmode.postgres.sql.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.sql.non_utf8_names import build_dbname_argument
 from flightmode.postgres.sql.temporary_role import log_in_like_owner
 from flightmode.postgres.system.run_program import run_as_postgres

@@ -2,10 +2,10 @@
 
 import pytest
 
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade import compatibility_probes, per_database_steps, rebuild_text_search_indexes
 from flightmode.postgres.major_upgrade.gather_facts import SUPERUSER_TABLES
 from flightmode.postgres.major_upgrade.probe_verdict import compare_probe_results
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.temporary_role import log_in_like_owner, run_statement
 from tests.integration.postgres_server import Machine
 

@@ -9,9 +9,8 @@ from flightmode.api.state.health_findings import advance_view, collect_health_fa
 from flightmode.decide.client_routing import compute_route
 from flightmode.decide.only_copy import describe_only_copy
 from flightmode.health.collect_findings import collect_findings, summarize_health
-from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
 from flightmode.health.customer_impact import judge_customer_impact
-from flightmode.health.facts import HealthFacts
+from flightmode.health.facts import NO_EVIDENCE, CustomerEvidence, HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.health.major_upgrade_status import describe_upgrade_phase, has_just_failed, is_planned_wait
 from flightmode.health.witness_wal_checks import find_current_progress, find_last_progress

@@ -12,7 +12,7 @@ from flightmode.api.routes import bodies
 from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import OWNER_OR_PROXY, PROXIES, WITNESS, caller_of
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.health.customer_evidence import Heard
+from flightmode.health.facts import Heard
 from flightmode.model.text.printable import escape_unprintable
 from flightmode.model.traffic.proxy_traffic import NO_ROOM, PoolQueue, PoolTraffic, ProxyTraffic, RecentErrors
 

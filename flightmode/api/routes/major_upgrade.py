@@ -10,10 +10,10 @@ from starlette.requests import Request as HttpRequest
 from starlette.responses import JSONResponse, Response
 
 from flightmode.api.endpoint import GET, NOT_OBSERVED, POST, REQUEST_ANSWERS, Route
-from flightmode.api.hooks import ApiPart
 from flightmode.api.routes import audit_log, bodies
 from flightmode.api.routes.alerts import read_latest_flight
 from flightmode.api.routes.build_status_response import MajorStatus, major_status
+from flightmode.api.routes.context import ApiPart
 from flightmode.api.routes.record_operator_request import PATIENCE_S, store_request
 from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS, caller_of
 from flightmode.api.state.agent_state_interface import AgentStateReader

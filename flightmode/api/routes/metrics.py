@@ -18,8 +18,8 @@ from flightmode.decide.client_routing import compute_route, is_writable_primary,
 from flightmode.decide.wal_order import summarize_witness_wal
 from flightmode.errors.base import read_code
 from flightmode.health.collect_findings import collect_findings
-from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.health.customer_impact import judge_customer_impact
+from flightmode.health.facts import CustomerEvidence
 from flightmode.health.finding import Finding
 from flightmode.model.cluster.cluster_state import CommitMode
 from flightmode.model.cluster.member import NodeKind

@@ -6,7 +6,7 @@ from dataclasses import replace
 from math import inf
 from typing import Final
 
-from flightmode.api.hooks import ApiContext
+from flightmode.api.routes.context import ApiContext
 from flightmode.errors import FlightmodeError
 from flightmode.health.finding import Finding
 from flightmode.health.finding_codes import Unseen

@@ -8,9 +8,9 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 
 from flightmode.api.endpoint import ETCD_SILENT, GET, NOT_OBSERVED, Route
-from flightmode.api.hooks import ApiContext
 from flightmode.api.routes import bodies
 from flightmode.api.routes.build_status_response import ClusterStatus, redact_status
+from flightmode.api.routes.context import ApiContext
 from flightmode.api.routes.metrics import render_metrics
 from flightmode.api.routes.record_operator_request import read_leader_history, read_request_progress
 from flightmode.api.routes.reported_findings import ReportedFindings

@@ -4,8 +4,7 @@ from dataclasses import replace
 
 from flightmode.decide.client_routing import ClientRoute, compute_route
 from flightmode.health.collect_findings import collect_findings
-from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
-from flightmode.health.facts import HealthFacts
+from flightmode.health.facts import NO_EVIDENCE, CustomerEvidence, HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.model.cluster.view import View
 

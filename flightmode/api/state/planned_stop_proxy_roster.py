@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.health.facts import CustomerEvidence
 from flightmode.model.traffic.proxy_stop_confirmations import SILENT_S, ProxyRoster, StopConfirmation
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from flightmode.api.state.planned_stop_proxy_roster import build_proxy_roster
-from flightmode.health.customer_evidence import SILENT_S, CustomerEvidence, ExpectedReporters, Heard
+from flightmode.health.facts import SILENT_S, CustomerEvidence, ExpectedReporters, Heard
 from flightmode.model.app.cache import CacheReport
 from flightmode.model.monitoring.external_service_probes import NodeProofs
 from flightmode.model.monitoring.history_feed_messages import NO_SAMPLES, STALE_S

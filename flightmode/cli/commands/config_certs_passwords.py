@@ -21,7 +21,7 @@ from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, 
 from flightmode.operations.local.draft_directory import open_draft
 from flightmode.operations.rollout.apply_config import apply_settings, config_only_rollout, plan_settings
 from flightmode.operations.rollout.create_databases import plan_databases
-from flightmode.operations.rollout.machine_access_interface import NETWORK
+from flightmode.operations.rollout.network_access import NETWORK
 
 WaitWhole = Annotated[float, typer.Option("--wait", help="Seconds to wait until the cluster is healthy again.")]
 Role = Annotated[str, typer.Argument(help="`app`, or another owner of a database.")]

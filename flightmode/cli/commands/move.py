@@ -11,7 +11,7 @@ from flightmode.cli.progress import make_progress_printer
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir, read_config_text
 from flightmode.operations.nodes.move_cluster import move_cluster
-from flightmode.operations.rollout.machine_access_interface import NETWORK
+from flightmode.operations.rollout.network_access import NETWORK
 
 
 def move(

@@ -22,7 +22,7 @@ from flightmode.operations.nodes.replacement_plan import (
     plan_third_database,
 )
 from flightmode.operations.nodes.uninstall_cluster import destroy_cluster
-from flightmode.operations.rollout.machine_access_interface import NETWORK
+from flightmode.operations.rollout.network_access import NETWORK
 from flightmode.provision.desired.desired_state import ETC, DesiredHost
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
 

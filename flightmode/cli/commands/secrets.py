@@ -14,7 +14,7 @@ from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.credentials.renew_secrets import SecretRenewal, UnrenewedSecret, list_manual_secrets
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import Caution
-from flightmode.operations.rollout.machine_access_interface import NETWORK
+from flightmode.operations.rollout.network_access import NETWORK
 
 _FINISH = "Refuse the old passwords, also for clients that Flightmode does not run."
 _SSH_FIRST = "If your SSH key was lost too, replace it first: it would read every new secret."

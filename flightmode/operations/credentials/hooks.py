@@ -3,16 +3,52 @@
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar, Protocol
 
 from flightmode.config import Config
+from flightmode.model.text.printable import escape_unprintable
+from flightmode.operations.credentials.renewal_record import RenewalRecord
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress_events import Report
+from flightmode.operations.rollout.machine_access_interface import ClusterAccess
+from flightmode.provision.service_probes.service_login_probe import LoginProbe, was_login_accepted
 
-if TYPE_CHECKING:
-    from flightmode.operations.credentials.renew_secrets import SecretRenewal
-    from flightmode.operations.credentials.verify_old_secrets_refused import OldSecretChecks, SecretTrial
+
+@dataclass(frozen=True, slots=True)
+class SecretTrial:
+    """An old secret and its successor, at one port."""
+
+    secret: str
+    place: str
+    old: LoginProbe
+    new: LoginProbe
+
+    def find_problem(self, of_old: str, of_new: str) -> str | None:
+        """Return what is wrong with these answers, or None."""
+        old, new = (was_login_accepted(self.old.protocol, each) for each in (of_old, of_new))
+        if old:
+            return f"{self.place} still accepts the old {self.secret}"
+        if not new:
+            return f"{self.place} does not accept the new {self.secret} ({escape_unprintable(of_new)})"
+        if old is None:
+            return f"{self.place} is unclear about the old {self.secret} ({escape_unprintable(of_old)})"
+        return None
 
 
-async def _do_nothing(_: object) -> None:
+class RenewalProgress(Protocol):
+    """What a part needs to know of a renewal to try its old secrets."""
+
+    @property
+    def cluster_dir(self) -> ClusterDir: ...
+
+    @property
+    def record(self) -> RenewalRecord: ...
+
+    @property
+    def with_cache(self) -> bool: ...
+
+
+async def _do_nothing(*_: object) -> None:
     return None
 
 
@@ -26,9 +62,9 @@ class CredentialHooks:
     """Issue new certificates for all of its machines."""
     recover_files: Callable[[Config, Path, Path], None] = lambda *_: None
     """Restore the user's files for `regain`, from a node's /etc/flightmode."""
-    write_old_and_new: Callable[["SecretRenewal"], None] = lambda _: None
+    write_old_and_new: Callable[[Path, RenewalRecord], None] = lambda *_: None
     """Write the files with which its servers accept both values of a secret."""
-    prepare_clients: Callable[["SecretRenewal"], Awaitable[None]] = _do_nothing
+    prepare_clients: Callable[[ClusterDir, ClusterAccess, Report], Awaitable[None]] = _do_nothing
     """Make its clients trust the new CA, before the first server shows a certificate from it."""
-    list_trials: Callable[["OldSecretChecks", str, str, str], Iterable["SecretTrial"]] = lambda *_: ()
+    list_trials: Callable[[RenewalProgress, str, str, str], Iterable[SecretTrial]] = lambda *_: ()
     """Return the logins that the first node tries at the second.  The last text has the trusted CAs."""

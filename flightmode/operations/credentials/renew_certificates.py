@@ -19,7 +19,8 @@ from flightmode.operations.local.progress_events import Report
 from flightmode.operations.local.unfinished_node_replacements import old_ca_path, record_skipped_nodes
 from flightmode.operations.nodes.reinstall import list_reachable_apps, probe_nodes, report_skipped_machines
 from flightmode.operations.rollout.apply_config import config_only_rollout, reload_all_postgres
-from flightmode.operations.rollout.machine_access_interface import NETWORK, ClusterAccess
+from flightmode.operations.rollout.machine_access_interface import ClusterAccess
+from flightmode.operations.rollout.network_access import NETWORK
 from flightmode.operations.rollout.trust_new_ca import report_remaining_commands, roll_out_both_cas
 from flightmode.pki import BEFORE, RENEWAL, CertificateAuthority, app_certificates
 from flightmode.pki.certificate_checks import is_expired

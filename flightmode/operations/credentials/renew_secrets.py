@@ -41,8 +41,7 @@ from flightmode.operations.local.unfinished_node_replacements import (
     require_nothing_pending,
 )
 from flightmode.operations.nodes.reinstall import load_desired_host
-from flightmode.operations.rollout.machine_access_interface import ClusterAccess
-from flightmode.operations.rollout.rolling_update import Planner
+from flightmode.operations.rollout.machine_access_interface import ClusterAccess, Planner
 from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
 from flightmode.pki import CertificateAuthority, read_secret
@@ -219,7 +218,7 @@ class SecretRenewal:
             await change.write_old_and_new()
         # A part that flightmode.toml has dropped may still have its secret.
         for part in load_all_hooks(CredentialHooks):
-            part.write_old_and_new(self)
+            part.write_old_and_new(self.cluster_dir.home, self.record)
         await asyncio.to_thread(create_authorities, self.cluster_dir, self.record)
 
     async def _switch_to_new(self) -> None:
@@ -244,7 +243,7 @@ class SecretRenewal:
 
     async def _prepare_clients(self) -> None:
         for part in load_hooks(CredentialHooks, self.cluster_dir.config):
-            await part.prepare_clients(self)
+            await part.prepare_clients(self.cluster_dir, self.access, self.report)
 
     async def _refuse_old(self) -> None:
         async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:

@@ -17,7 +17,7 @@ from flightmode.hooks import load_hooks
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.clients.psql import SuperuserPsql
-from flightmode.operations.credentials.hooks import CredentialHooks
+from flightmode.operations.credentials.hooks import CredentialHooks, SecretTrial
 from flightmode.operations.credentials.renewal_record import RenewalRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.nodes.reinstall import load_desired_host
@@ -30,33 +30,12 @@ from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.databases import database_sql
 from flightmode.provision.plan import FENCE_RESTART
 from flightmode.provision.service_probes import service_login_probe
-from flightmode.provision.service_probes.service_login_probe import LoginProbe, PortProtocol, was_login_accepted
+from flightmode.provision.service_probes.service_login_probe import LoginProbe, PortProtocol
 
 OWNER_S_PATH: Final = "/deeds"
 """A GET of the API that no stranger may ask for."""
 _HANGS_UP_S: Final = 3.0
 """An agent looks ten times a second, and drops any silent connection after 5 s."""
-
-
-@dataclass(frozen=True, slots=True)
-class SecretTrial:
-    """An old secret and its successor, at one port."""
-
-    secret: str
-    place: str
-    old: LoginProbe
-    new: LoginProbe
-
-    def find_problem(self, of_old: str, of_new: str) -> str | None:
-        """Return what is wrong with these answers, or None."""
-        old, new = (was_login_accepted(self.old.protocol, each) for each in (of_old, of_new))
-        if old:
-            return f"{self.place} still accepts the old {self.secret}"
-        if not new:
-            return f"{self.place} does not accept the new {self.secret} ({escape_unprintable(of_new)})"
-        if old is None:
-            return f"{self.place} is unclear about the old {self.secret} ({escape_unprintable(of_old)})"
-        return None
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,7 +61,8 @@ from flightmode.operations.nodes.reinstall import (
 )
 from flightmode.operations.nodes.replacement_plan import config_text_after_exchange, warn_if_entry_is_lost
 from flightmode.operations.rollout.hooks import RolloutHooks, drain_leaving, end_drains
-from flightmode.operations.rollout.machine_access_interface import NETWORK, ClusterAccess
+from flightmode.operations.rollout.machine_access_interface import ClusterAccess
+from flightmode.operations.rollout.network_access import NETWORK
 from flightmode.operations.rollout.rolling_update import SWITCHOVER_WITHIN_S
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
 from flightmode.pki import CertificateAuthority

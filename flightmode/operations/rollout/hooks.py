@@ -4,17 +4,15 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from flightmode.hooks import load_all_hooks
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
+from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.step import HostPlan
 from flightmode.remote.port import RemoteHost
-
-if TYPE_CHECKING:
-    from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 
 Drain = AbstractAsyncContextManager[None]
 
@@ -49,11 +47,11 @@ class RolloutHooks:
 
     drain_machine: Callable[[ClusterDir, str, str, Report], Drain] = lambda *_: nullcontext()
     """Keep customers away from a machine until `end_drain`.  The second text is the command that continues."""
-    drain_leaving: Callable[[ClusterDir, Sequence[str], "ClusterAccess", Report], Drain] = lambda *_: nullcontext()
+    drain_leaving: Callable[[ClusterDir, Sequence[str], ClusterAccess, Report], Drain] = lambda *_: nullcontext()
     """Keep customers away from machines that leave the cluster."""
     check_restart: Callable[[DesiredHost, RemoteHost], Awaitable[object]] = _do_nothing
     """Raise RequestRefused if the host's release may lose the part's data in a restart."""
-    hand_over_node: Callable[[ClusterDir, str, "ClusterAccess", Report], Awaitable[object]] = _do_nothing
+    hand_over_node: Callable[[ClusterDir, str, ClusterAccess, Report], Awaitable[object]] = _do_nothing
     """Move the part's data off a node that is being replaced.  The node may be lost."""
     end_drain: Callable[[ClusterDir, str, str, float, Report], Awaitable[object]] = _do_nothing
     """Let customers return, if the machine is still there.  The number is the time to wait."""
@@ -109,7 +107,7 @@ async def end_drains(cluster_dir: ClusterDir, machine: str, *, again: str, wait_
 
 @asynccontextmanager
 async def drain_leaving(
-    cluster_dir: ClusterDir, machines: Sequence[str], access: "ClusterAccess", report: Report
+    cluster_dir: ClusterDir, machines: Sequence[str], access: ClusterAccess, report: Report
 ) -> AsyncIterator[None]:
     """Drain these machines until `end_drains`.  Raises RequestRefused if customers need them."""
     async with AsyncExitStack() as stack:

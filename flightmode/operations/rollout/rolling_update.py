@@ -3,7 +3,7 @@
 import asyncio
 import shlex
 import time
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
@@ -37,6 +37,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, end_drains, finish_rollout
+from flightmode.operations.rollout.machine_access_interface import Planner
 from flightmode.polling import Poll
 from flightmode.provision.apply import prepare_release_for_plans, run_plans
 from flightmode.provision.desired.desired_state import WAL_UNITS, DesiredHost
@@ -54,9 +55,6 @@ _ASK_WITHIN_S = 10.0
 _LIBRARY_S = 35.0
 """Nodes and proxies notice a repaired server library within this time."""
 BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
-
-Planner = Callable[[list[DesiredHost], Mapping[str, RemoteHost]], Awaitable[list[HostPlan]]]
-"""A function that plans the steps for these machines."""
 
 
 class RollingUpdate:

@@ -9,10 +9,10 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.postgres.limits.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.roles import REMARK
 from flightmode.postgres.settings import MONITOR, PostgresConfig
 from flightmode.postgres.sql import non_utf8_names
+from flightmode.postgres.sql.lock_timeout_session import open_short_session, query_rows
 
 _OLDEST: Final = 15
 

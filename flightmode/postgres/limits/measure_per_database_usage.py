@@ -16,11 +16,11 @@ from flightmode.model.monitoring.resource_limits import (
 )
 from flightmode.model.text.plural import join_first_names
 from flightmode.model.text.printable import escape_unprintable
-from flightmode.postgres.limits.lock_timeout_session import IN_THE_WAY, open_short_session, query_rows
 from flightmode.postgres.limits.sequence_exhaustion import SequenceUsage, read_sequences
 from flightmode.postgres.limits.unprivileged_reader_login import LogIn, open_reader_logins
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import Connection
+from flightmode.postgres.sql.lock_timeout_session import IN_THE_WAY, open_short_session, query_rows
 
 _BATCH: Final = 50
 """How many sequences one statement reads.  It locks them against DROP for some milliseconds."""

@@ -15,9 +15,9 @@ from flightmode.model.monitoring.resource_limits import (
 )
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.text.printable import escape_unprintable
-from flightmode.postgres.limits.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.settings import APPLICATION, IMPORT_PREFIX, PostgresConfig, member_of_slot
 from flightmode.postgres.sql.connection import Connection, fetch_rows
+from flightmode.postgres.sql.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.wal import user_archive_command
 from flightmode.postgres.wal.position_and_retention_slot import HOLD
 

@@ -5,9 +5,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.postgres.limits.lock_timeout_session import query_rows
 from flightmode.postgres.limits.unprivileged_reader_login import ROLE_TO_READ
 from flightmode.postgres.sql.connection import Connection
+from flightmode.postgres.sql.lock_timeout_session import query_rows
 
 _SEQUENCES: Final = f"""
 SELECT seqrelid, textsend(seqrelid::regclass::text), seqrelid::regclass::text,

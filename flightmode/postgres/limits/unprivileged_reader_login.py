@@ -14,10 +14,10 @@ from typing import Final
 from psycopg import sql
 
 from flightmode.errors import ServerRefusedConnection
-from flightmode.postgres.limits.lock_timeout_session import POLITE, query_rows
 from flightmode.postgres.settings import MONITOR, READERS, PostgresConfig
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.sql.connection import Connection
+from flightmode.postgres.sql.lock_timeout_session import POLITE, query_rows
 from flightmode.postgres.sql.login import connect_with_raw_names
 from flightmode.postgres.sql.queries import LOCK_ROLES, UNLOCK_ROLES
 from flightmode.postgres.system.password_files import OWN, read_password

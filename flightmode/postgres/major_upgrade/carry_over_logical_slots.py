@@ -14,11 +14,11 @@ from flightmode.errors import UpgradeBlocked, UpgradeFailed
 from flightmode.model.wal.lsn import Lsn
 from flightmode.polling import Poll
 from flightmode.postgres.conf.dry_run import logical_slots
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade.gather_facts import PATIENT
 from flightmode.postgres.major_upgrade.workspace import MajorUpgradeNotes
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import THERE_ALREADY, fetch_rows, local_connection, run_idempotent_ddl
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 

@@ -9,7 +9,6 @@ from itertools import groupby
 from typing import Any, Final
 
 from flightmode.errors import ServerRefusedConnection
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade.probe_verdict import UpgradeProbe, UpgradeProbeKind, UpgradeProbeResult
 from flightmode.postgres.major_upgrade.rebuild_text_search_indexes import OWNER
 from flightmode.postgres.major_upgrade.tsvector_checks import LETTER_SUMS, TSVECTORS, WORD_COUNTS
@@ -18,6 +17,7 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import non_utf8_names
 from flightmode.postgres.sql.connection import Connection
 from flightmode.postgres.sql.function_owners_query import build_code_owner_query
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.queries import NO_TIMEOUTS
 from flightmode.postgres.sql.temporary_role import log_in_like_owner, run_statement
 

@@ -8,9 +8,9 @@ call fails before the function's body begins.  Only a superuser could create the
 
 from typing import Final
 
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import non_utf8_names
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.temporary_role import run_statement
 
 _CLAUSE: Final = "'default_tablespace=pg_upgrade may not run your function as the superuser'"

@@ -10,7 +10,6 @@ from flightmode.errors import PostgresCommandFailed
 from flightmode.model.postgres.replication_origins import NAMES
 from flightmode.postgres.conf import dry_run
 from flightmode.postgres.datadir import swap_in_restored_dir
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade import find_untrusted_code as untrusted_code
 from flightmode.postgres.major_upgrade.obstacles import MajorUpgradeFacts
 from flightmode.postgres.major_upgrade.rebuild_text_search_indexes import find_affected_constraints, list_marked_indexes
@@ -19,6 +18,7 @@ from flightmode.postgres.settings import PostgresConfig, member_slot_name
 from flightmode.postgres.sql import non_utf8_names
 from flightmode.postgres.sql.connection import Connection, fetch_rows, local_connection
 from flightmode.postgres.sql.function_owners_query import EXPOSED
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread

@@ -7,7 +7,6 @@ from typing import Final, LiteralString
 from psycopg import sql
 
 from flightmode.errors import ServerRefusedConnection
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade.gather_facts import PATIENT
 from flightmode.postgres.major_upgrade.pg_upgrade import KEEPS_STATISTICS
 from flightmode.postgres.major_upgrade.rebuild_text_search_indexes import OWNER, WHY_EXPOSED, list_exposed_tables
@@ -16,6 +15,7 @@ from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import non_utf8_names
 from flightmode.postgres.sql.connection import Connection, fetch_rows
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.temporary_role import log_in_like_owner, run_statement
 
 _ANSWER_S: Final = 30.0

@@ -9,11 +9,11 @@ so no failover loses it.  Writes keep an invalid index up to date, and queries r
 from typing import Any, Final
 
 from flightmode.errors import ServerRefusedConnection
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import non_utf8_names
 from flightmode.postgres.sql.connection import Connection
 from flightmode.postgres.sql.function_owners_query import EXPOSED, RESOLVED
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.temporary_role import drop_leftover_role, log_in_like_owner, run_statement
 
 OWNER: Final = RESOLVED.format("relowner")

@@ -9,12 +9,12 @@ from typing import Final
 
 from flightmode.model.postgres.upgrade_disk_state import UpgradeWarning
 from flightmode.model.text.plural import join_first_names
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.major_upgrade.compatibility_probes import PATHLESS
 from flightmode.postgres.major_upgrade.gather_facts import PATIENT
 from flightmode.postgres.major_upgrade.tsvector_checks import TSVECTORS
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import non_utf8_names
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.temporary_role import run_statement
 
 _SHOWN: Final = 20

@@ -8,9 +8,9 @@ from itertools import groupby
 from typing import Final
 
 from flightmode.errors import PostgresCommandFailed, ServerRefusedConnection
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.function_owners_query import EXPOSED, RESOLVED
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.non_utf8_names import build_dbname_argument, list_databases
 from flightmode.postgres.sql.temporary_role import log_in_like_owner, run_statement
 from flightmode.postgres.system.run_program import run_as_postgres

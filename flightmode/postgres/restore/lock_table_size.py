@@ -6,8 +6,8 @@ never do that, so its settings need not allow it.  PostgreSQL's defaults promise
 
 from typing import Final
 
-from flightmode.postgres.limits.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.sql.lock_timeout_session import open_short_session, query_rows
 from flightmode.postgres.sql.non_utf8_names import list_databases
 
 _NEEDED: Final = """

@@ -13,9 +13,9 @@ from typing import Any, Final, LiteralString, cast
 import psycopg
 
 from flightmode.errors import PostgresError, ServerRefusedConnection
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.settings import STAND_IN, SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.connection import Connection, fetch_rows, no_event_trigger_options
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.login import connect_with_raw_names
 from flightmode.postgres.sql.queries import NO_TIMEOUTS
 from flightmode.postgres.sql.row_transfer_session import DataSession, describe_error, quote_literal

@@ -39,7 +39,6 @@ from flightmode.provision.facts.probe_abilities import ABILITIES_PROBE, parse_la
 from flightmode.provision.facts.probe_files import render_file_probe
 from flightmode.provision.facts.probe_process_releases import HostProcesses
 from flightmode.provision.facts.probe_units import render_unit_probe
-from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.network import nat, ufw_and_firewalld
 from flightmode.provision.network.ufw_and_firewalld import HostFirewalls
 from flightmode.provision.packages.block_automatic_restarts import REBOOT_SCRIPT, REBOOTS
@@ -235,9 +234,8 @@ print("serves", version.decode() if version.replace(b".", b"").isdigit() else "?
 """
 
 
-def render_facts_script(wanted: DesiredHost) -> str:
+def render_core_script(wanted: DesiredHost, of_parts: str) -> str:
     """A shell script that prints a line for each fact.  It makes no lasting change."""
-    of_parts = "\n".join(part.render_facts(wanted) for part in load_host_hooks() if part.render_facts)
     return f"""
 {render_probe_functions(wanted.postgres_user or "postgres")}
 . /etc/os-release
@@ -363,15 +361,12 @@ def _find_fullest_disk(rows: Iterable[Sequence[str]]) -> tuple[int, str]:
     return min(disks, default=(0, "/var/lib"))
 
 
-def parse_facts(answer: str) -> HostFacts | None:
+def parse_core_facts(answer: str) -> HostFacts | None:
     """Parse the script's output.  Returns None if it was truncated."""
     lines = [line.strip() for line in answer.splitlines() if line.strip()]
     if not lines or lines[-1] != "end":
         return None
-    facts = _build_facts(_group_by_first_word(lines), answer)
-    for part in load_host_hooks():
-        facts = part.parse_facts(facts, answer)
-    return facts
+    return _build_facts(_group_by_first_word(lines), answer)
 
 
 def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:

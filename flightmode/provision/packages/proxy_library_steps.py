@@ -21,7 +21,6 @@ from flightmode.postgres.proxy_library.installation import LIBRARY_NAME
 from flightmode.postgres.system.bin_dir import expected_bin_dir
 from flightmode.provision.commands.apt_install import install_command
 from flightmode.provision.desired.desired_state import DesiredHost, HostBundle, HostRole
-from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.step import ProvisionStep
 from flightmode.remote.port import RemoteHost
 
@@ -78,14 +77,12 @@ def render_with_builder(order: str, wanted: DesiredHost, otherwise: str) -> str:
     return f"[ ! -e {BUILDER} ] || {command} ||\n    {otherwise}\n" if wanted.library_bin_dir else ""
 
 
-async def plan_library(
-    wanted: DesiredHost, remote: RemoteHost, release: FlightmodeRelease | None
-) -> tuple[ProvisionStep, ...]:
+async def plan_library(wanted: DesiredHost, remote: RemoteHost, release: str | None) -> tuple[ProvisionStep, ...]:
     """Return the step that the host needs to have this release's library, if any.  Raises HostUnreachable.
 
     A run that brings no release leaves the library as it is.
     """
-    if not (wanted.library_bin_dir and release and release.name):
+    if not (wanted.library_bin_dir and release):
         return ()
     is_ours = f"sha256sum {BUILDER} | grep -q ^{hashlib.sha256(pack_builder()).hexdigest()}"
     ran = await remote.run(f"{is_ours} && {_builder_command('check', wanted.library_bin_dir, wanted.postgres_user)}")

@@ -6,8 +6,8 @@ from starlette.applications import Starlette
 
 from flightmode.api import app
 from flightmode.api.endpoint import Route
-from flightmode.api.hooks import ApiContext
 from flightmode.api.routes.alerts import AlertSources
+from flightmode.api.routes.context import ApiContext
 from flightmode.api.routes.process_releases import ProcessRoutes
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.agent_snapshot import AgentStateMirror

@@ -8,12 +8,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from flightmode.api.hooks import ApiContext
 from flightmode.api.routes.alerts import AlertSources
+from flightmode.api.routes.context import ApiContext
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config.app import Application
-from flightmode.health.customer_evidence import ExpectedReporters
+from flightmode.health.facts import ExpectedReporters
 from flightmode.parts.app.hooks.api import HOOKS as APP
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.app_setup import NAMES, Face

@@ -7,8 +7,8 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from flightmode.api.fetch_missing_proxy_reports import poll_proxy_reports
-from flightmode.api.hooks import ApiContext
 from flightmode.api.routes.alerts import AlertSources
+from flightmode.api.routes.context import ApiContext
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.parts.entry.api.routes import build_entry_part
 from tests.unit.api.app_setup import Face

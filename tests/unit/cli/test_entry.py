@@ -13,7 +13,7 @@ from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.cli.entry_report import render_entry_status
 from flightmode.cli.output import out
 from flightmode.errors import NodeUnreachable
-from flightmode.health.customer_evidence import ExpectedReporters
+from flightmode.health.facts import ExpectedReporters
 from flightmode.model.web.entry import (
     AppState,
     DnsDutyState,

@@ -1,7 +1,7 @@
 """The setup that `test_customers.py` shares with other tests."""
 
 from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
-from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
+from flightmode.health.facts import CustomerEvidence, ExpectedReporters, Heard
 from flightmode.model.cluster.view import StoreView
 from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from tests.unit.views import NOW_S, member, seen, store, view

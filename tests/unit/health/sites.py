@@ -4,7 +4,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Self
 
 from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
-from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
+from flightmode.health.facts import CustomerEvidence, ExpectedReporters, Heard
 from flightmode.model.cluster.view import StoreView
 from flightmode.model.traffic.customer_verdict import WebsiteCheck, WebsiteChecks
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic

@@ -13,7 +13,7 @@ from flightmode.api.state.health_findings import findings_at
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
-from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.health.facts import CustomerEvidence
 from flightmode.health.finding import Finding
 from flightmode.model.app.cache import CacheObservation, CacheReport, CacheServerState
 from flightmode.model.monitoring.status import Status

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.health.client_findings import check_proxy_reports
-from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
+from flightmode.health.facts import CustomerEvidence, ExpectedReporters, Heard
 from flightmode.health.finding import Finding
 from flightmode.health.proxy_traffic_window import TrafficWindow, add_sample, build_traffic_report
 from flightmode.model.traffic.customer_verdict import HarmCause, HarmCauses

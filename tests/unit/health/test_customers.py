@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide.member_record import add_publish_if_due
-from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
+from flightmode.health.facts import CustomerEvidence, ExpectedReporters, Heard
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.postgres.postgres_state import PostgresRunState, PrimaryProbe
 from flightmode.model.traffic.customer_verdict import WebsiteCheck, WebsiteChecks

@@ -9,9 +9,8 @@ from flightmode.api.state.health_findings import collect_health_facts, findings_
 from flightmode.decide.client_routing import compute_route
 from flightmode.errors import all_error_classes
 from flightmode.health.collect_findings import summarize_health
-from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters
+from flightmode.health.facts import CheckStage, CustomerEvidence, ExpectedReporters, HealthCheck, HealthHooks
 from flightmode.health.finding import Finding, Level
-from flightmode.health.hooks import CheckStage, HealthCheck, HealthHooks
 from flightmode.model.cluster.failover_readiness_results import NOT_SURVEYED
 from flightmode.model.cluster.member import NO_FENCE, MemberRecord, NodeKind
 from flightmode.model.cluster.view import JobKind, StoreView, View

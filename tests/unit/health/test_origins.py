@@ -12,7 +12,7 @@ from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
 from flightmode.errors import PostgresError
-from flightmode.health.customer_evidence import CustomerEvidence, Heard
+from flightmode.health.facts import CustomerEvidence, Heard
 from flightmode.model.postgres.replication_origins import ORIGINS_DUTY, OriginCapacity, OriginsReport
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic, ServerLibraryUse
 from flightmode.postgres.replication_origins import OriginInventory

@@ -9,7 +9,7 @@ from flightmode.alert.status_signals import signals_from_status
 from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.daemon.agent import read_secrets_progress
 from flightmode.daemon.api import expected_reporters
-from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence, ExpectedReporters
+from flightmode.health.facts import NO_EVIDENCE, CustomerEvidence, ExpectedReporters
 from flightmode.health.preflight import run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
 from flightmode.model.cluster.failover_readiness_results import SecretsProgress

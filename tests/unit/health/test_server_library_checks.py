@@ -11,8 +11,7 @@ from flightmode.api.state.health_findings import collect_health_facts
 from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
 from flightmode.decide.client_routing import compute_route
-from flightmode.health.customer_evidence import CustomerEvidence, Heard
-from flightmode.health.facts import HealthFacts
+from flightmode.health.facts import CustomerEvidence, HealthFacts, Heard
 from flightmode.health.server_library_checks import check_server_library, explain_switchover_refusal
 from flightmode.model.cluster.view import View
 from flightmode.model.monitoring.status import Status

@@ -7,9 +7,9 @@ import pytest
 from flightmode.api.routes.build_status_response import FindingStatus
 from flightmode.api.state.health_findings import findings_at
 from flightmode.health.cache_finding_codes import CacheAlone, SentinelSilent
+from flightmode.health.facts import CheckStage, HealthHooks
 from flightmode.health.finding import Finding
 from flightmode.health.finding_codes import CustomersUnseen, DiskNearlyFull, ProxySilent
-from flightmode.health.hooks import CheckStage, HealthHooks
 from flightmode.health.silent_machines import fold_findings
 from flightmode.health.worker_finding_codes import WorkersUnseen
 from flightmode.model.cluster.cluster_state import ClusterState

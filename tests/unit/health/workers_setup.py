@@ -6,7 +6,7 @@ from flightmode.api.routes.build_status_response import ClusterStatus, build_clu
 from flightmode.api.routes.traffic_reports import TrafficBody
 from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
-from flightmode.health.customer_evidence import CustomerEvidence, Heard
+from flightmode.health.facts import CustomerEvidence, Heard
 from flightmode.model.app.app_report import AppReport, LocalFiles, WorkerReport
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 from flightmode.parts.app.api.status import build_app_status

@@ -16,7 +16,8 @@ from flightmode.operations.clients.submit_and_await_request import OperatorReque
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.nodes.reinstall import load_desired_host
-from flightmode.operations.rollout.rolling_update import Planner, RollingUpdate
+from flightmode.operations.rollout.machine_access_interface import Planner
+from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.provision.apply import run_plans
 from flightmode.provision.checks.postgres_package_check import DATABASES
 from flightmode.provision.desired.desired_state import AUTHORITY, DesiredFile, DesiredHost

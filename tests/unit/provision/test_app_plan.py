@@ -15,9 +15,9 @@ from flightmode.parts.app.provision import facts as app_facts
 from flightmode.parts.app.provision import unit_change_commands
 from flightmode.parts.app.provision.units import RUN_SCRIPT, render_sandbox
 from flightmode.parts.entry.provision.plan import plan_entry_removal
+from flightmode.provision import facts_with_parts
 from flightmode.provision.desired.desired_state import PROXY, UNITS
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.facts import host_facts
 from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.plan import TAKEOVER, HostPlan, plan_host_steps
 from flightmode.provision.step import AppWork
@@ -67,7 +67,7 @@ def test_a_restart_needs_a_reason() -> None:
     assert planned(PLAIN, interrupted).app is AppWork.RESTART
     other = build_desired_host(parse_config(PLAIN), "web", replace(BUNDLE, environment={"KEY": "new"}))
     assert plan_host_steps(parse_config(PLAIN), other, found, RELEASE, NOW_S).app is AppWork.RESTART
-    assert app_paths.ENVIRONMENT in host_facts.render_facts_script(other)
+    assert app_paths.ENVIRONMENT in facts_with_parts.render_facts_script(other)
     assert planned(TEXT, found).app is AppWork.REMOVE
 
 
@@ -189,8 +189,8 @@ def test_a_change_can_be_taken_back_even_after_an_interruption(tmp_path: Path) -
     run(unit_change_commands.install_files_command(unit_change_commands.BEFORE))
     run(unit_change_commands.END)
     assert installed() == old
-    assert host_facts.parse_facts(f"{run(app_facts.SCRIPT)}end") == replace(
-        host_facts.parse_facts("end") or HostFacts(), app=has(WITH_MAIL).app
+    assert facts_with_parts.parse_facts(f"{run(app_facts.SCRIPT)}end") == replace(
+        facts_with_parts.parse_facts("end") or HostFacts(), app=has(WITH_MAIL).app
     )
     run(unit_change_commands.STOP_ALL)
     assert [each.name for each in at(UNITS).iterdir()] == [PROXY]

@@ -33,7 +33,8 @@ from flightmode.pki.certificate_checks import is_signed_by_cluster_ca
 from flightmode.provision.apt_upgrade import OutdatedSoftware, plan_os_upgrade
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.facts.host_facts import HostFacts, parse_facts, render_facts_script
+from flightmode.provision.facts.host_facts import HostFacts
+from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import HostPlan, plan_host_steps
 from flightmode.provision.service_probes import service_health_scripts

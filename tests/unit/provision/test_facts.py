@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.facts.host_facts import HostFacts, parse_facts, render_facts_script
+from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.facts.probe_files import render_file_probe
 from flightmode.provision.facts.probe_units import render_unit_probe
+from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
 from tests.unit.provision.plan_setup import want
 
 SYSTEMCTL = """#!/bin/sh

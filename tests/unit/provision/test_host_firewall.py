@@ -11,8 +11,8 @@ from flightmode.config import parse_config
 from flightmode.errors import RequestUnfinished
 from flightmode.operations.checks.firewall_hints import add_firewall_hints
 from flightmode.parts.entry.provision.plan import plan_entry_removal
+from flightmode.provision import facts_with_parts
 from flightmode.provision.desired.desired_state import DesiredHost
-from flightmode.provision.facts import host_facts
 from flightmode.provision.network.ufw_and_firewalld import (
     OF_ENTRY,
     OURS,
@@ -98,14 +98,14 @@ def test_the_users_rule_is_not_replaced_and_ours_for_a_former_node_goes_last(
 ) -> None:
     host = want("ams", parse_config(TEXT.replace('"10.0.0.9"', '"web.example.org"'), name="it"))
     said, changes = with_ufw(tmp_path, render_firewall_probe(host))
-    found = host_facts.parse_facts(f"{said}\nend\n")
+    found = facts_with_parts.parse_facts(f"{said}\nend\n")
     assert found is not None
     assert (found.front.names, changes) == (("ufw", "firewalld"), [])
     *added, deleted = commands(host, found.front)
     assert deleted == "ufw delete allow from 10.0.0.7 to any port 2379,2380 proto tcp"
     assert not any("8008" in each or "delete" in each or "example" in each for each in added)
     assert sum("from 10.0.0.8 " in each for each in added) == 1
-    assert render_firewall_probe(host) in host_facts.render_facts_script(host)
+    assert render_firewall_probe(host) in facts_with_parts.render_facts_script(host)
 
 
 def test_an_entrys_ports_open_and_stay_open_until_it_is_removed(tmp_path: Path) -> None:

@@ -13,7 +13,8 @@ from flightmode.provision.adopt_inspect import refuse_existing_node
 from flightmode.provision.checks.forbidden_config_edits import ANOTHER_S, WHOSE
 from flightmode.provision.desired.desired_state import DesiredHost, HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.facts.host_facts import HostFacts, UnitState, parse_facts
+from flightmode.provision.facts.host_facts import HostFacts, UnitState
+from flightmode.provision.facts_with_parts import parse_facts
 from flightmode.provision.plan import plan_host_steps
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.store.etcd_members import EtcdMember

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.provision.desired.desired_state import CONGESTION
-from flightmode.provision.facts.host_facts import render_facts_script
+from flightmode.provision.facts_with_parts import render_facts_script
 from tests.unit.provision.plan_setup import want
 
 

@@ -12,7 +12,7 @@ from flightmode.machine.total_memory import memory_mb
 from flightmode.postgres.system.memory_limit import compute_limit_bytes
 from flightmode.provision.desired import memory_requirements
 from flightmode.provision.desired.desired_state import KERNEL
-from flightmode.provision.facts.host_facts import parse_facts, render_facts_script
+from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
 from flightmode.provision.plan import plan_host_steps
 from flightmode.provision.steps.plan_memory_protection import END_STRICT_MODE, KEPT_RATIO
 from tests.unit.provision.plan_setup import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, want

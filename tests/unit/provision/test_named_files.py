@@ -12,7 +12,8 @@ from flightmode.pki import CertificateAuthority, write_private
 from flightmode.provision.credentials.read_config_referenced_files import read_named_files
 from flightmode.provision.desired.desired_state import ETC, PROXY, STEWARD, TOML, DesiredFile, Ownership
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.facts.host_facts import FileState, HostFacts, render_facts_script
+from flightmode.provision.facts.host_facts import FileState, HostFacts
+from flightmode.provision.facts_with_parts import render_facts_script
 from flightmode.provision.plan import HostPlan, plan_host_steps
 from tests.unit.provision.plan_setup import BUNDLE, NOW_S, RELEASE, TEXT, done
 

@@ -23,7 +23,8 @@ from flightmode.provision.credentials.secret_catalog import NOT_SECRET
 from flightmode.provision.desired.desired_state import AGENT, ETC, STEWARD, DesiredHost
 from flightmode.provision.desired.referenced_files_plan import add_file_copies
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.facts.host_facts import FileState, HostFacts, render_facts_script
+from flightmode.provision.facts.host_facts import FileState, HostFacts
+from flightmode.provision.facts_with_parts import render_facts_script
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import plan_host_steps
 from flightmode.provision.step import HostPlan

@@ -11,15 +11,8 @@ from flightmode.config import Config, locations_of, parse_config
 from flightmode.provision.commands.symlink_safe_commands import render_safe_chown_dir
 from flightmode.provision.desired.desired_state import Ownership
 from flightmode.provision.desired.nftables import render_node_firewall
-from flightmode.provision.facts.host_facts import (
-    DebianCluster,
-    FileState,
-    HostFacts,
-    ParentDirState,
-    UnitState,
-    parse_facts,
-    render_facts_script,
-)
+from flightmode.provision.facts.host_facts import DebianCluster, FileState, HostFacts, ParentDirState, UnitState
+from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
 from flightmode.provision.plan import HostPlan, fence_restart_step, summarize_plans
 from tests.unit.provision.plan_setup import (
     ADOPTING,

@@ -14,7 +14,8 @@ from flightmode.provision.checks.forbidden_config_edits import find_forbidden_ed
 from flightmode.provision.checks.postgres_package_check import find_uncertain_packages, list_dropped_extensions
 from flightmode.provision.desired.desired_state import TOML, DesiredHost, HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
-from flightmode.provision.facts.host_facts import HostFacts, parse_facts
+from flightmode.provision.facts.host_facts import HostFacts
+from flightmode.provision.facts_with_parts import parse_facts
 from flightmode.provision.packages.install_postgres_packages import (
     RequiredPackages,
     required_packages,

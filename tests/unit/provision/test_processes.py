@@ -11,10 +11,10 @@ import pytest
 
 from flightmode.machine.processes import inspect_installation
 from flightmode.model.hosts.host_process_releases import HostProcess
+from flightmode.provision import facts_with_parts
 from flightmode.provision.apt_upgrade import render_stale_units_script
 from flightmode.provision.commands.restart_commands import render_python_reexec
 from flightmode.provision.desired.desired_state import AGENT, FENCE, PROXY
-from flightmode.provision.facts import host_facts
 from flightmode.provision.facts.probe_process_releases import (
     HostProcesses,
     describe_outdated,
@@ -139,7 +139,7 @@ def test_a_unit_that_runs_replaced_files_is_found_with_any_cgroups(tmp_path: Pat
 def test_the_release_of_the_fence_is_known_where_opt_is_a_link(tmp_path: Path) -> None:
     """The kernel resolves all links in /proc/PID/exe."""
     host = Host(tmp_path)
-    lines = host_facts.render_facts_script(want("ams")).splitlines()
+    lines = facts_with_parts.render_facts_script(want("ams")).splitlines()
     look = "\n".join(line for line in lines if line.startswith(("pid=", 'echo "fence ')))
     assert host.runs(look).stdout == "fence \n"
     program = f"/opt/flightmode/{OLD}/bin/flightmode-fence"

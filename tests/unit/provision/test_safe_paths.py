@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE, PATH
-from flightmode.provision.facts.host_facts import parse_facts, render_facts_script
+from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
 from tests.unit.provision.plan_setup import want
 from tests.unit.provision.steps.proxy_socket_dir_setup import USER, as_root
 from tests.unit.provision.steps.proxy_socket_dir_setup import room as room

@@ -17,7 +17,8 @@ from flightmode.provision.desired.systemd_units import (
     firewall_unit,
     quote_argument,
 )
-from flightmode.provision.facts.host_facts import ParentDirState, parse_facts, render_facts_script
+from flightmode.provision.facts.host_facts import ParentDirState
+from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
 from flightmode.provision.plan import fence_restart_step, plan_host_steps
 from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.provision.plan_setup import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, planned, want

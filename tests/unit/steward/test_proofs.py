@@ -20,7 +20,7 @@ from flightmode.daemon.duties.service_proof_duty import (
     probe_person_addresses,
 )
 from flightmode.errors import ArchiveError, NotDelivered
-from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters
+from flightmode.health.facts import CustomerEvidence, ExpectedReporters
 from flightmode.health.finding import Finding
 from flightmode.model.backups.backup_archive import BackupReport, RepositoryContents
 from flightmode.model.backups.second_storage import SecondStorageReport

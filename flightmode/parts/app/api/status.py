@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from flightmode.api.routes.optional_status_models import AppMachineStatus, WorkerStatus
-from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.health.facts import CustomerEvidence
 from flightmode.machine.live_app_settings import LiveAppSettings
 from flightmode.parts.app.rules.worker_findings import AppMachine, list_app_machines
 

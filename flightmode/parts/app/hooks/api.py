@@ -1,6 +1,7 @@
 """Adds the application's section to /status."""
 
-from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
+from flightmode.api.hooks import ApiHooks, ApiNode
+from flightmode.api.routes.context import ApiContext, ApiPart
 
 
 def _start(api: ApiContext, node: ApiNode) -> ApiPart:

@@ -1,6 +1,6 @@
 """The checks of the application."""
 
-from flightmode.health.hooks import CheckStage, HealthHooks
+from flightmode.health.facts import CheckStage, HealthHooks
 from flightmode.parts.app.rules.worker_findings import check_local_files, check_web_restarts, check_workers
 
 HOOKS = HealthHooks(

@@ -4,9 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from flightmode.health import worker_finding_codes as lacks
-from flightmode.health.customer_evidence import SILENT_S, CustomerEvidence
 from flightmode.health.customer_impact import is_rolling_out
-from flightmode.health.facts import HealthFacts
+from flightmode.health.facts import SILENT_S, CustomerEvidence, HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.model.app import app_paths
 from flightmode.model.app.app_report import AppReport, LocalFiles, WorkerReport, WorkerState

@@ -1,6 +1,7 @@
 """Brings the steward's report on the cache to the nodes' API."""
 
-from flightmode.api.hooks import ApiHooks, ApiPart
+from flightmode.api.hooks import ApiHooks
+from flightmode.api.routes.context import ApiPart
 from flightmode.api.state.duty_report_cache import follow_duty_report
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.model.app.cache import DUTY, CacheReport

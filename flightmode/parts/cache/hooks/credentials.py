@@ -1,17 +1,19 @@
 """The cache's certificates, and its steps in `secrets renew`."""
 
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 from flightmode.config.derived.app_machine_selection import cache_client_machines
 from flightmode.config.derived.derived_values import cache_of
 from flightmode.model.app import cache
 from flightmode.model.cluster.member import NodeKind
-from flightmode.operations.credentials.hooks import CredentialHooks
-from flightmode.operations.credentials.renew_secrets import SecretRenewal
-from flightmode.operations.credentials.renewal_record import write_secret
-from flightmode.operations.credentials.verify_old_secrets_refused import OldSecretChecks, SecretTrial
+from flightmode.operations.credentials.hooks import CredentialHooks, RenewalProgress, SecretTrial
+from flightmode.operations.credentials.renewal_record import RenewalRecord, write_secret
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress_events import Report
 from flightmode.operations.nodes.reinstall import load_desired_host
+from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.parts.cache.provision import credentials
 from flightmode.parts.cache.provision.plan import RENEW_PROXY
 from flightmode.pki import read_secret
@@ -24,26 +26,25 @@ from flightmode.provision.step import HostPlan, ProvisionStep
 _CERTIFICATE: Final = f"{cache.DIRECTORY}/tls/peer.pem"
 
 
-def _write_old_and_new(run: SecretRenewal) -> None:
-    if cache.SECRET in run.record.old:
-        home = run.cluster_dir.home
-        accepted = dict.fromkeys((*credentials.list_accepted_secrets(home), run.record.cache_secret))
+def _write_old_and_new(home: Path, record: RenewalRecord) -> None:
+    if cache.SECRET in record.old:
+        accepted = dict.fromkeys((*credentials.list_accepted_secrets(home), record.cache_secret))
         write_secret(home, cache.SECRET + BOTH, "".join(f"{x}\n" for x in accepted))
 
 
-async def _renew_proxies(run: SecretRenewal) -> None:
-    hosts = [load_desired_host(run.cluster_dir, name) for name in cache_client_machines(run.cluster_dir.config)]
-    async with run.access.connect_to_hosts(run.cluster_dir, hosts) as remotes:
+async def _renew_proxies(cluster_dir: ClusterDir, access: ClusterAccess, report: Report) -> None:
+    hosts = [load_desired_host(cluster_dir, name) for name in cache_client_machines(cluster_dir.config)]
+    async with access.connect_to_hosts(cluster_dir, hosts) as remotes:
         for host in hosts:
             files = tuple(each for each in host.files if each.path == _CERTIFICATE)
             steps = (ProvisionStep(f"write {_CERTIFICATE}", files=files), RENEW_PROXY)
-            await run_plans([HostPlan(host.name, (), steps)], remotes, NOTHING_NEW, run.report)
+            await run_plans([HostPlan(host.name, (), steps)], remotes, NOTHING_NEW, report)
 
 
-def _list_trials(checks: OldSecretChecks, source: str, target: str, trusted: str) -> Iterator[SecretTrial]:
-    config, home = checks.cluster_dir.config, checks.cluster_dir.home
+def _list_trials(renewal: RenewalProgress, source: str, target: str, trusted: str) -> Iterator[SecretTrial]:
+    config, home = renewal.cluster_dir.config, renewal.cluster_dir.home
     found, node, tls = cache_of(config), config.nodes[target], credentials.cache_tls_dir(home, source)
-    if found is None or not checks.with_cache:
+    if found is None or not renewal.with_cache:
         return
     own = (tls / "client.crt").read_text() + (tls / "client.key").read_text()
     logins = [("Sentinel", found.sentinel_port, "default", cache.STEERER)]
@@ -52,7 +53,7 @@ def _list_trials(checks: OldSecretChecks, source: str, target: str, trusted: str
         accounts = (cache.APP, cache.NODE, cache.STEERER, cache.WATCHER)
         logins += [("server", found.server_port, each, each) for each in accounts]
         logins += [("server", found.server_port, cache.QUEUE, cache.APP)]
-    secrets = (checks.record.old[cache.SECRET], read_secret(home / "secrets", cache.SECRET))
+    secrets = (renewal.record.old[cache.SECRET], read_secret(home / "secrets", cache.SECRET))
     for kind, port, user, account in logins:
         requests = (f"AUTH {user} {credentials.derive_password(each, account)}\r\n" for each in secrets)
         old, new = (LoginProbe(PortProtocol.CACHE, node.host, port, x, trusted, own) for x in requests)

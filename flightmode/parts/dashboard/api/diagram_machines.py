@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.api.routes.build_status_response import ClusterStatus, NodeStatus
-from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.health.facts import CustomerEvidence
 from flightmode.model.text.plural import format_count
 from flightmode.parts.dashboard.api.format_units import format_size
 from flightmode.parts.dashboard.api.headline import DashboardTone, is_status_fresh

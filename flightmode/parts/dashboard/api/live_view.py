@@ -11,7 +11,7 @@ from flightmode.api.routes.record_operator_request import read_leader_history
 from flightmode.api.routes.resource_limits_report import build_limits_answer
 from flightmode.api.server.auth import KNOWN, OWNER, OWNER_OR_DEPUTY, CallerKind
 from flightmode.api.state.response_cache import KEPT_S
-from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
+from flightmode.health.facts import NO_EVIDENCE, CustomerEvidence
 from flightmode.health.finding import Finding
 from flightmode.health.judge_reports import describe_attention, judge_reports
 from flightmode.health.preflight import FlightFacts

@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
-from flightmode.api.hooks import ApiContext
 from flightmode.api.routes.build_status_response import ClusterStatus
+from flightmode.api.routes.context import ApiContext
 from flightmode.errors import NodeUnreachable
 from flightmode.model.postgres.statement_stats import TopStatements
 from flightmode.parts.history.api.routes import RecordRoutes

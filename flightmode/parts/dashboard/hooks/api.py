@@ -1,6 +1,7 @@
 """Adds the web page to the nodes' API."""
 
-from flightmode.api.hooks import ApiHooks, ApiPart
+from flightmode.api.hooks import ApiHooks
+from flightmode.api.routes.context import ApiPart
 from flightmode.parts.dashboard.api.node_sources import NodeSources
 from flightmode.parts.dashboard.api.routes import DashboardRoutes
 from flightmode.parts.dashboard.api.sources import DashboardSources

@@ -8,7 +8,7 @@ from flightmode.alert.ack_and_flight_records import DUTY, FLIGHT, OwnerFlight
 from flightmode.alert.alert_book import AlertBook
 from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.backup.wal_gaps import describe_reported_damage
-from flightmode.health.customer_evidence import SILENT_S, CustomerEvidence
+from flightmode.health.facts import SILENT_S, CustomerEvidence
 from flightmode.health.finding import Finding
 from flightmode.health.reported_facts import BackupPace
 from flightmode.model.backups.backup_archive import (

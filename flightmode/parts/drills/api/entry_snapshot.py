@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.health.facts import CustomerEvidence
 from flightmode.parts.drills.rules.cluster_snapshot import DrillEntrySnapshot
 from flightmode.parts.entry.api.status import entry_status
 from flightmode.parts.entry.rules.floating_drain_progress import floating_address_holder

@@ -1,6 +1,7 @@
 """Adds /drills to the nodes' API."""
 
-from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
+from flightmode.api.hooks import ApiHooks, ApiNode
+from flightmode.api.routes.context import ApiContext, ApiPart
 from flightmode.parts.drills.api.routes import DrillApiSettings, DrillRoutes
 from flightmode.parts.drills.read_schedule import read_drill_schedule
 from flightmode.parts.drills.store.records import DrillRecords

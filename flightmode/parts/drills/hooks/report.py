@@ -4,7 +4,7 @@ import asyncio
 
 from flightmode.config import Config
 from flightmode.errors import FlightmodeError
-from flightmode.health.hooks import PartReadiness
+from flightmode.health.preflight import PartReadiness
 from flightmode.model.drills import drill
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.choose_best_status import fetch_or_none

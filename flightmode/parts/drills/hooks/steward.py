@@ -11,7 +11,7 @@ from flightmode.config import locations_of
 from flightmode.config.derived.derived_values import api_url
 from flightmode.config.derived.needs_replication_origins import needs_replication_origins
 from flightmode.health.finding import Finding
-from flightmode.health.hooks import PartReadiness
+from flightmode.health.preflight import PartReadiness
 from flightmode.health.preflight_facts import FlightExpectations
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.drills.drill import DRILL_DUTY, DrillsRecord

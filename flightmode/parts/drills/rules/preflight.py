@@ -6,8 +6,7 @@ from functools import partial
 from typing import Final
 
 from flightmode.health.finding import Finding, advise, confirm, doubt
-from flightmode.health.hooks import PartReadiness
-from flightmode.health.preflight import show_findings
+from flightmode.health.preflight import PartReadiness, show_findings
 from flightmode.model.drills.drill import (
     DrillKind,
     DrillResultHistory,

@@ -5,7 +5,7 @@ from typing import Final
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.health.facts import CustomerEvidence
 from flightmode.parts.entry.api.status import entry_status
 from flightmode.parts.entry.rules.site_facts import site_facts_of
 

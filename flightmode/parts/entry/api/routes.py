@@ -12,8 +12,8 @@ from starlette.responses import JSONResponse, Response
 
 from flightmode.api.endpoint import Route
 from flightmode.api.fetch_missing_proxy_reports import poll_peers
-from flightmode.api.hooks import ApiContext, ApiPart
 from flightmode.api.routes import bodies
+from flightmode.api.routes.context import ApiContext, ApiPart
 from flightmode.api.server.auth import OWNER, caller_of
 from flightmode.errors import NotAllowed, RequestWrong, StoreUnknown
 from flightmode.model.cluster.audit_log import AuditEntry

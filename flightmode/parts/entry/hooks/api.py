@@ -1,6 +1,7 @@
 """Adds the web entry to the nodes' API."""
 
-from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
+from flightmode.api.hooks import ApiHooks, ApiNode
+from flightmode.api.routes.context import ApiContext, ApiPart
 from flightmode.config.derived.derive_entry_site import apply_app_pages, site_of
 from flightmode.parts.entry.api.endpoint_definitions import list_unused_routes
 

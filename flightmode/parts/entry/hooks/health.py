@@ -1,6 +1,6 @@
 """The checks of the web entry."""
 
-from flightmode.health.hooks import CheckStage, HealthHooks
+from flightmode.health.facts import CheckStage, HealthHooks
 from flightmode.parts.entry.rules import certificate_findings, dns_findings, findings, floating_findings
 from flightmode.parts.entry.rules.soften_proxy_findings import soften_bypassed_findings
 

@@ -2,7 +2,7 @@
 
 from flightmode.config import Config
 from flightmode.config.derived.derived_values import list_database_nodes
-from flightmode.health.hooks import PartReadiness
+from flightmode.health.preflight import PartReadiness
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.hooks import ReportHooks
 from flightmode.operations.local.progress_events import Report

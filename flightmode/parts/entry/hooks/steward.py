@@ -13,7 +13,7 @@ from flightmode.config import locations_of
 from flightmode.config.derived.derive_entry_site import CA_SECRET, find_dns_zone, normalize_domain, site_of
 from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.errors import FileMissing, FileUnsafe, RecordUnreadable
-from flightmode.health.hooks import PartReadiness
+from flightmode.health.preflight import PartReadiness
 from flightmode.health.preflight_facts import FlightExpectations
 from flightmode.model.web.entry import EntrySite
 from flightmode.model.web.entry_overview import PATH, EntryOverview

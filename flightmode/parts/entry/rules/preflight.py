@@ -11,8 +11,7 @@ from typing import Final
 from flightmode.errors.notify import SiteExpires
 from flightmode.health.expiry_checks import judge_certificate, judge_date
 from flightmode.health.finding import Finding, Level, confirm, doubt
-from flightmode.health.hooks import PartReadiness
-from flightmode.health.preflight import FlightCheck, show_findings
+from flightmode.health.preflight import FlightCheck, PartReadiness, show_findings
 from flightmode.health.reported_facts import ReportedFacts
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.web.entry import DnsProviderTrial, FailoverTrial

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
 
-from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.health.facts import CustomerEvidence
 from flightmode.model.web.entry import PLANNED_S, EntryReport, MachineDrain, dns_record_type
 from flightmode.model.web.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.parts.entry.rules.address_health import VOTES, AddressHealth, health_by_address

@@ -18,8 +18,8 @@ from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.decide.client_routing import compute_route
 from flightmode.errors.base import read_code
 from flightmode.health.collect_findings import collect_findings
-from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.health.customer_impact import judge_customer_impact
+from flightmode.health.facts import CustomerEvidence
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.cluster.old_sentences import ACTION_FAILED
 from flightmode.model.cluster.view import View

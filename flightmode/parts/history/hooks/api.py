@@ -2,7 +2,8 @@
 
 from functools import cache
 
-from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
+from flightmode.api.hooks import ApiHooks, ApiNode
+from flightmode.api.routes.context import ApiContext, ApiPart
 from flightmode.config import locations_of
 from flightmode.model.monitoring.history_record import FILE
 from flightmode.parts.history.api.ingest_routes import RecordIngestRoutes

@@ -3,9 +3,8 @@
 from collections.abc import Iterator
 
 from flightmode.errors import RecordUnwritable
-from flightmode.health.facts import HealthFacts
+from flightmode.health.facts import CheckStage, HealthFacts, HealthHooks
 from flightmode.health.finding import Finding, Level
-from flightmode.health.hooks import CheckStage, HealthHooks
 
 
 def check_every_node_records(facts: HealthFacts) -> Iterator[Finding]:

@@ -2,7 +2,8 @@
 
 from dataclasses import replace
 
-from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
+from flightmode.api.hooks import ApiHooks, ApiNode
+from flightmode.api.routes.context import ApiContext, ApiPart
 from flightmode.health.finding import Finding
 from flightmode.model.app.jobs import JOBS_DUTY, JobsReport
 from flightmode.parts.jobs.api.routes import JobRoutes

@@ -17,9 +17,9 @@ from flightmode.parts.staging.postgres.password_verifier import matches_password
 from flightmode.parts.staging.postgres.role_statement import RoleStatement
 from flightmode.parts.staging.postgres.scrub_role import PRISTINE
 from flightmode.parts.staging.postgres.scrub_untrusted_code_check import wait_for_call_stats
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.settings import STAND_IN, PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.non_utf8_names import list_databases
 from flightmode.postgres.sql.temporary_role import run_statement
 

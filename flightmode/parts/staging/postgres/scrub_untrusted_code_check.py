@@ -9,9 +9,9 @@ import asyncio
 from typing import Final, NamedTuple
 
 from flightmode.errors import RequestWrong
-from flightmode.postgres.limits.lock_timeout_session import open_short_session
 from flightmode.postgres.settings import STAND_IN, PostgresConfig
 from flightmode.postgres.sql.connection import Connection
+from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.non_utf8_names import list_databases
 from flightmode.postgres.sql.queries import NO_TIMEOUTS
 from flightmode.postgres.sql.temporary_role import run_statement

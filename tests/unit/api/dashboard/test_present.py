@@ -12,7 +12,7 @@ from flightmode.alert.availability_periods import ServiceLevel, ServiceLevelPeri
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.errors import ReachTested, StoreUnknown
 from flightmode.first_aid.choose_remedies import choose_remedies
-from flightmode.health.customer_evidence import Heard
+from flightmode.health.facts import Heard
 from flightmode.health.preflight import FlightCheck
 from flightmode.health.preflight_facts import FlightExpectations
 from flightmode.model.cluster.cluster_state import ClusterPause

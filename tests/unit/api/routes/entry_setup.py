@@ -5,7 +5,7 @@ from typing import Any
 
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.health.customer_evidence import ExpectedReporters
+from flightmode.health.facts import ExpectedReporters
 from flightmode.model.web.entry import (
     AcmeAttempts,
     AppState,

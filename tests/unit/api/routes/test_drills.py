@@ -10,7 +10,7 @@ from flightmode.alert.alert_book import AlertBook
 from flightmode.alert.reachability_test_alarm import update_test_alerts
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.traffic_report_inbox import DEPLOY_S, ReportInbox
-from flightmode.health.customer_evidence import Heard
+from flightmode.health.facts import Heard
 from flightmode.model.backups.backup_archive import (
     BACKUP_DUTY,
     BackupKind,

@@ -5,7 +5,7 @@ from dataclasses import asdict, replace
 from flightmode.api.routes.traffic_reports import TrafficAnswer
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.health.customer_evidence import ExpectedReporters, Heard
+from flightmode.health.facts import ExpectedReporters, Heard
 from flightmode.model.traffic.customer_verdict import HarmCauses, WebsiteCheck, WebsiteChecks
 from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from simulator.memory.store import MemoryCluster, MemoryStore

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.health.customer_evidence import ExpectedReporters, Heard
+from flightmode.health.facts import ExpectedReporters, Heard
 from flightmode.model.traffic.proxy_stop_confirmations import SILENT_S, StopAnnouncement, StopConfirmation
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 

@@ -1,7 +1,7 @@
 """The names of proxies that are long gone do not keep a new one out."""
 
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.health.customer_evidence import Heard
+from flightmode.health.facts import Heard
 
 
 def test_a_proxy_is_heard_after_a_year_of_daily_new_names() -> None:

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.health.customer_evidence import CustomerEvidence, Heard
+from flightmode.health.facts import CustomerEvidence, Heard
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.checks.wait_for_proxy_reports import describe_missing_proxies

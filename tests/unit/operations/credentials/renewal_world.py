@@ -18,7 +18,7 @@ from flightmode.model.backups.stanza import ClusterOrigin
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
 from flightmode.operations.credentials.rotate_backup_passphrase import WORKER
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.rollout.rolling_update import Planner
+from flightmode.operations.rollout.machine_access_interface import Planner
 from flightmode.pki.password_change_log import CHANGES
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.system.password_files import OWN

@@ -20,7 +20,7 @@ from flightmode.pki.postgres_and_proxy_certificates import read_service_certific
 from flightmode.pki.revocation import revoke_at_etcd
 from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.desired.desired_state import ETCD, UNITS
-from flightmode.provision.facts.host_facts import render_facts_script
+from flightmode.provision.facts_with_parts import render_facts_script
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import Cut, Machine, World
 from tests.unit.operations.nodes.replace_setup import by, exchanging

@@ -11,13 +11,8 @@ from flightmode.errors import HostUnfit
 from flightmode.provision.adopt.adopt_obstacles import list_adoption_obstacles
 from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.commands.symlink_safe_commands import render_probe_functions
-from flightmode.provision.facts.host_facts import (
-    DebianCluster,
-    HostFacts,
-    ParentDirState,
-    UnitState,
-    render_facts_script,
-)
+from flightmode.provision.facts.host_facts import DebianCluster, HostFacts, ParentDirState, UnitState
+from flightmode.provision.facts_with_parts import render_facts_script
 from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.remote.port import RemoteCommandResult

@@ -10,7 +10,7 @@ from flightmode.config import parse_config
 from flightmode.machine.nat_listen_address import MARK, listen_address
 from flightmode.model.app.cache import SENTINEL_CONF, SERVER_CONF
 from flightmode.provision.desired.desired_state import ETCD, PROXY
-from flightmode.provision.facts.host_facts import parse_facts, render_facts_script
+from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
 from flightmode.provision.network import nat
 from flightmode.provision.plan import plan_host_steps
 from tests.unit.provision import cache_setup

@@ -7,7 +7,7 @@ from flightmode.provision.desired.desired_state import FENCE
 from flightmode.provision.packages.block_automatic_restarts import render_post_apt_hook
 from flightmode.provision.packages.proxy_library_steps import BUILD_LIBRARY, BUILDER, library_step, plan_library
 from flightmode.provision.plan import FENCE_RESTART, TAKEOVER, HostPlan, proxy_takeover_step
-from flightmode.provision.release.wheels import NOTHING_NEW, FlightmodeRelease
+from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.rollout.host_restart_order import format_rolling_steps
 from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.provision.plan_setup import BARE, RELEASE, done, want
@@ -26,15 +26,15 @@ async def test_a_repair_restarts_nothing(has_library: bool, titles: list[str]) -
     assert plan.step_titles == titles
 
 
-@pytest.mark.parametrize("release", [None, NOTHING_NEW])
-async def test_a_run_without_a_release_brings_no_sources(release: FlightmodeRelease | None) -> None:
+@pytest.mark.parametrize("release", [None, NOTHING_NEW.name])
+async def test_a_run_without_a_release_brings_no_sources(release: str | None) -> None:
     assert await plan_library(want("ams"), Node(has_library=False), release) == ()
 
 
 @pytest.mark.parametrize(("name", "more"), [("wit", ""), ("web", ""), ("ams", "[proxy]\nserver_library = false\n")])
 async def test_a_host_that_needs_none_builds_none(name: str, more: str) -> None:
     host = want(name, config(more=more))
-    assert await plan_library(host, Node(has_library=False), FlightmodeRelease(RELEASE)) == ()
+    assert await plan_library(host, Node(has_library=False), RELEASE) == ()
     assert BUILDER not in render_post_apt_hook(host) + render_outdated_script(host)
 
 

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.model.hosts.host_process_releases import CURRENT, RELEASES
-from flightmode.provision.facts.host_facts import HostFacts, parse_facts, render_facts_script
+from flightmode.provision.facts.host_facts import HostFacts
+from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
 from flightmode.provision.release.install import LOCK, unpack_command
 from tests.unit.provision.plan_setup import RELEASE, want
 from tests.wait import WAIT_S

@@ -16,7 +16,7 @@ from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.agent_state_interface import DecisionSummary
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import StoreError
-from flightmode.health.customer_evidence import ExpectedReporters
+from flightmode.health.facts import ExpectedReporters
 from flightmode.model.cluster.audit_log import AuditEntry, AuditLogRecord
 from flightmode.model.cluster.cluster_state import CommitMode, LeaderChange, LeaderStopReason
 from flightmode.model.cluster.view import StoreView

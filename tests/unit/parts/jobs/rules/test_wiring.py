@@ -37,7 +37,7 @@ from flightmode.parts.jobs.provision import units
 from flightmode.parts.jobs.rules.findings import list_job_findings
 from flightmode.parts.jobs.steward.job_upkeep_duty import JobsDuty
 from flightmode.pki import CertificateAuthority, write_private
-from flightmode.provision.facts.host_facts import render_facts_script
+from flightmode.provision.facts_with_parts import render_facts_script
 from flightmode.provision.uninstall import plan_uninstall
 from flightmode.steward.duty import DutyContext, DutyPlacement, DutyReports
 from flightmode.store import codec, keys
