@@ -72,7 +72,7 @@ def resolve_packages(requirements: Sequence[str], pythons: Sequence[str], *optio
         usable = (name for name in sorted(offered) if any(can_use(kind, name) for kind in kinds))
         wheels = {name: offered[name]["sha256"] for name in usable}
         package = LockedPackage(each["name"], each["version"], wheels, each.get("marker", ""))
-        if any(map(package.is_for, kinds)):
+        if any(map(package.is_needed_on, kinds)):
             yield package
 
 
