@@ -56,22 +56,20 @@ async def prepare_release_upgrade(
     return RollingUpdate(cluster_dir, planner, release, wait_s=wait_s, report=report), release.name
 
 
-async def plan_stale_proxies(cluster_dir: ClusterDir, rolling: RollingUpdate) -> list[HostPlan]:
-    """Plans that replace the proxies which an earlier upgrade left behind.  Changes nothing.
-
-    They come before everything else.  Such a proxy asks etcd for the primary, and the earlier
-    upgrade may have closed etcd to it: its clients would not follow the switchover.
-    """
+async def read_all_releases(cluster_dir: ClusterDir, rolling: RollingUpdate) -> dict[str, HostProcesses]:
+    """Ask each machine which releases it runs.  Changes nothing."""
     hosts = [rolling.desired_host(name) for name in cluster_dir.machines]
     await check_no_node_moved(cluster_dir)
     async with connect_to_hosts(cluster_dir, hosts) as remotes:
         found = await asyncio.gather(*(read_running_releases(remotes[each.name], each) for each in hosts))
-    return plan_proxy_takeovers({host.name: each for host, each in zip(hosts, found, strict=True)})
+    return {host.name: each for host, each in zip(hosts, found, strict=True)}
 
 
 def plan_proxy_takeovers(running: Mapping[str, HostProcesses]) -> list[HostPlan]:
     """A takeover for each proxy that is behind both its own host and all agents.
 
+    These come before everything else.  Such a proxy asks etcd for the primary, and an earlier
+    upgrade may have closed etcd to it: its clients would not follow the switchover.
     While an agent still runs the proxy's release, the proxy waits for its turn after the nodes.
     """
     processes = (process for host in running.values() for process in host.processes)
@@ -90,7 +88,7 @@ async def upgrade_and_verify(
 
     Raises what `RollingUpdate.update_all` and `verify_release` document.
     """
-    first = await plan_stale_proxies(cluster_dir, rolling)
+    first = plan_proxy_takeovers(await read_all_releases(cluster_dir, rolling))
     for plan in first:
         async with connect_to_hosts(cluster_dir, [rolling.desired_host(plan.name)]) as remotes:
             await run_plans([plan], remotes, NOTHING_NEW, report)

@@ -15,6 +15,7 @@ from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import RequestUnfinished
+from flightmode.older_releases.upgrade_notes import UpgradeNote, select_notes
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.credentials.replace_short_certificates import should_replace_certificates
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
@@ -23,9 +24,10 @@ from flightmode.operations.local.progress_events import Report
 from flightmode.operations.rollout.close_etcd_to_apps import list_apps_with_etcd_access
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.operations.upgrade_release_or_os import (
-    plan_stale_proxies,
+    plan_proxy_takeovers,
     prepare_os_upgrade,
     prepare_release_upgrade,
+    read_all_releases,
     upgrade_and_verify,
 )
 from flightmode.provision.apt_upgrade import OutdatedSoftware
@@ -118,7 +120,10 @@ async def _upgrade_flightmode(
     if only_plan:
         last = [HostPlan(name, (), (_CLOSE_ETCD,)) for name in list_apps_with_etcd_access(cluster_dir)]
         on_each = [_NEW_CERTIFICATES] if should_replace_certificates(cluster_dir, report) else []
-        await _print_upgrade_plan(rolling, await plan_stale_proxies(cluster_dir, rolling), last, on_each, json=json)
+        running = await read_all_releases(cluster_dir, rolling)
+        await _print_upgrade_plan(rolling, plan_proxy_takeovers(running), last, on_each, json=json)
+        others = {each for host in running.values() for each in host.releases} - {release}
+        _print_notes(select_notes(cluster_dir.config, others))
         return
     steps = await upgrade_and_verify(cluster_dir, rolling, release, wait_s=wait_s, report=report)
     took_s = time.monotonic() - began_s
@@ -128,6 +133,15 @@ async def _upgrade_flightmode(
         out.print(f"nothing to do: all machines have {release}")
     else:
         out.print(f"all machines have {release}; this took {took_s:.0f} s")
+
+
+def _print_notes(notes: Sequence[UpgradeNote]) -> None:
+    """They go to stderr, because each key of the plan's JSON is a machine."""
+    if notes:
+        err.print("\nBefore you upgrade (CHANGELOG.md has links):")
+    for each in notes:
+        err.print(f"- If you have {each.if_you_have}: {each.change}.")
+        err.print(f"  To do: {each.action}.")
 
 
 async def _upgrade_os_packages(

@@ -41,6 +41,11 @@ class HostProcesses:
         return [each for each in self.processes if each.release != release and not each.replaced]
 
     @property
+    def releases(self) -> set[str]:
+        """The releases that are installed or running.  An empty name stands for one that is unknown."""
+        return {self.installed, *(each.release for each in self.processes), *("" for _ in self.unknown)}
+
+    @property
     def draining_proxies(self) -> list[HostProcess]:
         """The proxies that still serve clients which could not move to the new process."""
         return [each for each in self.processes if each.replaced]

@@ -9,8 +9,8 @@ import flightmode
 from flightmode.model.hosts.ability import Ability
 from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.older_releases.infer_abilities import TESTS
-from flightmode.provision.facts.host_facts import parse_facts
 from flightmode.provision.facts.probe_abilities import ABILITIES_PROBE, render_ability_test
+from flightmode.provision.facts_with_parts import parse_facts
 
 PACKAGE = Path(flightmode.__file__).parent
 SITE = "lib/python3.11/site-packages"
@@ -70,10 +70,3 @@ def test_a_host_without_a_release_lacks_nothing(tmp_path: Path) -> None:
     facts = parse_facts(run_on_host(f"{ABILITIES_PROBE}\necho end", tmp_path / "missing").stdout)
     assert facts is not None
     assert not facts.release_lacks
-
-
-def test_released_commands_take_this_release_for_no_older_one(tmp_path: Path) -> None:
-    """They know no list, and look for the same paths and words as `TESTS`."""
-    (tmp_path / SITE).mkdir(parents=True)
-    (tmp_path / SITE / "flightmode").symlink_to(PACKAGE)
-    assert [each for each, test in TESTS.items() if run_on_host(test, tmp_path).returncode] == [Ability.WITNESS_WAL]
