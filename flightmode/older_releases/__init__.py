@@ -1,1 +1,36 @@
-"""Code that serves only older releases."""
+"""Code that serves only older releases.  A piece can go when nobody upgrades from its release any more.
+
+The releases, oldest first: 0.1.0 (eba9a44, 67b7881a), e7cd0cbe, 0.2.0 (bbedf61a, 49d32193), 340ce633.
+Each line names a piece, and the last release that needs it.
+
+    older_releases/find_legacy_forced_failovers.py          0.1.0
+    older_releases/create_replication_origins.py            0.2.0
+    older_releases/refused_settings.py                      0.2.0
+    older_releases/infer_abilities.py                       340ce633
+    older_releases/upgrade_notes.py                         each note names its own
+
+These can't be here, because a lower layer imports them:
+
+    api/routes/legacy_proxy_reports.py                      e7cd0cbe
+    health/replication_origins_check.py                     0.2.0
+    model/postgres/replication_origins.py                   0.2.0
+    postgres/replication_origins.py                         0.2.0
+    postgres/replication_origin_limit.py                    0.2.0, and any data or backup that has its origins
+    store/short_form_readers.py                             0.2.0
+    model/cluster/old_sentences.py                          0.2.0, and its stored records
+
+These import a higher layer:
+
+    operations/rollout/close_etcd_to_apps.py                0.1.0
+    provision/postpone_user_separation.py                   e7cd0cbe
+    operations/credentials/replace_short_certificates.py    0.2.0
+
+Released code starts these by name:
+
+    daemon/following.py                                     0.1.0
+    daemon/proxy_api_check.py                               0.1.0
+    daemon/rehearsal.py                                     0.1.0
+    proxy/alone.py                                          0.1.0
+
+An optional field of a record, and a branch on an `Ability`, stay with the code that uses them.
+"""

@@ -11,13 +11,13 @@ from flightmode.errors import PostgresError
 from flightmode.model.backups.backup_archive import BackupKind
 from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.model.postgres.replication_origins import NAMES, OLD_NAMES, ORIGINS, origin_limit_setting
+from flightmode.older_releases.create_replication_origins import OriginsDuty
 from flightmode.operations.backups.restore_beside_cluster import RestoreTarget
 from flightmode.postgres import replication_origin_limit
 from flightmode.postgres.replication_origins import CREATE, ReplicationOrigins
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.wal.waldump import SegmentReader
-from flightmode.steward.create_replication_origins import OriginsDuty
 from tests.integration.changes_setup import lines
 from tests.integration.mistakes import backed_up, shop_on
 from tests.integration.postgres_server import Machine, Node, need

@@ -11,6 +11,7 @@ from flightmode.daemon.duties.second_storage_duties import build_second_storage_
 from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY
 from flightmode.model.backups.deletion_protection_report import PROTECTION_DUTY
+from flightmode.older_releases.find_legacy_forced_failovers import read_forced_failovers
 from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal
 from flightmode.postgres.wal.detect_idle_primary import IdleAwarePrimary
 from flightmode.postgres.wal.gradual_segment_padding import pad_segment
@@ -30,7 +31,6 @@ from flightmode.steward.backups import (
     publish_restorable_wal,
     retain_wal,
 )
-from flightmode.steward.backups.find_legacy_forced_failovers import read_forced_failovers
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.store.port import Store
 

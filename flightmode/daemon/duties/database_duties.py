@@ -17,6 +17,7 @@ from flightmode.errors import FlightmodeError
 from flightmode.model.monitoring.resource_limits import LIMITS_DUTY
 from flightmode.model.postgres.damaged_pages import PAGES_DUTY
 from flightmode.model.postgres.replication_origins import ORIGINS_DUTY
+from flightmode.older_releases import create_replication_origins
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.datadir.replaced_dirs import ReplacedDirUpkeep
 from flightmode.postgres.health.page_checksums import PageChecksums
@@ -31,7 +32,7 @@ from flightmode.postgres.wal.sync_standby_logical_slots import LogicalSlots
 from flightmode.postgres.wal.user_archive_command import UserArchive
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.steward import create_replication_origins, expire_old_data, reindex_after_upgrade, sync_logical_slots
+from flightmode.steward import expire_old_data, reindex_after_upgrade, sync_logical_slots
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.backups import complete_user_wal_archive
 from flightmode.steward.duty import Duty, DutyPlacement

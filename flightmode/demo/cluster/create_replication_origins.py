@@ -14,10 +14,10 @@ from flightmode.demo.cluster.config_files import node_user
 from flightmode.demo.cluster.host_names import DATABASES
 from flightmode.errors import PostgresError, RehearsalFailed
 from flightmode.model.postgres.replication_origins import ORIGINS_DUTY, OriginsReport
+from flightmode.older_releases.create_replication_origins import OriginsDuty
 from flightmode.polling import Poll
 from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.settings import PostgresConfig, PostgresPeer
-from flightmode.steward.create_replication_origins import OriginsDuty
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store
 

@@ -42,8 +42,7 @@ from flightmode.postgres.wal.gradual_segment_padding import SegmentDeadline
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups import upload_wal
-from flightmode.steward.backups.find_legacy_forced_failovers import ReadForced, read_no_forced
-from flightmode.steward.backups.upload_wal import UploadRound, WalUploader
+from flightmode.steward.backups.upload_wal import ReadForced, UploadRound, WalUploader, read_no_forced
 from flightmode.steward.backups.verify_stored_wal import StoredWalAudit, WalSegmentReader
 from flightmode.steward.duty import DutyContext
 

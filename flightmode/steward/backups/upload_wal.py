@@ -41,7 +41,6 @@ from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.port import BackupArchive
-from flightmode.steward.backups.find_legacy_forced_failovers import ReadForced, read_no_forced
 from flightmode.steward.backups.verify_stored_wal import StoredWalAudit, oldest_needed_segment
 
 _log = structlog.get_logger("steward.upload_wal")
@@ -58,6 +57,14 @@ _EMPTY: Final = (
 
 Inherit = Callable[[Sequence[str]], Awaitable[Sequence[str]]]
 """Copies these segments from the backups with the previous passphrase, and returns its finds."""
+
+ReadForced = Callable[[], Awaitable[tuple[float, ...] | None]]
+"""Reads the times of the forced failovers that etcd remembers."""
+
+
+async def read_no_forced() -> tuple[float, ...]:
+    """Return none, for a caller that has no etcd."""
+    return ()
 
 
 class LocalWalFiles(Protocol):

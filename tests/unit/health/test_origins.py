@@ -15,8 +15,8 @@ from flightmode.errors import PostgresError
 from flightmode.health.facts import CustomerEvidence, Heard
 from flightmode.model.postgres.replication_origins import ORIGINS_DUTY, OriginCapacity, OriginsReport
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic, ServerLibraryUse
+from flightmode.older_releases.create_replication_origins import OriginsDuty
 from flightmode.postgres.replication_origins import OriginInventory
-from flightmode.steward.create_replication_origins import OriginsDuty
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore

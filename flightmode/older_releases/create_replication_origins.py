@@ -1,4 +1,4 @@
-"""The leader's duty `origins`: prepares the cluster for proxies of an older release, which mark each commit."""
+"""The leader's duty `origins`: prepares the cluster for proxies of 0.2.0 and older, which mark each commit."""
 
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace

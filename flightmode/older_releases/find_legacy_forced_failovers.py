@@ -1,7 +1,5 @@
 """Reads the forced failovers from etcd's history, because version 0.1.0 did not mark them."""
 
-from collections.abc import Awaitable, Callable
-
 import structlog
 
 from flightmode.errors import StoreError
@@ -10,8 +8,6 @@ from flightmode.store.leader_changes import read_leader_changes
 from flightmode.store.port import Store
 
 _log = structlog.get_logger("steward.archive")
-
-ReadForced = Callable[[], Awaitable[tuple[float, ...] | None]]
 
 
 async def read_forced_failovers(store: Store, cluster: str) -> tuple[float, ...] | None:
@@ -22,8 +18,3 @@ async def read_forced_failovers(store: Store, cluster: str) -> tuple[float, ...]
         _log.warning("earlier forced failovers are unknown", why=silence.message)
         return None
     return tuple(each.wall_s for each in changes if each.term_cause.kind == TermKind.FORCED)
-
-
-async def read_no_forced() -> tuple[float, ...]:
-    """Return none, for a caller that has no etcd."""
-    return ()

@@ -1,0 +1,59 @@
+"""The names that commands and units of released commits use on this release.  None may move.
+
+A unit of an older release starts this one during an upgrade, and a colleague's laptop may have an older command.
+"""
+
+import re
+import tomllib
+from pathlib import Path
+
+import flightmode
+from flightmode import older_releases
+
+PACKAGE = Path(flightmode.__file__).parent
+PROBED = {
+    "config/api.py": (),
+    "config/app.py": (),
+    "config/cache.py": (),
+    "config/entry.py": (),
+    "config/extensions.py": (),
+    "config/proxy.py": ("ReplayMode", "server_library"),
+    "config/staging_site.py": (),
+    "daemon/etcd_guard.py": (),
+    "machine/live_app_settings.py": ("check_path",),
+    "model/node_users.py": (),
+    "model/postgres_tuning.py": (),
+    "parts/cache/eviction.py": (),
+    "parts/cache/rules/planned_stop.py": (),
+}
+"""Each path, with the words that are searched in it.  Without them, this release would pass for an older one."""
+STARTED = {
+    "67b7881a": "daemon.api daemon.following daemon.rehearsal proxy.alone",
+    "e7cd0cbe": "daemon.cache daemon.entry daemon.fault_runner daemon.import_worker daemon.jobs daemon.major_trial "
+    "daemon.proxy_api_check daemon.staging_runner daemon.trial_start daemon.withdraw",
+    "0.2.0": "daemon.cache_proxy daemon.passphrase_worker daemon.staging_cache daemon.staging_job process.send_files",
+    "340ce633": "daemon.etcd_guard",
+}
+"""The modules for `python -m`, by the first release that uses them.  Commands also find `daemon.api` in `ps`."""
+
+
+def test_the_probed_paths_and_words_are_there() -> None:
+    assert [path for path in PROBED if not (PACKAGE / path).is_file()] == []
+    assert [word for path, words in PROBED.items() for word in words if word not in (PACKAGE / path).read_text()] == []
+
+
+def test_the_started_modules_are_programs() -> None:
+    paths = [PACKAGE / f"{name.replace('.', '/')}.py" for names in STARTED.values() for name in names.split()]
+    assert [path for path in paths if '\nif __name__ == "__main__":' not in path.read_text()] == []
+
+
+def test_the_script_imports_what_the_first_release_has_too() -> None:
+    """The proxy of eba9a44 runs this release's script with its own Python."""
+    project = tomllib.loads((PACKAGE.parent / "pyproject.toml").read_text())["project"]
+    assert project["scripts"]["flightmode"] == "flightmode.cli.main:run"
+
+
+def test_the_package_lists_its_pieces_where_they_are() -> None:
+    listed = {PACKAGE / path for path in re.findall(r"(\S+\.py) +\S", older_releases.__doc__ or "")}
+    assert [path for path in listed if not path.exists()] == []
+    assert set(PACKAGE.glob("older_releases/[a-z]*.py")) <= listed
