@@ -10,6 +10,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING, ClassVar, Protocol, TypeVar
 
 if TYPE_CHECKING:
+    # `status` loads this module, and must not wait for the schema.
     from flightmode.config import Config
 
 

@@ -23,8 +23,8 @@ import tomlkit
 import typer
 
 from bench.harness import clean_exit
-from flightmode.config.derived.cron_schedule import next_due_time
 from flightmode.config.derived.derived_values import jobs_of
+from flightmode.cron_schedule import next_due_time
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab

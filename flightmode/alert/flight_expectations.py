@@ -1,15 +1,11 @@
 """Reads from flightmode.toml what the rules of health expect."""
 
-from typing import TYPE_CHECKING
-
+from flightmode.config import Config
 from flightmode.health.preflight_facts import FlightExpectations
 from flightmode.health.reported_facts import BackupPace
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
 
-
-def read_expectations(config: "Config", *, has_heartbeat: bool) -> FlightExpectations:
+def read_expectations(config: Config, *, has_heartbeat: bool) -> FlightExpectations:
     backup = config.backup
     return FlightExpectations(
         {key: each.name or key for key, each in config.people.items()},

@@ -3,20 +3,18 @@
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from flightmode.api.routes.context import ApiContext, ApiPart
+from flightmode.config import Config
 from flightmode.postgres.settings import PostgresConfig
-
-if TYPE_CHECKING:
-    from flightmode.config import Config
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ApiNode:
     """The node on which the API runs, and how it reaches the others and its PostgreSQL."""
 
-    config: "Config"
+    config: Config
     name: str
     peer_urls: Sequence[str]
     tls: ssl.SSLContext

@@ -117,7 +117,7 @@ def _indent_continuation(message: str) -> str:
 
 
 def _print_error(failure: FlightmodeError, trace: Sequence[str], *, as_json: bool) -> None:
-    # Imported here, so that the long-running services don't load rich.
+    # Imported here, because an agent must start quickly.
     from rich.text import Text
 
     from flightmode.cli.output import err, format_json

@@ -7,7 +7,6 @@ long for an agent that restarts while its lease runs, and for a user who waits f
 import importlib
 import re
 from collections.abc import Iterator, Mapping
-from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -17,10 +16,8 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from flightmode.cli.options import find_default_config
-from flightmode.daemon.skip_rich_import import hide_rich_module
 from flightmode.operations.local.config_file import DEFAULT_CONFIG
 
-_STARTED: Final = "Started by systemd"
 _HIDDEN: Final = "Older names"
 """These verbs still work, but the help does not list them."""
 HOLD_DRILLS: Final = (
@@ -41,8 +38,7 @@ class Verb:
 
     def load_command(self) -> Any:
         """Import the verb, and return it as a click command.  Import errors propagate."""
-        with hide_rich_module() if self.panel == _STARTED else nullcontext():
-            found = getattr(importlib.import_module(self.module), self.attribute)
+        found = getattr(importlib.import_module(self.module), self.attribute)
         holder = typer.Typer()
         if isinstance(found, typer.Typer):
             holder.add_typer(found, rich_help_panel=self.panel)
@@ -135,7 +131,7 @@ _PANELS: Final = {
     "Settings and secrets": "check config_certs_passwords:config config_certs_passwords:certs "
     "config_certs_passwords:passwords secrets regain",
     "Machines": "demo adoptable node move node:destroy",
-    _STARTED: "proxy daemons:agent daemons:fence daemons:steward",
+    "Started by systemd": "proxy daemons:agent daemons:fence daemons:steward",
     _HIDDEN: "why:replay",
 }
 """The verbs by subject, each as `module:verb`.  A verb alone is in the module of its name."""

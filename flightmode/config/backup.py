@@ -2,14 +2,22 @@
 
 import re
 from collections.abc import Iterator
+from enum import StrEnum
 from pathlib import PurePosixPath
 from typing import Final, Literal
 
 from pydantic import Field
 
-from flightmode.config.backup_storage_kinds import BackupStorageKind
 from flightmode.config.section import Location, Section, seconds_field
 from flightmode.config.string_patterns import ENDS, LINE
+
+
+class BackupStorageKind(StrEnum):
+    """Where backups can be kept."""
+
+    S3 = "s3"
+    DIRECTORY = "directory"
+    SFTP = "sftp"
 
 
 class BackupStorage(Section):

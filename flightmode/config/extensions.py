@@ -2,16 +2,13 @@
 
 import difflib
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from flightmode.config.problem import ConfigProblem
+from flightmode.config.schema import Config
 from flightmode.model.postgres.extension_catalog import KNOWN, OWN_PACKAGE
 
-if TYPE_CHECKING:
-    from flightmode.config.schema import Config
 
-
-def check_extension_names(config: "Config") -> Iterator[ConfigProblem]:
+def check_extension_names(config: Config) -> Iterator[ConfigProblem]:
     """Refuse a name whose package is unknown."""
     for name in config.postgres.extensions:
         if name in KNOWN or OWN_PACKAGE.fullmatch(name):

@@ -24,9 +24,9 @@ from flightmode.config.text.describe_fields import (
     schema_keys_at_path,
 )
 from flightmode.config.text.line_numbers import Path, find_setting_line, index_toml_lines
-from flightmode.config.text.pasted_values import clean_settings
 from flightmode.errors import ConfigInvalid
 from flightmode.model.hosts.machine_login import split_logins_from_hosts
+from flightmode.model.text.pasted_values import clean_settings
 from flightmode.model.text.printable import escape_unprintable
 
 _DEEPEST: Final = 16

@@ -8,7 +8,6 @@ import uuid
 from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass, replace
 from functools import partial
-from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar, cast
 
@@ -27,15 +26,13 @@ from flightmode.agent.stop_notice_tracker import StopNotice
 from flightmode.agent.wal_order_keeper import WalOrderKeeper
 from flightmode.agent.witness_logs_ahead import WitnessTailReader
 from flightmode.api.server.socket import bind
-from flightmode.config import etcd_endpoints, locations_of, policy_of
+from flightmode.config import Config, etcd_endpoints, locations_of, policy_of
 from flightmode.config.derived.derived_values import NodePaths, nodes_of
 from flightmode.config.derived.etcd_command import QUOTA_BYTES
 from flightmode.daemon.agent_process.agent_lock import AgentLock
-from flightmode.daemon.agent_process.api_supervisor import PROGRAM, ApiSetup, ApiSupervisor, ForwardingJournal
-from flightmode.daemon.agent_process.certificate_ends import CertificateEnds
+from flightmode.daemon.agent_process.api_supervisor import ApiSetup, ApiSupervisor, ForwardingJournal
 from flightmode.daemon.agent_process.stand_in_handover import take_over_as_agent, take_over_as_stand_in
 from flightmode.daemon.factories import ConfigReloader, build_key_reader, open_store, postgres_bin_dir
-from flightmode.daemon.forked_module import ForkedModule, fork_module
 from flightmode.daemon.startup.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.startup.json_logging import log_uncaught_error
 from flightmode.daemon.startup.tls_buffers import shrink_tls_buffers
@@ -45,7 +42,7 @@ from flightmode.heartbeat.network import NetworkHeartbeats
 from flightmode.machine.nat_listen_address import listen_address
 from flightmode.model.cluster.failover_readiness_results import SecretsProgress
 from flightmode.model.cluster.member import ClusterNode, NodeKind
-from flightmode.pki import read_secret
+from flightmode.pki import check_certificate, read_secret
 from flightmode.pki.password_change_log import is_renewal_open
 from flightmode.pki.private_files import write_public
 from flightmode.pki.signing_keys import refuses_unsigned
@@ -64,7 +61,6 @@ from flightmode.witness_wal.fetch import check_tail, list_logs
 from flightmode.witness_wal.order_files import WalSenderFiles, WitnessAddress
 
 if TYPE_CHECKING:
-    from flightmode.config import Config
     from flightmode.daemon.agent_process.adapters_by_major_version import CurrentMajor
 
 _log = structlog.get_logger("daemon")
@@ -78,66 +74,44 @@ _LAST_LOOKS_WITHIN_S = 2.0
 """The time limit for the agent's last rounds after a stop signal, since etcd may not answer."""
 
 
-Read = Callable[[], "Config"]
+Read = Callable[[], Config]
 """Reads the current flightmode.toml."""
-
-
-def fork_api(config: "Config", node: str) -> ForkedModule | None:
-    """Fork the process for the API, and import all that this node's agent needs.
-
-    What only the agent uses comes after the fork.  Otherwise the API would keep a copy of each page
-    that the agent changes.
-    """
-    drop_libpq_variables()
-    if config.nodes[node].kind is not NodeKind.DATABASE:
-        return fork_module(PROGRAM)
-    import_module("flightmode.pki.certificate_checks")
-    api = fork_module(PROGRAM)
-    import_module("flightmode.daemon.agent_process.adapters_by_major_version")
-    # Collections need not visit these modules either.
-    gc.freeze()
-    return api
 
 
 @dataclass(frozen=True, slots=True)
 class AgentSetup:
     """What an agent starts with."""
 
-    config: "Config"
+    config: Config
     node: str
     read: Read
     """Lets PostgreSQL pick up later edits of the file."""
-    certificate: CertificateEnds
-    """From `check_node_certificate`.  The agent and its API do not validate the certificate again."""
     stands_in: bool
     """Whether it runs only while the regular agent restarts."""
 
 
-def run_agent(setup: AgentSetup, api: ForkedModule | None = None) -> None:
-    """Run the node's agent until SIGTERM or SIGINT.  Raises FlightmodeError if it can't start.
-
-    `api` comes from `fork_api`.
-    """
+def run_agent(setup: AgentSetup) -> None:
+    """Run the node's agent until SIGTERM or SIGINT.  Raises FlightmodeError if it can't start."""
     drop_libpq_variables()
     shrink_tls_buffers()
+    # A garbage collection delays the loop, and need not visit what has been imported.
+    gc.freeze()
     with contextlib.suppress(asyncio.CancelledError):
-        asyncio.run(_run_until_signal(setup, api))
+        asyncio.run(_run_until_signal(setup))
     # Skip Python's last garbage collection: the next agent starts only when this one has exited.
     gc.freeze()
 
 
-async def _run_until_signal(setup: AgentSetup, api: ForkedModule | None) -> None:
+async def _run_until_signal(setup: AgentSetup) -> None:
     loop, ends = asyncio.get_running_loop(), asyncio.Event()
     loop.set_exception_handler(log_uncaught_error)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, ends.set)
     with feed_watchdog(_WATCHDOG_S) as watchdog:
-        await run_agent_and_api(setup, ends, api, watchdog)
+        await run_agent_and_api(setup, ends, watchdog)
 
 
-async def run_agent_and_api(
-    setup: AgentSetup, ends: asyncio.Event, forked: ForkedModule | None, watchdog: SystemdWatchdog
-) -> None:
+async def run_agent_and_api(setup: AgentSetup, ends: asyncio.Event, watchdog: SystemdWatchdog) -> None:
     """Run the agent, and its API in a child process.
 
     Raises CancelledError once `ends` is set.
@@ -146,9 +120,9 @@ async def run_agent_and_api(
     places, policy = locations_of(config, node), policy_of(config)
     me = next(each for each in policy.nodes if each.name == node)
     clock = SystemClock()
-    identity = NodeIdentity(me, machine_id(places.state_dir), __version__, *setup.certificate)
+    identity = _read_identity(me, places)
     notice = StopNotice()
-    answering = ApiSupervisor(ApiSetup(config, node), notice.update_proxy_roster, forked)
+    answering = ApiSupervisor(ApiSetup(config, node), notice.update_proxy_roster)
     reread = ConfigReloader(setup.read, config, node)
     async with _open_adapters(config, me, places, clock, reread, notice) as adapters, contextlib.aclosing(answering):
         with AgentLock(places.state_dir) as turn:
@@ -177,6 +151,13 @@ async def run_agent_and_api(
                     raise asyncio.CancelledError
             finally:
                 journal.close()
+
+
+def _read_identity(me: ClusterNode, places: NodePaths) -> NodeIdentity:
+    """Validate the certificate, for all of this node's processes.  Raises like `check_certificate`."""
+    valid = check_certificate(places.tls_dir, "node")
+    machine = machine_id(places.state_dir)
+    return NodeIdentity(me, machine, __version__, valid.expires_wall_s, valid.authority_expires_wall_s)
 
 
 async def _await_unless_stopped(ends: asyncio.Event, waiting: Coroutine[None, None, T]) -> T:
@@ -222,7 +203,7 @@ async def _renew_before_exit(agent: Agent) -> None:
 
 @contextlib.asynccontextmanager
 async def _open_adapters(
-    config: "Config", me: ClusterNode, places: NodePaths, clock: Clock, reread: ConfigReloader, notice: StopNotice
+    config: Config, me: ClusterNode, places: NodePaths, clock: Clock, reread: ConfigReloader, notice: StopNotice
 ) -> AsyncIterator[AgentAdapters]:
     """Open the agent's real connections, and close them at the end.  PostgreSQL keeps running."""
     endpoints = etcd_endpoints(config)
@@ -261,14 +242,14 @@ async def _open_adapters(
         await store.close()
 
 
-def _build_tail_reader(config: "Config", node: str) -> WitnessTailReader | None:
+def _build_tail_reader(config: Config, node: str) -> WitnessTailReader | None:
     if (source := witness_source(config, node)) is None:
         return None
     check = partial(check_tail, source, locate_secret(config, node))
     return WitnessTailReader(partial(list_logs, source), check)
 
 
-def _build_wal_order_keeper(config: "Config", places: NodePaths) -> WalOrderKeeper:
+def _build_wal_order_keeper(config: Config, places: NodePaths) -> WalOrderKeeper:
     addresses = {
         name: WitnessAddress(node.host, node.wal_port, member_slot_name(name)) for name, node in config.nodes.items()
     }
@@ -282,7 +263,7 @@ def read_secrets_progress(kind: NodeKind, secrets_dir: Path) -> SecretsProgress:
     return SecretsProgress(accepts_unsigned=not refuses_unsigned(secrets_dir), is_renewing=is_renewal_open(secrets_dir))
 
 
-def _build_heartbeats(config: "Config", me: ClusterNode, places: NodePaths, clock: Clock) -> NetworkHeartbeats | None:
+def _build_heartbeats(config: Config, me: ClusterNode, places: NodePaths, clock: Clock) -> NetworkHeartbeats | None:
     """Build the heartbeats.  Without a key there are none, and the node reports that."""
     try:
         key = read_secret(places.secrets_dir, places.heartbeat_key_file.name).encode()

@@ -16,7 +16,6 @@ import sys
 import time
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import structlog
@@ -31,12 +30,13 @@ from flightmode.api.routes.context import ApiContext
 from flightmode.api.routes.process_releases import ProcessRoutes
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.connection_admission import ConnectionGate
+from flightmode.api.server.https import ApiServer
 from flightmode.api.state.agent_snapshot import AgentStateMirror, encode_frame, read_frame
 from flightmode.api.state.duty_report_cache import poll_origins_report
 from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.api.state.service_proof_cache import poll_service_proofs
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.config.derived.derive_entry_site import entry_machines, normalize_domain, site_of
 from flightmode.config.derived.derived_values import api_url, contacts_of, list_database_nodes
@@ -44,7 +44,6 @@ from flightmode.config.derived.detect_shared_proxy_user import describe_shared_u
 from flightmode.config.derived.needs_replication_origins import needs_replication_origins
 from flightmode.daemon.agent_process.api_supervisor import ApiSetup
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
-from flightmode.daemon.skip_uvicorn_command import hide_uvicorn_command
 from flightmode.daemon.startup.json_logging import configure_json_logging
 from flightmode.daemon.startup.tls_buffers import shrink_tls_buffers
 from flightmode.errors import FileMissing, FileUnsafe
@@ -66,12 +65,6 @@ from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.signals import reset_signals
 from flightmode.store.signed_store import SignedStore
 from flightmode.timeouts import limit_time
-
-with hide_uvicorn_command():
-    from flightmode.api.server.https import ApiServer
-
-if TYPE_CHECKING:
-    from flightmode.config import Config
 
 _log = structlog.get_logger("api")
 
@@ -148,7 +141,7 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
             writer.close()
 
 
-async def ask_nodes(config: "Config", tls: ssl.SSLContext, status: ClusterStatus) -> list[Finding]:
+async def ask_nodes(config: Config, tls: ssl.SSLContext, status: ClusterStatus) -> list[Finding]:
     """Ask each node with the code of `flightmode status`, so that the metrics agree with it."""
     # Imported here, because only a node whose metrics are read needs them.
     from flightmode.operations.clients.api import ClusterClient
@@ -166,13 +159,13 @@ def start_parts(api: ApiContext, node: ApiNode) -> None:
     ]
 
 
-def _build_connection_gate(config: "Config") -> ConnectionGate:
+def _build_connection_gate(config: Config) -> ConnectionGate:
     known = [node.host for node in config.nodes.values()]
     known += [app.host for app in config.provision.apps.values()]
     return ConnectionGate.from_addresses(known, config.provision.api_clients)
 
 
-def build_access_control(config: "Config", token: str | None, secrets_dir: Path) -> AccessControl:
+def build_access_control(config: Config, token: str | None, secrets_dir: Path) -> AccessControl:
     """Return the lists of those who may call this node."""
     try:
         admitted = read_admissions(secrets_dir)
@@ -196,7 +189,7 @@ def build_access_control(config: "Config", token: str | None, secrets_dir: Path)
     )
 
 
-def expected_reporters(config: "Config", provisioned_s: float | None = None) -> ExpectedReporters:
+def expected_reporters(config: Config, provisioned_s: float | None = None) -> ExpectedReporters:
     """Return what should report on the customers.  `provision` gives every entry a proxy."""
     apps = {name: canonical_host(app.host) for name, app in config.provision.apps.items()}
     site = site_of(config)
@@ -224,7 +217,7 @@ def expected_reporters(config: "Config", provisioned_s: float | None = None) -> 
     )
 
 
-def _list_nodes_with_proofs(config: "Config") -> tuple[str, ...]:
+def _list_nodes_with_proofs(config: Config) -> tuple[str, ...]:
     """Return the nodes to which `service_proof_duty.list_required_services` gives a need."""
     site = site_of(config)
     steers = site is not None and (site.ttl_s is not None or site.floating is not None)

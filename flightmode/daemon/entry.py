@@ -13,11 +13,13 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.agent.clock import SystemClock
-from flightmode.daemon.skip_rich_import import hide_rich_module
+from flightmode.daemon.startup.json_logging import configure_json_logging, log_uncaught_error
 from flightmode.errors import EntryError, EntryFilesUnusable, HaproxyRefuses, HaproxySilent
 from flightmode.model.web.entry import EntrySite
 from flightmode.model.web.entry_controller_settings import DIRECTORY, EntrySettings
 from flightmode.parts.drills.fault.runner_client import local_fault_client
+from flightmode.parts.entry.controller.controller import EntryController
+from flightmode.parts.entry.controller.drill_fault_relay import DrillFaultRelay
 from flightmode.parts.entry.controller.haproxy_config_planner import SITE, HaproxyPlanner
 from flightmode.parts.entry.controller.last_accepted_config import EntryStateDir
 from flightmode.parts.entry.controller.provisioned_files import (
@@ -26,17 +28,12 @@ from flightmode.parts.entry.controller.provisioned_files import (
     read_provisioned_files,
     read_settings,
 )
+from flightmode.parts.entry.floating.anycast_announcer import AnycastAnnouncer, load_anycast_hook
 from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
 from flightmode.parts.entry.haproxy.validate import PROGRAM
 from flightmode.parts.entry.rules.haproxy_config import plan_marker_backend
+from flightmode.process.systemd_watchdog import feed_watchdog
 from flightmode.signals import reset_signals
-
-with hide_rich_module():
-    from flightmode.daemon.startup.json_logging import configure_json_logging, log_uncaught_error
-    from flightmode.parts.entry.controller.controller import EntryController
-    from flightmode.parts.entry.controller.drill_fault_relay import DrillFaultRelay
-    from flightmode.parts.entry.floating.anycast_announcer import AnycastAnnouncer, load_anycast_hook
-    from flightmode.process.systemd_watchdog import feed_watchdog
 
 CHECK_S: Final = 30.0
 

@@ -7,10 +7,11 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from flightmode.agent.clock import SystemClock
-from flightmode.config import etcd_endpoints, locations_of
+from flightmode.config import Config, etcd_endpoints, locations_of
+from flightmode.config.backup import Backup
 from flightmode.config.derived.backup_places import with_second_storage
 from flightmode.config.derived.derived_values import client_hba_lines, postgres_parameters
 from flightmode.errors import FlightmodeError, NoBackups
@@ -36,15 +37,11 @@ from flightmode.repository.storage_pair import CopiedWal
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.short_form_readers import ShortFormReaders
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-    from flightmode.config.backup import Backup
-
 MakeContext = Callable[[Path], ssl.SSLContext]
 """Builds a TLS context: `pki.client_context` or `fast_client_context`."""
 
 
-def postgres_config(config: "Config", node: str, major: int | None = None) -> PostgresConfig:
+def postgres_config(config: Config, node: str, major: int | None = None) -> PostgresConfig:
     """Build the configuration of this node's PostgreSQL, by default for its data's major.
 
     Raises ConfigInvalid if its system user or its programs are missing.
@@ -88,7 +85,7 @@ def postgres_config(config: "Config", node: str, major: int | None = None) -> Po
     )
 
 
-def postgres_bin_dir(config: "Config", major: int) -> Path:
+def postgres_bin_dir(config: Config, major: int) -> Path:
     """Return where that major's programs should be."""
     configured = config.postgres.bin_dir
     if configured is not None and major == config.cluster.postgres_major:
@@ -96,7 +93,7 @@ def postgres_bin_dir(config: "Config", major: int) -> Path:
     return expected_bin_dir(configured, major)
 
 
-def _local_postgres_major(config: "Config", data_dir: Path) -> int:
+def _local_postgres_major(config: Config, data_dir: Path) -> int:
     """Return the data's major, because flightmode.toml is behind after a major upgrade.
 
     Without data, or without programs for it, return the configured one.
@@ -116,7 +113,7 @@ _AGENTS: Final = ("cluster", "nodes", "timing", "guards", "tls", "secrets", "pat
 class ConfigReloader:
     """Rereads flightmode.toml for the PostgreSQL settings that need no restart of the agent."""
 
-    def __init__(self, read: Callable[[], "Config"], began: "Config", node: str) -> None:
+    def __init__(self, read: Callable[[], Config], began: Config, node: str) -> None:
         """`began` is the configuration that this agent started with."""
         self._read, self._began, self._node = read, began, node
         self._last = began
@@ -153,7 +150,7 @@ class ConfigReloader:
         return CopiedWal(replace(found, home=found.home.with_name(f"{found.home.name}.refill")))
 
 
-def _non_reloadable_settings(config: "Config", section: str) -> object:
+def _non_reloadable_settings(config: Config, section: str) -> object:
     """Return a section without the keys that a reload applies."""
     found = getattr(config, section)
     if section != "postgres":
@@ -161,7 +158,7 @@ def _non_reloadable_settings(config: "Config", section: str) -> object:
     return config.postgres.model_copy(update={"parameters": {}, "hba": []})
 
 
-def archive_config(config: "Config", node: str) -> ArchiveConfig:
+def archive_config(config: Config, node: str) -> ArchiveConfig:
     """Build the configuration of the backup repository.
 
     Raises NoBackups if flightmode.toml has none, or FileMissing for a missing key or passphrase.
@@ -169,7 +166,7 @@ def archive_config(config: "Config", node: str) -> ArchiveConfig:
     return _build_archive_config(config, node, config.backup, is_second=False)
 
 
-def second_archive_config(config: "Config", node: str) -> ArchiveConfig | None:
+def second_archive_config(config: Config, node: str) -> ArchiveConfig | None:
     """Build the configuration of the second storage.  None: flightmode.toml has none.
 
     It needs no key of the first storage, and has its own locks.  Raises like `archive_config`.
@@ -178,7 +175,7 @@ def second_archive_config(config: "Config", node: str) -> ArchiveConfig | None:
     return None if place is None else _build_archive_config(config, node, place, is_second=True)
 
 
-def _build_archive_config(config: "Config", node: str, place: "Backup", *, is_second: bool) -> ArchiveConfig:
+def _build_archive_config(config: Config, node: str, place: Backup, *, is_second: bool) -> ArchiveConfig:
     kind, files = place.kind, SECOND_FILES if is_second else {}
     if kind is None:
         raise NoBackups("flightmode.toml does not say where backups are kept: [backup] kind")
@@ -201,14 +198,14 @@ def _build_archive_config(config: "Config", node: str, place: "Backup", *, is_se
     )
 
 
-def build_key_reader(config: "Config", node: str) -> Callable[[], OrderKeys] | None:
+def build_key_reader(config: Config, node: str) -> Callable[[], OrderKeys] | None:
     """Return what reads this node's keys for orders.  None: it is the witness."""
     if config.nodes[node].kind is not NodeKind.DATABASE:
         return None
     return partial(read_order_keys, locations_of(config, node).secrets_dir)
 
 
-def open_store(config: "Config", node: str, context: MakeContext = client_context) -> EtcdStore:
+def open_store(config: Config, node: str, context: MakeContext = client_context) -> EtcdStore:
     """Build the etcd client, which prefers this node's member.  Raises what `context` raises."""
     me = config.nodes[node]
     own = f"https://{bracket_ipv6(me.host)}:{me.etcd_client_port}"

@@ -19,22 +19,19 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.agent.clock import SystemClock
-from flightmode.daemon.skip_rich_import import hide_rich_module
+from flightmode.daemon.startup.json_logging import configure_json_logging
 from flightmode.errors import FlightmodeError
 from flightmode.model.app.database_url import strip_sqlalchemy_driver
 from flightmode.model.app.jobs import JobRunnerSettings, ScheduledJob
 from flightmode.parts.jobs.postgres.claims import PostgresJobClaims
 from flightmode.parts.jobs.runner.command import start_job_command
+from flightmode.parts.jobs.runner.runner import ScheduledJobRunner
+from flightmode.parts.jobs.runner.single_run_supervisor import JobSupervisor
 from flightmode.process.background_tasks import start_reported_task
 from flightmode.process.python_module import module_argv
+from flightmode.process.systemd_watchdog import feed_watchdog
 from flightmode.signals import reset_signals
 from flightmode.store import codec
-
-with hide_rich_module():
-    from flightmode.daemon.startup.json_logging import configure_json_logging
-    from flightmode.parts.jobs.runner.runner import ScheduledJobRunner
-    from flightmode.parts.jobs.runner.single_run_supervisor import JobSupervisor
-    from flightmode.process.systemd_watchdog import feed_watchdog
 
 WATCH_S: Final = 5.0
 

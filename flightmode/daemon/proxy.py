@@ -9,12 +9,12 @@ import time
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import structlog
 
 from flightmode import __version__, _native
-from flightmode.config import policy_of
+from flightmode.config import Config, policy_of
 from flightmode.config.derived.derived_values import api_url
 from flightmode.config.derived.proxy_socket import unix_socket_path
 from flightmode.config.rules.database_owner_rules import app_login_roles, password_file_name
@@ -53,9 +53,6 @@ from flightmode.proxy.socket_dir import drop_deleted_socket, make_socket_dir
 from flightmode.proxy.topology import TopologyUpdate
 from flightmode.proxy.traffic_reporter import NodeReportClient, TrafficReporter
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-
 _log = structlog.get_logger("daemon.proxy")
 
 APP_USER = "app"
@@ -70,7 +67,7 @@ _FIRST_SOCKET = 3
 _OF_THE_START = ("host", "port", "socket_dir", "shards", "proxy_protocol", "metrics_port")
 """The keys of `[proxy]` that need a restart: the listen addresses and the number of threads."""
 
-Reading = Callable[[], "Config"]
+Reading = Callable[[], Config]
 """Reads flightmode.toml again.  It may block.  Raises FlightmodeError, OSError."""
 
 
@@ -82,7 +79,7 @@ def _console_dir(places: ProxyPaths) -> Path:
     return places.run_dir / "console"
 
 
-def build_proxy_settings(config: "Config", places: ProxyPaths) -> Settings:
+def build_proxy_settings(config: Config, places: ProxyPaths) -> Settings:
     """Build and check the data path's settings.  Raises ProxySettingsWrong."""
     settings = build_data_path_settings(
         config,
@@ -111,7 +108,7 @@ def _salt_file(places: ProxyPaths) -> Path | None:
     return places.secrets_dir / APP_USER
 
 
-def check_proxy_can_start(config: "Config", places: ProxyPaths) -> Settings:
+def check_proxy_can_start(config: Config, places: ProxyPaths) -> Settings:
     """Check that the proxy could start with the local files, and return its settings.
 
     Raises FileMissing, FileUnsafe, CertificateInvalid, ProxySettingsWrong.
@@ -128,7 +125,7 @@ def check_proxy_can_start(config: "Config", places: ProxyPaths) -> Settings:
     return build_proxy_settings(config, places)
 
 
-def _render_user_list(config: "Config", places: ProxyPaths) -> str:
+def _render_user_list(config: Config, places: ProxyPaths) -> str:
     """Return the data path's user list: `app` and the other owners, with their passwords."""
     lines = []
     for role in app_login_roles(config):
@@ -138,13 +135,13 @@ def _render_user_list(config: "Config", places: ProxyPaths) -> str:
     return "".join(lines)
 
 
-def _write_users_file(config: "Config", places: ProxyPaths) -> None:
+def _write_users_file(config: Config, places: ProxyPaths) -> None:
     users = _render_user_list(config, places)
     make_private_directory(places.run_dir)
     write_private(places.run_dir / "proxy-users", users)
 
 
-def run_proxy(config: "Config", read: Reading, places: ProxyPaths, *, take_over: bool = False) -> None:
+def run_proxy(config: Config, read: Reading, places: ProxyPaths, *, take_over: bool = False) -> None:
     """Run the proxy until SIGTERM or SIGINT.  SIGHUP reloads, and SIGUSR2 starts a successor.
 
     With `take_over`, it takes the clients of a running proxy, if there is one.  Raises
@@ -156,7 +153,7 @@ def run_proxy(config: "Config", read: Reading, places: ProxyPaths, *, take_over:
         asyncio.run(_run_until_signal(config, read, places, take_over=take_over))
 
 
-async def _run_until_signal(config: "Config", read: Reading, places: ProxyPaths, *, take_over: bool) -> None:
+async def _run_until_signal(config: Config, read: Reading, places: ProxyPaths, *, take_over: bool) -> None:
     task = asyncio.current_task()
     assert task is not None
     loop = asyncio.get_running_loop()
@@ -187,7 +184,7 @@ class ProxyProcess:
     data_path: _native.Proxy
     read: Reading
     places: ProxyPaths
-    config: "Config"
+    config: Config
     heir: TakeoverReceiver | None = None
     """The link to the previous proxy, until that has no client left."""
     _metrics: Callable[[], None] | None = None
@@ -447,7 +444,7 @@ async def _await_task_failure(task: asyncio.Task[None]) -> None:
     await asyncio.shield(task)
 
 
-def _changes_needing_restart(began_with: "Config", config: "Config") -> list[str]:
+def _changes_needing_restart(began_with: Config, config: Config) -> list[str]:
     """Return the settings that changed since the start and need a restart."""
     before, now = began_with.proxy, config.proxy
     changed = [f"proxy.{key}" for key in _OF_THE_START if getattr(before, key) != getattr(now, key)]
@@ -455,7 +452,7 @@ def _changes_needing_restart(began_with: "Config", config: "Config") -> list[str
     return [*(["cluster.name"] if is_another else []), *changed]
 
 
-def _start_data_path(config: "Config", places: ProxyPaths, sockets: list[int]) -> _native.Proxy:
+def _start_data_path(config: Config, places: ProxyPaths, sockets: list[int]) -> _native.Proxy:
     settings = check_proxy_can_start(config, places)
     if config.proxy.users_file is None:
         _write_users_file(config, places)

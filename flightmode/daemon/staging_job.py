@@ -10,7 +10,7 @@ import time
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
-from flightmode.config.derived.cron_schedule import next_due_time
+from flightmode.cron_schedule import next_due_time
 from flightmode.model.app.jobs import GRACE_S, ScheduledJob
 from flightmode.signals import reset_signals
 from flightmode.store import codec

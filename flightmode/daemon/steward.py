@@ -6,13 +6,12 @@ import signal
 from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import structlog
 
 from flightmode import __version__
 from flightmode.agent.clock import SystemClock
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.daemon.duties.alert_duties import build_alert_duties
 from flightmode.daemon.duties.service_proof_duty import build_proof_duty
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
@@ -36,9 +35,6 @@ from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Store
 from flightmode.store.signed_store import SignedStore
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-
 _log = structlog.get_logger("daemon")
 
 _WATCHDOG_S = 90
@@ -47,7 +43,7 @@ _LONGEST_ROUND_S = 600.0
 """A round may wait for a slow etcd once for each duty."""
 
 
-def run_steward(config: "Config", node: str) -> None:
+def run_steward(config: Config, node: str) -> None:
     """Run it until SIGTERM or SIGINT.  Raises FlightmodeError when it can't start."""
     drop_libpq_variables()
     shrink_tls_buffers()
@@ -56,7 +52,7 @@ def run_steward(config: "Config", node: str) -> None:
             asyncio.run(_run_until_major_upgrade(config, node))
 
 
-async def _run_until_major_upgrade(config: "Config", node: str) -> None:
+async def _run_until_major_upgrade(config: Config, node: str) -> None:
     """Return when the data has another major version, for which the duties must be built again."""
     data_dir = locations_of(config, node).data_dir
     upgraded = partial(run_until_upgraded, data_dir, read_data_major(data_dir) or config.cluster.postgres_major)
@@ -66,8 +62,7 @@ async def _run_until_major_upgrade(config: "Config", node: str) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, own.cancel)
     clock = SystemClock()
-    # Skip the certificate check:
-    # the agent does it, and its library would be an eighth of this process's memory.
+    # The agent validates the certificate.
     etcd = open_store(config, node, fast_client_context)
     store = SignedStore(etcd, config.cluster.name, build_key_reader(config, node))
     duties = (*build_duties(config, node, store), _build_expansion_duty(etcd))
@@ -90,7 +85,7 @@ async def _run_until_major_upgrade(config: "Config", node: str) -> None:
         await store.close()
 
 
-def build_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
+def build_duties(config: Config, node: str, store: Store) -> tuple[Duty, ...]:
     """Build this node's duties: those of the core, and those of the parts that flightmode.toml uses."""
     setup, of_parts = _build_setup(config, node, store), [x.build_duties for x in load_hooks(StewardHooks, config)]
     builders = (_build_database_duties, _build_machine_duties, *of_parts)
@@ -110,7 +105,7 @@ def _build_expansion_duty(etcd: EtcdStore) -> Duty:
     return Duty("expand", DutyPlacement.EVERYWHERE, 0.0, lambda _: etcd.records.expand_stored_reports(), close=close)
 
 
-def _build_setup(config: "Config", node: str, store: Store) -> StewardSetup:
+def _build_setup(config: Config, node: str, store: Store) -> StewardSetup:
     return StewardSetup(config, node, store, partial(postgres_config, config, node))
 
 

@@ -6,15 +6,12 @@ new `Ability`.
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import structlog
 
+from flightmode.config import Config
 from flightmode.machine.processes import TOML
 from flightmode.model.app.app_paths import START_S
-
-if TYPE_CHECKING:
-    from flightmode.config import Config
 
 _log = structlog.get_logger("settings")
 
@@ -34,7 +31,7 @@ class LiveAppSettings:
 class AppSettingsFollower:
     """Reads the file again when it has changed.  Without a usable file, the last settings stay."""
 
-    def __init__(self, config: "Config", path: Path = TOML) -> None:
+    def __init__(self, config: Config, path: Path = TOML) -> None:
         self._path, app = path, config.app
         self._settings = LiveAppSettings(
             tuple(app.workers), tuple(app.static), app.start_s, app.run_once, app.health_path, app.check_path

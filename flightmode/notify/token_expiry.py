@@ -6,22 +6,18 @@ Pushover.  An ntfy token may, and ntfy reports when.  For all others, only the o
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
 
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config import Config
+from flightmode.config.backup import BackupStorage, BackupStorageKind
 from flightmode.errors import AddressWrong, NotDelivered
 from flightmode.health.reported_facts import ExpiringToken
 from flightmode.notify.build_channels import build_target_channels
 from flightmode.notify.ntfy import Ntfy
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-    from flightmode.config.backup import BackupStorage
-
 _NEVER = "never"
 
 
-async def list_expiring_tokens(config: "Config", addresses: Mapping[str, Sequence[str]]) -> tuple[ExpiringToken, ...]:
+async def list_expiring_tokens(config: Config, addresses: Mapping[str, Sequence[str]]) -> tuple[ExpiringToken, ...]:
     """Return the tokens that may expire, as far as this machine knows.
 
     `addresses` has each person's addresses, or none if this machine lacks them.
@@ -38,7 +34,7 @@ async def list_expiring_tokens(config: "Config", addresses: Mapping[str, Sequenc
     return tuple(each for each in found if each is not None)
 
 
-def _build_storage_token(what: str, section: str, storage: "BackupStorage") -> ExpiringToken | None:
+def _build_storage_token(what: str, section: str, storage: BackupStorage) -> ExpiringToken | None:
     if storage.kind is BackupStorageKind.S3 and not storage.key_ends:
         return ExpiringToken(what, None, f"{section}.key_ends is not set")
     return _token_from_expiry_date(what, storage.key_ends)

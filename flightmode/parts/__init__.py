@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
+    # `status` loads this module, and must not wait for the schema.
     from flightmode.config import Config
 
 PARTS: Final[Mapping[str, Callable[["Config"], bool]]] = {

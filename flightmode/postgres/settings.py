@@ -12,8 +12,8 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
-from flightmode.config.rules.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.model.postgres.postgres_state import NOT_OURS
+from flightmode.model.postgres.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.model.postgres_tuning import BUFFERS, FITTED
 from flightmode.postgres import memory_settings, replication_origin_limit
 

@@ -12,17 +12,15 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import structlog
 
+from flightmode.config import Config
+from flightmode.config.proxy import Proxy
 from flightmode.model.hosts.api_and_ssh_address import LOOPBACK_BY_WILDCARD
 from flightmode.model.traffic.proxy_traffic import EVERY_S, NO_ROOM, IdleProbeResult, ProxySample
 from flightmode.timeouts import limit_time
-
-if TYPE_CHECKING:
-    from flightmode.config import Config
-    from flightmode.config.proxy import Proxy
 
 _log = structlog.get_logger("proxy.probe")
 
@@ -55,7 +53,7 @@ class DefaultLogin:
     must_work: bool
 
 
-def find_default_login(config: "Config", user: str) -> DefaultLogin | None:
+def find_default_login(config: Config, user: str) -> DefaultLogin | None:
     """Return the login of the default user.  None if the proxy has its own list of users."""
     proxy = config.proxy
     if proxy.users_file is not None or proxy.auth_query is not None:
@@ -82,7 +80,7 @@ def wrap_native_probe(probe: Callable[[str, float], str], stats: Callable[[], st
     return lambda login: asyncio.to_thread(attempt, login)
 
 
-async def probe_own_port(proxy: "Proxy") -> str | None:
+async def probe_own_port(proxy: Proxy) -> str | None:
     """Return why the proxy's own port does not answer, or None if it does.
 
     Behind a load balancer it is not tried, because a firewall should then admit nobody else.

@@ -2,14 +2,11 @@
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
+from flightmode.config import Config
 from flightmode.config.derived.proxy_socket import unix_socket_path
+from flightmode.config.proxy import Proxy, ProxyPool
 from flightmode.model.cluster.member import NodeKind
-
-if TYPE_CHECKING:
-    from flightmode.config import Config
-    from flightmode.config.proxy import Proxy, ProxyPool
 
 Settings = dict[str, object]
 
@@ -33,7 +30,7 @@ class ProxyPaths:
 
 
 def build_data_path_settings(
-    config: "Config", *, users_file: Path, ca: Path, admin_socket: Path, salt_file: Path | None = None
+    config: Config, *, users_file: Path, ca: Path, admin_socket: Path, salt_file: Path | None = None
 ) -> Settings:
     """Build all settings of the data path.
 
@@ -52,7 +49,7 @@ def build_data_path_settings(
             if node.kind is NodeKind.DATABASE
         },
         "databases": _database_pool_settings(proxy),
-        "users": {name: dict(vars(user)) for name, user in proxy.users.items()},
+        "users": {name: dict(user) for name, user in proxy.users.items()},
         "auth": {
             "rules": _hba_rules(proxy),
             "users_file": str(users_file),
@@ -89,14 +86,14 @@ def build_data_path_settings(
     }
 
 
-def _listen_addresses(proxy: "Proxy") -> list[Settings]:
+def _listen_addresses(proxy: Proxy) -> list[Settings]:
     places: list[Settings] = [{"host": proxy.host, "port": proxy.port}]
     if proxy.socket_dir is not None:
         places.append({"unix": str(unix_socket_path(proxy.socket_dir, proxy.port)), "mode": "0777"})
     return places
 
 
-def _client_tls_settings(proxy: "Proxy") -> Settings:
+def _client_tls_settings(proxy: Proxy) -> Settings:
     if proxy.tls_cert is None:
         return {"mode": "disable"}
     # The access rules decide which connections may do without TLS, as in pg_hba.conf.
@@ -108,7 +105,7 @@ def _client_tls_settings(proxy: "Proxy") -> Settings:
     }
 
 
-def _database_pool_settings(proxy: "Proxy") -> dict[str, Settings]:
+def _database_pool_settings(proxy: Proxy) -> dict[str, Settings]:
     common: Settings = {key: getattr(proxy, key) for key in _OF_ALL}
     if not proxy.databases:
         return {"*": common}
@@ -127,19 +124,19 @@ def _database_pool_settings(proxy: "Proxy") -> dict[str, Settings]:
     }
 
 
-def _pool_value_or_default(common: Settings, pool: "ProxyPool", key: str) -> object:
+def _pool_value_or_default(common: Settings, pool: ProxyPool, key: str) -> object:
     own: object = getattr(pool, key)
     return common[key] if own is None else own
 
 
-def _auth_query_settings(proxy: "Proxy") -> Settings | None:
+def _auth_query_settings(proxy: Proxy) -> Settings | None:
     query = proxy.auth_query
-    return None if query is None else vars(query) | {"secret_file": str(query.secret_file)}
+    return None if query is None else dict(query) | {"secret_file": str(query.secret_file)}
 
 
-def _hba_rules(proxy: "Proxy") -> list[Settings]:
+def _hba_rules(proxy: Proxy) -> list[Settings]:
     if proxy.hba:
-        return [dict(vars(rule)) for rule in proxy.hba]
+        return [dict(rule) for rule in proxy.hba]
     here = ("127.0.0.0/8", "::1/128")
     rules: list[Settings] = [{"type": "local", "method": "scram-sha-256"}]
     rules += [{"type": "host", "address": net, "method": "scram-sha-256"} for net in here]

@@ -7,13 +7,10 @@ Source: pgBackRest's configuration reference.  Only options of Debian 12's versi
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.model.backups.stanza import Ancestry
-
-if TYPE_CHECKING:
-    from flightmode.config.backup import Backup
 
 PROGRAM: Final = "pgbackrest"
 
@@ -33,7 +30,7 @@ class ArchiveConfig:
 
     stanza: str
     """The cluster's name.  It is pgBackRest's stanza, unless the data directory names another."""
-    place: "Backup"
+    place: Backup
     secrets: Mapping[str, str] = field(repr=False)
     """The content of the files that `required_secret_names` names."""
     secrets_dir: Path
@@ -75,7 +72,7 @@ def all_secret_names(kind: BackupStorageKind) -> tuple[str, ...]:
     return (*required_secret_names(kind), *((SSH_KEY,) if kind is BackupStorageKind.SFTP else ()))
 
 
-def second_secret_names(backup: "Backup") -> tuple[str, ...]:
+def second_secret_names(backup: Backup) -> tuple[str, ...]:
     """Return the files in `secrets/` that only the second storage needs."""
     if backup.second is None or backup.second.kind is None:
         return ()

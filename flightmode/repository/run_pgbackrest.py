@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from flightmode import process
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import BackupStorageKind
 from flightmode.errors import (
     ArchiveError,
     ArchiveRefused,

@@ -12,15 +12,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from http.client import HTTPException
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
 from urllib.parse import quote
 
+from flightmode.config.backup import Backup
+from flightmode.config.status_page import StatusPage
 from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, ArchiveConfig
 from flightmode.trusted_authorities import load_trusted_authorities
-
-if TYPE_CHECKING:
-    from flightmode.config.backup import Backup
-    from flightmode.config.status_page import StatusPage
 
 _REFUSAL_BYTES: Final = 4096
 
@@ -29,7 +27,7 @@ _REFUSAL_BYTES: Final = 4096
 class S3Bucket:
     """A bucket, and the key that signs requests to it."""
 
-    place: "Backup | StatusPage"
+    place: Backup | StatusPage
     key_id: str = field(repr=False)
     key: str = field(repr=False)
 

@@ -7,19 +7,17 @@ from email.utils import parsedate_to_datetime
 from html import unescape
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import quote
 
 import structlog
 
+from flightmode.config.status_page import StatusPage
 from flightmode.errors import FileMissing, StatusPageNotPushed, shell_quote
 from flightmode.model.monitoring.external_service_probes import InconclusiveProof
 from flightmode.model.monitoring.status_page_push_report import KEY, KEY_ID
 from flightmode.repository import pgbackrest_settings
 from flightmode.repository.s3_client import S3Bucket, S3Response, send_request
-
-if TYPE_CHECKING:
-    from flightmode.config.status_page import StatusPage
 
 _log = structlog.get_logger("repository.status_bucket")
 
@@ -53,7 +51,7 @@ def read_access_key(secrets_dir: Path, read_secret: ReadSecret) -> tuple[str, st
 class StatusBucket:
     """Reads the key for each request, so that a missing one is reported as a failed push."""
 
-    place: "StatusPage"
+    place: StatusPage
     secrets_dir: Path
     read_secret: ReadSecret
 

@@ -13,7 +13,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import IO, Final
 
 from flightmode import process
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import BackupStorageKind
 from flightmode.errors import ArchiveUnreachable
 from flightmode.model.hosts.durable_shell import render_durable_write
 from flightmode.process.progress import require_progress

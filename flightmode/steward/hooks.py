@@ -3,8 +3,9 @@
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
+from flightmode.config import Config
 from flightmode.health.finding import Finding
 from flightmode.health.major_upgrade_status import hide_upgrade_findings
 from flightmode.health.preflight import PartReadiness
@@ -17,9 +18,6 @@ from flightmode.steward.loop import StewardClocks
 from flightmode.steward.probe_service_reachability import RequiredService
 from flightmode.store.port import Store
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-
 AskNodes = Callable[[str], Awaitable[object]]
 """Return the first valid answer of a node to that path.  None if no node answers."""
 ReadReadiness = Callable[[AskNodes, FlightExpectations], Awaitable[PartReadiness]]
@@ -29,7 +27,7 @@ ReadReadiness = Callable[[AskNodes, FlightExpectations], Awaitable[PartReadiness
 class StewardSetup:
     """What a node's duties are built from."""
 
-    config: "Config"
+    config: Config
     node: str
     store: Store
     postgres_config: Callable[[], PostgresConfig]
@@ -76,9 +74,9 @@ class StewardHooks:
 
     build_duties: Callable[[StewardSetup], Iterable[Duty]] = lambda _: ()
     """Build its duties for this node."""
-    list_required_services: Callable[["Config", str], Iterable[RequiredService]] = lambda *_: ()
+    list_required_services: Callable[[Config, str], Iterable[RequiredService]] = lambda *_: ()
     """List the outside services that this node must prove that it can use."""
-    build_alert_sources: Callable[["Config", Path | None], Iterable[AlertSource]] = lambda *_: ()
+    build_alert_sources: Callable[[Config, Path | None], Iterable[AlertSource]] = lambda *_: ()
     """Build them for one duty.  The path is the steward's directory, or None if only etcd counts."""
     read_readiness: ReadReadiness | None = None
     """Ask the nodes for its share of the weekly report."""

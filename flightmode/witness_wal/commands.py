@@ -1,20 +1,16 @@
 """Builds the command lines of `flightmode-wal`, without the program's own name."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.config.derived.derived_values import find_wal_witness, list_database_nodes
 from flightmode.model.cluster.signing_keys import ORDER_KEY
-
-if TYPE_CHECKING:
-    from flightmode.config import Config
 
 _ROLE = "flightmode_replication"
 _PASSPHRASE = "backup-passphrase"
 
 
-def locate_secret(config: "Config", node: str) -> Path:
+def locate_secret(config: Config, node: str) -> Path:
     """Return the file of the secret that encrypts the WAL.  The witness has neither of the two.
 
     With backups it is their passphrase, so that a restore needs no further secret.
@@ -22,7 +18,7 @@ def locate_secret(config: "Config", node: str) -> Path:
     return locations_of(config, node).secrets_dir / (ORDER_KEY if config.backup.kind is None else _PASSPHRASE)
 
 
-def send_arguments(config: "Config", node: str) -> list[str]:
+def send_arguments(config: Config, node: str) -> list[str]:
     """Return the arguments of a database node's sender.  It rests until its agent writes an order."""
     paths = locations_of(config, node)
     return [
@@ -36,7 +32,7 @@ def send_arguments(config: "Config", node: str) -> list[str]:
     ]
 
 
-def serve_arguments(config: "Config", witness: str, listen_host: str) -> list[str]:
+def serve_arguments(config: Config, witness: str, listen_host: str) -> list[str]:
     """Return the arguments of the witness's store."""
     paths = locations_of(config, witness)
     return [
@@ -48,7 +44,7 @@ def serve_arguments(config: "Config", witness: str, listen_host: str) -> list[st
     ]
 
 
-def witness_source(config: "Config", node: str) -> list[str] | None:
+def witness_source(config: Config, node: str) -> list[str] | None:
     """Return the arguments with which this database node reads the witness.  None: there is no witness."""
     name = find_wal_witness(config)
     if name is None:

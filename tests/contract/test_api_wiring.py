@@ -20,7 +20,6 @@ from flightmode.api.state.agent_state_interface import DecisionSummary
 from flightmode.config import Config, locations_of, parse_config
 from flightmode.config.cache import CacheTable
 from flightmode.config.derived.derived_values import api_url
-from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon import api
 from flightmode.daemon.agent_process.api_supervisor import ApiSetup
 from flightmode.errors import NodeUnreachable
@@ -71,11 +70,11 @@ certificate = "own"
 
 @asynccontextmanager
 async def node(config: Config, name: str, *tales: DecisionSummary) -> AsyncIterator[str]:
-    """Serve as the API's process does, and yield the URL.  The settings are plain objects, as on a witness."""
+    """Serve as the API's process does, and yield the URL."""
     ours, theirs = socket.socketpair()
     picture = AgentSnapshot(view(), Decision("serve", "", (), DecisionMemory(), 0.5), 0, tales)
     with ours, bind("127.0.0.1", config.nodes[name].api_port) as listening:
-        ours.sendall(encode_frame(ApiSetup(to_plain_config(config), name)) + encode_frame(picture))
+        ours.sendall(encode_frame(ApiSetup(config, name)) + encode_frame(picture))
         serving = asyncio.create_task(api._serve(theirs, listening))
         try:
             yield api_url(config, name)

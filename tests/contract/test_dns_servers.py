@@ -16,7 +16,6 @@ import pytest
 from bench.harness.ports import free_port
 from chaos.knot import ZONE, Knot, real_knot
 from flightmode.config import parse_config
-from flightmode.config.plain_objects import to_plain_config
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
 from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.authoritative_servers import AuthoritativeServers
@@ -174,7 +173,7 @@ async def test_a_node_s_proof_tries_its_own_secret(knot: Knot, tmp_path: Path) -
     settings = f'provider = "rfc2136", zones = ["{ZONE}"], server = "{knot.address}"'
     entry = f'[entry]\ndomains = ["shop.{ZONE}"]\nmachines = ["ams"]\ncertificate = "own"\n'
     entry += f'addresses.ams = ["127.0.0.1"]\ndns = {{ {settings}, port = {knot.port} }}\n'
-    config = to_plain_config(parse_config(TOML + entry, base=tmp_path))
+    config = parse_config(TOML + entry, base=tmp_path)
     with pytest.raises(DnsError, match="dns"):
         await probe_dns_provider(config, tmp_path, f"shop.{ZONE}")
     write_private(tmp_path / "dns", knot.secret.rpartition(":")[0] + ":d3Jvbmc=")

@@ -15,8 +15,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.daemon.duties.service_proof_duty import StorageProof
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveTaken, ArchiveUnreachable, StoredFileDiffers
 from flightmode.model.backups.backup_archive import (

@@ -17,11 +17,6 @@ RENAME = re.compile(r"\.rename(?<!durable_write\.rename)\((?!\))")
 
 EXCEPTIONS = {
     "in memory: /proc, /run, a pipe or a memfd": {
-        "cli/proxy.py": 1,
-        "cli/steward.py": 1,
-        "cli/witness_agent.py": 1,
-        "daemon/proxy_launch.py": 1,
-        "daemon/reexec.py": 1,
         "machine/home_scan.py": 2,
         "parts/app/provision/worker_exit_lease_script.py": 1,
         "parts/app/provision/worker_monitoring.py": 1,

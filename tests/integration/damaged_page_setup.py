@@ -10,8 +10,7 @@ from typing import Any
 import pytest
 
 from flightmode.api.routes.backups import BackupBody, build_backups_answer, request_backup
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY
 from flightmode.model.postgres.damaged_pages import PAGES_DUTY
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget

@@ -7,8 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.model.backups.backup_archive import BackupKind, expected_segments
 from flightmode.model.backups.undo_row_states import row_states_to_undo
 from flightmode.model.wal.wal_transaction_summary import TransactionId

@@ -19,8 +19,7 @@ import trustme
 
 from bench.harness.ports import free_port
 from chaos.storage import BUCKET, WEED, server_argv, serves, write_identity
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.repository.pgbackrest_settings import KEY, KEY_ID
 
 SECRETS: Final = {KEY_ID: "AKIDFLIGHTMODE", KEY: "sesame"}

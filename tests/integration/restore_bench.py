@@ -5,8 +5,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.model.backups.backup_archive import expected_segments
 from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
 from flightmode.model.wal.lsn import NOWHERE

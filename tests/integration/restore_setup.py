@@ -7,8 +7,7 @@ from dataclasses import dataclass
 import pytest
 from psycopg import sql
 
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.model.backups.backup_archive import BackupKind, WalSegment, expected_segments
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.local.progress_events import ignore_progress

@@ -2,8 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.model.backups.backup_archive import BackupKind
 from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore

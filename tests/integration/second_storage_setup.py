@@ -11,8 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from flightmode.backup.schedule import BackupSchedule
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.daemon.duties.second_storage_duties import build_copying_duties
 from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BackupKind
 from flightmode.model.backups.second_storage import SECOND_DUTY, SecondStorageReport

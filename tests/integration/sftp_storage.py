@@ -18,8 +18,7 @@ from types import TracebackType
 from typing import Final, Self
 
 from bench.harness.ports import free_port
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.repository.pgbackrest_settings import SSH_KEY
 
 _SERVES_S: Final = 20.0

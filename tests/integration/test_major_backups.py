@@ -10,8 +10,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from bench.harness.ports import free_port
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.errors import BeforeUpgrade, MomentUnreachable, ProgramMissing
 from flightmode.model.backups.backup_archive import BackupReport, RehearsalReport, WalReport
 from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState

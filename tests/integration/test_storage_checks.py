@@ -11,8 +11,7 @@ import pytest
 
 from chaos.storage import BUCKET
 from flightmode.backup.deletion_protection_verdict import judge_protection
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused
 from flightmode.model.backups.backup_archive import StorageTrial
 from flightmode.model.backups.deletion_protection_report import StorageProtection

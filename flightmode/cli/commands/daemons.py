@@ -1,6 +1,5 @@
 """`flightmode agent`, `fence` and `steward`: what systemd starts on a node."""
 
-import sys
 from pathlib import Path
 from typing import Annotated
 
@@ -8,12 +7,8 @@ import typer
 
 from flightmode.cli.options import ConfigPath, NodeName
 from flightmode.cli.platform_check import require_binaries, require_linux
-from flightmode.daemon.agent_process.certificate_ends import check_node_certificate
 from flightmode.daemon.fence_launcher import exec_fence
-from flightmode.daemon.reexec import exec_module
-from flightmode.daemon.skip_public_authorities import hide_public_authorities
 from flightmode.daemon.startup.json_logging import configure_json_logging
-from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
 
@@ -29,20 +24,13 @@ def agent(
     PostgreSQL keeps running under the fence when the agent stops, and the next agent carries on.
     """
     require_linux("agent")
-    cluster_dir = load_cluster_dir(config)
-    began, name = cluster_dir.config, cluster_dir.resolve_node(node)
-    if began.nodes[name].kind is NodeKind.WITNESS:
-        certificate = check_node_certificate(began, name)
-        exec_module("flightmode.cli.witness_agent", began, name, sys.argv[1:], certificate, stand_in)
-    with hide_public_authorities():
-        # Imported here, so that the other verbs work without the libraries for etcd and PostgreSQL.
-        from flightmode.daemon.agent import AgentSetup, fork_api, run_agent
+    # Imported here and below, so that each of these verbs loads only its own service.
+    from flightmode.daemon.agent import AgentSetup, run_agent
 
-    api = fork_api(began, name)
+    cluster_dir = load_cluster_dir(config)
+    name = cluster_dir.resolve_node(node)
     configure_json_logging()
-    # This reads the node's key, so it comes after the fork.
-    certificate = check_node_certificate(began, name)
-    run_agent(AgentSetup(began, name, lambda: load_cluster_dir(config).config, certificate, stand_in), api)
+    run_agent(AgentSetup(cluster_dir.config, name, lambda: load_cluster_dir(config).config, stand_in))
 
 
 def steward(config: ConfigPath = DEFAULT_CONFIG, node: NodeName = None) -> None:
@@ -52,8 +40,11 @@ def steward(config: ConfigPath = DEFAULT_CONFIG, node: NodeName = None) -> None:
     affect clients.
     """
     require_linux("steward")
+    from flightmode.daemon.steward import run_steward
+
     cluster_dir = load_cluster_dir(config)
-    exec_module("flightmode.cli.steward", cluster_dir.config, cluster_dir.resolve_node(node), sys.argv[1:])
+    configure_json_logging()
+    run_steward(cluster_dir.config, cluster_dir.resolve_node(node))
 
 
 def fence(

@@ -10,7 +10,7 @@ from rich.text import Text
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import out, print_json
-from flightmode.config.derived.cron_schedule import format_local_time
+from flightmode.cron_schedule import format_local_time
 from flightmode.errors import RequestWrong, shell_quote
 from flightmode.health.finding import Finding
 from flightmode.model.app.jobs import JobRun, JobRunState, JobRunWithOutput, JobStatus

@@ -8,8 +8,8 @@ import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import err, out, print_json
-from flightmode.config.text.pasted_values import clean_alert_address
 from flightmode.errors import ButtonBroken, RequestUnfinished, shell_quote
+from flightmode.model.text.pasted_values import clean_alert_address
 from flightmode.operations.alert_recipients import (
     add_person,
     build_person,

@@ -1,6 +1,6 @@
 """`flightmode proxy`: the connection pool next to an application."""
 
-import sys
+import logging
 from pathlib import Path
 from typing import Annotated
 
@@ -8,14 +8,13 @@ import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.platform_check import require_binaries
-from flightmode.config import policy_of
-from flightmode.daemon.proxy_config_reader import to_proxy_config
-from flightmode.daemon.proxy_launch import ProxyLaunch, exec_proxy
+from flightmode.config import Config, policy_of
+from flightmode.daemon.startup.json_logging import configure_json_logging
 from flightmode.model.text.plural import format_count
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.proxy.fetch_unreadable_referenced_files import use_file_copies
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.proxy.socket_dir import check_socket_dir
-from flightmode.version import build_version
 
 app = typer.Typer(
     name="proxy",
@@ -52,10 +51,18 @@ def proxy(
     if context.invoked_subcommand is not None:
         return
     require_binaries("proxy")
-    cluster_dir = load_cluster_dir(config)
-    places = _proxy_paths(cluster_dir, tls)
-    settings = to_proxy_config(cluster_dir.config, places.run_dir)
-    exec_proxy(ProxyLaunch(settings, config, places, debug, take_over, sys.argv, sys.orig_argv, build_version()))
+    # Imported here, so that the other verbs work without the Rust extension.
+    from flightmode import _native
+    from flightmode.daemon.proxy import run_proxy
+
+    places = _proxy_paths(load_cluster_dir(config), tls)
+
+    def read() -> Config:
+        return use_file_copies(load_cluster_dir(config).config, places.run_dir)
+
+    configure_json_logging(logging.DEBUG if debug else logging.INFO)
+    _native.log_to_stderr("debug" if debug else "info")
+    run_proxy(read(), read, places, take_over=take_over)
 
 
 @app.command()

@@ -3,14 +3,12 @@
 from collections.abc import Iterable
 from dataclasses import replace
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_address, ip_network
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
+from flightmode.config.schema import Config
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.web.entry import EntryMachine, EntrySite, is_wildcard, longest_matching_zone, strip_wildcard
 from flightmode.model.web.floating_address import FloatingSettings
-
-if TYPE_CHECKING:
-    from flightmode.config.schema import Config
 
 DNS_SECRET: Final = "dns"
 """The credentials for the DNS provider.  Each database node has them, because any may write."""
@@ -33,7 +31,7 @@ class AppPages(Protocol):
     def static(self) -> Iterable[str]: ...
 
 
-def site_of(config: "Config") -> EntrySite | None:
+def site_of(config: Config) -> EntrySite | None:
     """Return the site of a valid configuration, or None if it has no entry."""
     entry = config.entry
     if not entry.domains:
@@ -61,19 +59,19 @@ def site_of(config: "Config") -> EntrySite | None:
     return apply_app_pages(site, config, config.app)
 
 
-def apply_app_pages(site: EntrySite, config: "Config", app: AppPages) -> EntrySite:
+def apply_app_pages(site: EntrySite, config: Config, app: AppPages) -> EntrySite:
     """Return the site with the pages of `app`, which may be newer than `config`."""
     path = health_check_path(config, app)
     return replace(site, health_path=path, has_health_page=app.check_path is None, static=tuple(app.static))
 
 
-def health_check_path(config: "Config", app: AppPages | None = None) -> str:
+def health_check_path(config: Config, app: AppPages | None = None) -> str:
     """Return the application's health page, or the ordinary page that stands in for it."""
     pages = app or config.app
     return pages.check_path or pages.health_path or config.entry.health_path
 
 
-def floating_address_of(config: "Config") -> FloatingSettings | None:
+def floating_address_of(config: Config) -> FloatingSettings | None:
     """Return the site's floating or anycast address, if it has one."""
     table = config.entry.floating
     if table.hook is None:
@@ -82,18 +80,18 @@ def floating_address_of(config: "Config") -> FloatingSettings | None:
     return FloatingSettings(address, table.hook, is_anycast, table.after_s, table.within_s, table.api_url)
 
 
-def entry_machines(config: "Config") -> tuple[str, ...]:
+def entry_machines(config: Config) -> tuple[str, ...]:
     """Return the names of the machines that have an entry."""
     return candidate_app_machines(config) if config.entry.domains else ()
 
 
-def candidate_app_machines(config: "Config") -> tuple[str, ...]:
+def candidate_app_machines(config: Config) -> tuple[str, ...]:
     """Return the machines of the application, whether or not it has an entry."""
     databases = (name for name, node in config.nodes.items() if node.kind is NodeKind.DATABASE)
     return config.entry.machines or tuple(config.provision.apps) or tuple(databases)
 
 
-def list_own_proxies(config: "Config") -> list[IPv4Network | IPv6Network]:
+def list_own_proxies(config: Config) -> list[IPv4Network | IPv6Network]:
     """Return the trusted proxies that may reach the application's port, like a load balancer.
 
     A public network is a CDN's, through which anybody can connect.
@@ -121,12 +119,12 @@ def normalize_domain(typed: str) -> str:
     return name.removesuffix(".").lower()
 
 
-def find_dns_zone(config: "Config", name: str) -> str | None:
+def find_dns_zone(config: Config, name: str) -> str | None:
     """Return the longest of the listed zones that holds this DNS name."""
     return longest_matching_zone(map(normalize_domain, config.entry.dns.zones), name)
 
 
-def _build_entry_machine(config: "Config", name: str) -> EntryMachine:
+def _build_entry_machine(config: Config, name: str) -> EntryMachine:
     host = (config.nodes.get(name) or config.provision.apps[name]).host
     addresses = config.entry.addresses.get(name, (host,))
     return EntryMachine(name, host, tuple(str(ip_address(each)) for each in addresses))

@@ -4,8 +4,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from ipaddress import ip_address, ip_network
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from flightmode.config.schema import Config
 from flightmode.model.app.cache import CacheNode, CacheTopology
 from flightmode.model.app.jobs import ScheduledJob
 from flightmode.model.cluster.member import ClusterNode, NodeKind
@@ -14,9 +15,6 @@ from flightmode.model.hosts.api_and_ssh_address import NodeContact, bracket_ipv6
 from flightmode.model.hosts.machine_login import LOGIN_KEYS, MachineLogin, choose_login
 from flightmode.model.postgres.extension_catalog import add_preload_libraries
 from flightmode.model.postgres_tuning import add_tuned_settings
-
-if TYPE_CHECKING:
-    from flightmode.config.schema import Config
 
 _PLACE = "{node}"
 
@@ -83,7 +81,7 @@ class NodePaths:
         return self.state_dir / "postgres.log"
 
 
-def locations_of(config: "Config", node: str) -> NodePaths:
+def locations_of(config: Config, node: str) -> NodePaths:
     """The paths with `{node}` filled in."""
 
     def here(path: Path) -> Path:
@@ -99,18 +97,18 @@ def locations_of(config: "Config", node: str) -> NodePaths:
     )
 
 
-def describe_machines(config: "Config") -> dict[str, dict[str, Any]]:
+def describe_machines(config: Config) -> dict[str, dict[str, Any]]:
     """Return each machine's host and its own login keys, by name."""
     machines = (*config.nodes.items(), *config.provision.apps.items())
     return {name: each.model_dump(include={"host", *LOGIN_KEYS}, exclude_none=True) for name, each in machines}
 
 
-def login_of(config: "Config", machine: str) -> MachineLogin:
+def login_of(config: Config, machine: str) -> MachineLogin:
     """Return the machine's SSH login as the file has it."""
     return choose_login(describe_machines(config).get(machine, {}), dict(config.provision))
 
 
-def list_ssh_ports(config: "Config", names: Iterable[str]) -> dict[int, str]:
+def list_ssh_ports(config: Config, names: Iterable[str]) -> dict[int, str]:
     """Return the SSH ports of these machines, each with the key that sets it."""
     machines, ports = describe_machines(config), {}
     for name in names:
@@ -120,7 +118,7 @@ def list_ssh_ports(config: "Config", names: Iterable[str]) -> dict[int, str]:
     return ports
 
 
-def nodes_of(config: "Config") -> tuple[ClusterNode, ...]:
+def nodes_of(config: Config) -> tuple[ClusterNode, ...]:
     """The nodes, in the order of the file."""
     return tuple(
         ClusterNode(name, each.kind, each.host, each.postgres_port, each.api_port, each.heartbeat_port)
@@ -128,18 +126,18 @@ def nodes_of(config: "Config") -> tuple[ClusterNode, ...]:
     )
 
 
-def bootstrap_node_name(config: "Config") -> str:
+def bootstrap_node_name(config: Config) -> str:
     """The database node that creates the database: as set, else the first one."""
     databases = (n for n, each in config.nodes.items() if each.kind is NodeKind.DATABASE)
     return config.cluster.bootstrap or next(databases)
 
 
-def etcd_endpoints(config: "Config") -> tuple[str, ...]:
+def etcd_endpoints(config: Config) -> tuple[str, ...]:
     """Every etcd member's client address, `https://host:port`."""
     return tuple(f"https://{bracket_ipv6(n.host)}:{n.etcd_client_port}" for n in config.nodes.values())
 
 
-def primary_lookup_urls(config: "Config") -> tuple[str, ...]:
+def primary_lookup_urls(config: Config) -> tuple[str, ...]:
     """Return the URLs at which a proxy asks for the primary: each node's API, then etcd.
 
     etcd is the fallback for older nodes whose API lacks this, while it still admits applications.
@@ -149,27 +147,27 @@ def primary_lookup_urls(config: "Config") -> tuple[str, ...]:
     return (*(api_url(config, name) for name in names), *etcd_endpoints(config))
 
 
-def list_database_nodes(config: "Config") -> tuple[str, ...]:
+def list_database_nodes(config: Config) -> tuple[str, ...]:
     """Return the names of all nodes but the witness."""
     return tuple(name for name, each in config.nodes.items() if each.kind is NodeKind.DATABASE)
 
 
-def find_wal_witness(config: "Config") -> str | None:
+def find_wal_witness(config: Config) -> str | None:
     """Return the witness that gets a copy of the WAL: the first one."""
     return next((name for name, each in config.nodes.items() if each.kind is NodeKind.WITNESS), None)
 
 
-def api_url(config: "Config", node: str) -> str:
+def api_url(config: Config, node: str) -> str:
     """Return the URL of the node's API."""
     return contacts_of(config)[node].url
 
 
-def contacts_of(config: "Config") -> dict[str, NodeContact]:
+def contacts_of(config: Config) -> dict[str, NodeContact]:
     """Return the host and API port of each node, by name."""
     return {name: NodeContact(each.host, each.api_port) for name, each in config.nodes.items()}
 
 
-def policy_of(config: "Config") -> Policy:
+def policy_of(config: Config) -> Policy:
     """Return the settings that the failover decisions use."""
     return Policy(
         nodes=nodes_of(config),
@@ -179,12 +177,12 @@ def policy_of(config: "Config") -> Policy:
         backups=config.backup.kind is not None,
         people=tuple(config.people),
         wait_for_witness=config.witness.wait_in_solo,
-        **vars(config.timing),
-        **vars(config.guards),
+        **dict(config.timing),
+        **dict(config.guards),
     )
 
 
-def postgres_parameters(config: "Config") -> tuple[tuple[str, str], ...]:
+def postgres_parameters(config: Config) -> tuple[tuple[str, str], ...]:
     """The user's settings of PostgreSQL as text, with those of `postgres.extensions` and `postgres.tune`."""
     own = {name: _format_setting_value(value) for name, value in config.postgres.parameters.items()}
     found = add_preload_libraries(own, config.postgres.extensions)
@@ -206,7 +204,7 @@ class HbaLine:
     method: str
 
 
-def client_hba_rules(config: "Config") -> tuple[HbaLine, ...]:
+def client_hba_rules(config: Config) -> tuple[HbaLine, ...]:
     """Return the access rules for clients other than Flightmode's own roles.
 
     They are the user's rules, and password logins for proxies on application machines and nodes.
@@ -218,7 +216,7 @@ def client_hba_rules(config: "Config") -> tuple[HbaLine, ...]:
     return (*named, *(HbaLine(kind, "all", "all", host, "scram-sha-256") for host in proxies))
 
 
-def client_hba_lines(config: "Config") -> tuple[str, ...]:
+def client_hba_lines(config: Config) -> tuple[str, ...]:
     """Return the rules of `client_hba_rules` as lines of pg_hba.conf."""
     return tuple(
         " ".join(
@@ -238,12 +236,12 @@ def _to_cidr(host: str) -> str:
         return host
 
 
-def jobs_of(config: "Config") -> tuple[ScheduledJob, ...]:
+def jobs_of(config: Config) -> tuple[ScheduledJob, ...]:
     """Return the jobs, in the order of flightmode.toml."""
-    return tuple(ScheduledJob(name, **vars(each)) for name, each in config.jobs.items())
+    return tuple(ScheduledJob(name, **dict(each)) for name, each in config.jobs.items())
 
 
-def cache_of(config: "Config") -> CacheTopology | None:
+def cache_of(config: Config) -> CacheTopology | None:
     """Return the cache's nodes and ports, or None without a cache."""
     if config.cache.memory_mb is None:
         return None
@@ -254,7 +252,7 @@ def cache_of(config: "Config") -> CacheTopology | None:
     return CacheTopology(tuple(nodes), config.cache.server_port, config.cache.sentinel_port)
 
 
-def list_access_settings(config: "Config") -> list[str]:
+def list_access_settings(config: Config) -> list[str]:
     """Return the settings of this file that a release without [api] refuses."""
     found = ["[api]"] if "api" in config.model_fields_set else []
     has_cap = "connections_per_client" in config.entry.model_fields_set

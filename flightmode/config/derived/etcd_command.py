@@ -6,13 +6,11 @@
 """
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from flightmode.config.schema import Config
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.hosts.api_and_ssh_address import bracket_ipv6
-
-if TYPE_CHECKING:
-    from flightmode.config import Config
 
 _OF_A_NODE = "localhost"
 """The host name that etcd requires in a peer's certificate, so that only nodes can be peers.
@@ -41,7 +39,7 @@ crash.  It commits the file before each snapshot.  Source: etcd 3.4, `etcdserver
 """
 
 
-def etcd_argv(config: "Config", node: str, data: Path, tls: Path) -> list[str]:
+def etcd_argv(config: Config, node: str, data: Path, tls: Path) -> list[str]:
     """Build the command line of the member on `node`.  Clients and members need certificates.
 
     The list of the other members is separate: see `etcd_initial_cluster`.
@@ -77,7 +75,7 @@ def etcd_argv(config: "Config", node: str, data: Path, tls: Path) -> list[str]:
     return ["etcd", *(f"--{name}={value}" for name, value in options.items()), *switches]
 
 
-def etcd_environment(config: "Config", node: str) -> dict[str, str]:
+def etcd_environment(config: Config, node: str) -> dict[str, str]:
     """Return the member's variables.
 
     With several processors, Go wakes a second thread for each message, which costs more than the message.
@@ -86,7 +84,7 @@ def etcd_environment(config: "Config", node: str) -> dict[str, str]:
     return {"GOMAXPROCS": "1"} | ({"GOGC": "50"} if config.nodes[node].kind is NodeKind.WITNESS else {})
 
 
-def etcd_initial_cluster(config: "Config") -> str:
+def etcd_initial_cluster(config: Config) -> str:
     """Return the value of ETCD_INITIAL_CLUSTER.  Only a member without data reads it."""
     return ",".join(
         f"{name}=https://{bracket_ipv6(each.host)}:{each.etcd_peer_port}" for name, each in config.nodes.items()

@@ -5,13 +5,11 @@ A test fails for a path setting that no list here names.  `*` stands for the nam
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import BackupStorageKind
+from flightmode.config.schema import Config
 from flightmode.model.hosts.config_referenced_file import FileReader
-
-if TYPE_CHECKING:
-    from flightmode.config.schema import Config
 
 ON_THE_OPERATOR_S_MACHINE: Final = frozenset(
     {
@@ -45,7 +43,7 @@ class FileUse:
 
     reader: FileReader
     has_certificates: bool = False
-    is_used: Callable[["Config"], bool] = lambda _: True
+    is_used: Callable[[Config], bool] = lambda _: True
 
 
 COPIED_TO_THE_HOSTS: Final[Mapping[str, FileUse]] = {

@@ -1,12 +1,9 @@
 """Derives from [proxy] whether the cluster needs replication origins."""
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from flightmode.config.schema import Config
+from flightmode.config.schema import Config
 
 
-def needs_replication_origins(config: "Config") -> bool:
+def needs_replication_origins(config: Config) -> bool:
     """Whether `replay` is on for any client."""
     proxy = config.proxy
     pools = [each.replay or proxy.replay for each in proxy.databases.values()] or [proxy.replay]

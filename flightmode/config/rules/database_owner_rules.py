@@ -2,13 +2,11 @@
 
 import re
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from flightmode.config.problem import ConfigProblem
+from flightmode.config.schema import Config
 from flightmode.model.app.app_role import APP
-
-if TYPE_CHECKING:
-    from flightmode.config.schema import Config
 
 OWNER_SECRET: Final = "owner-"
 _LONGEST_BYTES: Final = 63
@@ -26,12 +24,12 @@ _NO_DATABASE: Final = {
 }
 
 
-def database_owner(config: "Config", database: str) -> str:
+def database_owner(config: Config, database: str) -> str:
     """Return the role that logs in to a database.  It is `app` if the database is not declared."""
     return config.databases[database].owner if database in config.databases else APP
 
 
-def app_login_roles(config: "Config") -> tuple[str, ...]:
+def app_login_roles(config: Config) -> tuple[str, ...]:
     """Return the roles whose passwords Flightmode keeps for applications, `app` first."""
     return tuple(dict.fromkeys((APP, *(each.owner for each in config.databases.values()))))
 
@@ -55,7 +53,7 @@ def database_name_problem(name: str) -> str | None:
     return None
 
 
-def check_database_settings(config: "Config") -> Iterator[ConfigProblem]:
+def check_database_settings(config: Config) -> Iterator[ConfigProblem]:
     """Check the names in [databases], and that two tables don't disagree about one owner."""
     may_create: dict[str, tuple[str, bool]] = {}
     for name, each in config.databases.items():

@@ -47,7 +47,7 @@ def _check_job(path: str, job: JobSettings) -> Iterator[ConfigProblem]:
 def _check_schedule(path: str, schedule: str, time_zone: str) -> Iterator[ConfigProblem]:
     """Check the keys `schedule` and `time_zone` of the table at `path`."""
     # Imported here, because an agent must start quickly, and most clusters have no schedule.
-    from flightmode.config.derived.cron_schedule import cron_schedule_problem
+    from flightmode.cron_schedule import cron_schedule_problem
 
     if wrong := cron_schedule_problem(schedule):
         like = '"MINUTE HOUR DAY MONTH WEEKDAY", like "30 4 * * *" for every day at 04:30'
@@ -89,7 +89,7 @@ def drill_problems(config: Config) -> Iterator[ConfigProblem]:
 def _is_too_frequent(schedule: str) -> bool:
     """Whether it looks like "* 4 * * *", which would pause the writes again and again."""
     # Imported here, because an agent must start quickly.
-    from flightmode.config.derived.cron_schedule import next_due_time
+    from flightmode.cron_schedule import next_due_time
 
     job, times = ScheduledJob("drills", schedule, ""), [946_684_800]
     for _ in range(3):

@@ -9,8 +9,7 @@ from ipaddress import ip_network
 from typing import Final
 from urllib.parse import urlsplit
 
-from flightmode.config.backup import Backup, find_backup_mistakes
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind, find_backup_mistakes
 from flightmode.config.derived.proxy_socket import SOCKET_DIR
 from flightmode.config.extensions import check_extension_names
 from flightmode.config.problem import ConfigProblem
@@ -18,12 +17,12 @@ from flightmode.config.rules.cache_rules import check_cache_settings
 from flightmode.config.rules.database_owner_rules import check_database_settings
 from flightmode.config.rules.floating_address_rules import check_floating_settings
 from flightmode.config.rules.job_and_drill_rules import drill_problems, job_problems
-from flightmode.config.rules.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.config.schema import Config
 from flightmode.config.string_patterns import NAME
 from flightmode.model.cluster.member import OPERATOR, NodeKind
 from flightmode.model.hosts.api_and_ssh_address import canonical_host
 from flightmode.model.hosts.deputy_certificate_names import person_from_common_name
+from flightmode.model.postgres.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.model.text.plural import format_count
 
 Rule = Callable[[Config], Iterable[ConfigProblem]]

@@ -10,8 +10,8 @@ import tomlkit
 
 from flightmode.config.schema import Config
 from flightmode.config.section import Section
-from flightmode.config.text.pasted_values import clean_toml
 from flightmode.model.hosts.machine_login import LOGIN_KEYS, LOGINS_FILE, list_machine_tables, split_logins_from_hosts
+from flightmode.model.text.pasted_values import clean_settings
 
 
 @lru_cache(maxsize=2)
@@ -57,4 +57,13 @@ def update_machines(text: str, changes: Mapping[str, Mapping[str, Any]]) -> str:
                 table.pop(key, None)
             elif table.get(key) != value:
                 table[key] = value
+    return tomlkit.dumps(document)
+
+
+def clean_toml(text: str) -> str:
+    """Return a valid flightmode.toml as hosts get it.  An older release there would refuse pasted values."""
+    if not clean_settings(tomllib.loads(text)):
+        return text
+    document = tomlkit.parse(text)
+    clean_settings(document)
     return tomlkit.dumps(document)

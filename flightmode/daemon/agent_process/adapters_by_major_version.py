@@ -3,10 +3,10 @@
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from flightmode.agent.other_copies import WitnessAndStorages
-from flightmode.config import policy_of
+from flightmode.config import Config, policy_of
 from flightmode.daemon.factories import ConfigReloader, postgres_config
 from flightmode.errors import ConfigInvalid, DataUnreadable
 from flightmode.model.cluster.cluster_state import ClusterState
@@ -29,14 +29,11 @@ from flightmode.postgres.wal.fetch_from_backup import BackupWalRefiller
 from flightmode.postgres.wal.read_samples import match_wal
 from flightmode.witness_wal.commands import locate_secret, witness_source
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-
 
 class CurrentMajor:
     """Implements `Postgres`, `LocalWal`, `WalRefiller` and `SelfTest`, by passing the calls on."""
 
-    def __init__(self, config: "Config", node: str, reread: ConfigReloader) -> None:
+    def __init__(self, config: Config, node: str, reread: ConfigReloader) -> None:
         self._file, self._node, self._reread = config, node, reread
         self._disk = NonblockingReader()
         self._checked = False

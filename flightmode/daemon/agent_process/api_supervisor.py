@@ -1,8 +1,6 @@
 """Starts the agent's API process, and sends it snapshots of the agent's state.
 
 The API has its own process, so that no number of requests can slow down the agent's loop.
-The first one is a fork from before the agent began, and shares its libraries.  One that replaces it is a
-new Python, because a fork of the running agent would have its locks, sockets and threads.
 """
 
 import asyncio
@@ -12,7 +10,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 import structlog
 
@@ -20,7 +18,7 @@ from flightmode.agent.action_executor import ActionOutcome
 from flightmode.agent.journal import FileJournal
 from flightmode.api.state.agent_snapshot import TALES, AgentSnapshot, encode_frame, read_frame
 from flightmode.api.state.agent_state_interface import DecisionSummary, append_decision, summarize_decision
-from flightmode.daemon.forked_module import ForkedModule
+from flightmode.config import Config
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.view import View
 from flightmode.model.traffic.proxy_stop_confirmations import ProxyRoster
@@ -28,12 +26,9 @@ from flightmode.process.background_tasks import start_reported_task
 from flightmode.process.python_module import module_argv
 from flightmode.timeouts import limit_time
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-
 _log = structlog.get_logger("daemon.telling")
 
-PROGRAM = "flightmode.daemon.api"
+_PROGRAM = "flightmode.daemon.api"
 _AS_BEFORE_S = 0.9
 """The shortest interval between unchanged snapshots.  A healthy node decides three times a second,
 and sending a snapshot costs as much as a decision."""
@@ -52,7 +47,7 @@ it may need half of that to load."""
 class ApiSetup:
     """The first message to the API process."""
 
-    config: "Config"
+    config: Config
     node: str
     beat_s: float = _BEAT_S
     """How often the API process sends a sign of life."""
@@ -122,9 +117,8 @@ Hear = Callable[[ProxyRoster], None]
 class ApiSupervisor:
     """Runs the API process, and replaces it when it dies or hangs."""
 
-    def __init__(self, setup: ApiSetup, hear: Hear = lambda _: None, forked: ForkedModule | None = None) -> None:
-        """`forked` is a fork for `PROGRAM` that has not begun.  It becomes the first process."""
-        self._setup, self._hear, self._forked = setup, hear, forked
+    def __init__(self, setup: ApiSetup, hear: Hear = lambda _: None) -> None:
+        self._setup, self._hear = setup, hear
         self._loaded: _ApiProcess | None = None
 
     async def prestart_process(self) -> None:
@@ -134,7 +128,7 @@ class ApiSupervisor:
         few seconds before the fence's deadline, and can't spare them on a busy machine.
         """
         if self._loaded is None:
-            self._loaded = await self._start_process()
+            self._loaded = await _ApiProcess.start()
             await self._loaded.wait_until_loaded()
 
     async def serve(self, listening: socket.socket, telling: ForwardingJournal, *, after: asyncio.Event) -> None:
@@ -145,7 +139,7 @@ class ApiSupervisor:
         try:
             await after.wait()
             while True:
-                process, self._loaded = self._loaded or await self._start_process(), None
+                process, self._loaded = self._loaded or await _ApiProcess.start(), None
                 try:
                     status = await process.serve_until_exit(listening, self._setup, telling, self._hear)
                 finally:
@@ -160,22 +154,13 @@ class ApiSupervisor:
         """End a process that has not served.  May be repeated."""
         if self._loaded is not None:
             await self._loaded.stop()
-        if self._forked is not None:
-            await _ApiProcess(self._forked, self._forked.link).stop()
-
-    async def _start_process(self) -> "_ApiProcess":
-        forked, self._forked = self._forked, None
-        if forked is None:
-            return await _ApiProcess.start()
-        forked.begin()
-        return _ApiProcess(forked, forked.link)
 
 
 @dataclass(frozen=True, slots=True)
 class _ApiProcess:
     """One `flightmode.daemon.api` process, and our end of its socket pair."""
 
-    process: asyncio.subprocess.Process | ForkedModule
+    process: asyncio.subprocess.Process
     link: socket.socket
     loaded: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -187,7 +172,7 @@ class _ApiProcess:
             # The agent may end in this very moment.
             unless_started.callback(ours.close)
             number = theirs.fileno()
-            process = await asyncio.create_subprocess_exec(*module_argv(PROGRAM), str(number), pass_fds=(number,))
+            process = await asyncio.create_subprocess_exec(*module_argv(_PROGRAM), str(number), pass_fds=(number,))
             unless_started.pop_all()
         return cls(process, ours)
 

@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import tzinfo
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 from zoneinfo import ZoneInfo
 
 import structlog
@@ -17,7 +16,7 @@ from flightmode.alert.acknowledgements import Counts, is_valid_acknowledgement, 
 from flightmode.alert.alert_book import AlertBook
 from flightmode.alert.due_messages import EscalationPlan
 from flightmode.alert.flight_expectations import read_expectations
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.config.derived.derived_values import api_url
 from flightmode.errors import AddressWrong, FileMissing, FileUnsafe
 from flightmode.health.reported_facts import ExpiringToken
@@ -51,15 +50,12 @@ from flightmode.store import keys
 from flightmode.store.audit_log import append_audit_entries
 from flightmode.store.port import Put, Store
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-
 _log = structlog.get_logger("daemon")
 
 _LASTS_S = 15.0
 
 
-def build_alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
+def build_alert_duties(config: Config, node: str, store: Store) -> tuple[Duty, ...]:
     """Build the duties for alerts, the weekly report, outside services and the heartbeat."""
     places = locations_of(config, node)
     urls = {name: api_url(config, name) for name in config.nodes}
@@ -111,7 +107,7 @@ def build_alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty,
     return tuple(duties)
 
 
-def _build_monitor_duties(config: "Config", client: ApiStatusClient, now_s: Callable[[], float]) -> Iterator[Duty]:
+def _build_monitor_duties(config: Config, client: ApiStatusClient, now_s: Callable[[], float]) -> Iterator[Duty]:
     """Yield the duties for [websites] and [dependencies]."""
     sites = {key: MonitoredPage(each.url, each.status_below, each.contains) for key, each in config.websites.items()}
     if sites:
@@ -136,7 +132,7 @@ def read_heartbeat_url(secrets_dir: Path) -> str | None:
         return None
 
 
-def build_ack_validator(config: "Config", secrets_dir: Path) -> Counts:
+def build_ack_validator(config: Config, secrets_dir: Path) -> Counts:
     """Return the rule for acknowledgements: they count while their author is admitted."""
     try:
         admitted = read_admissions(secrets_dir)
@@ -162,7 +158,7 @@ def _build_audit_duty(store: Store, cluster: str) -> Duty:
     return Duty("acknowledgements", DutyPlacement.EVERYWHERE, 20.0, work)
 
 
-def build_ack_link_maker(config: "Config", node: str, secrets_dir: Path) -> Callable[[str, str, float], str]:
+def build_ack_link_maker(config: Config, node: str, secrets_dir: Path) -> Callable[[str, str, float], str]:
     """Return a function that makes acknowledgement links.
 
     They point to the API of the sending node, which is known to be alive and has its port open.
@@ -180,7 +176,7 @@ def build_ack_link_maker(config: "Config", node: str, secrets_dir: Path) -> Call
     return link
 
 
-def build_delivery(config: "Config", secrets_dir: Path) -> AlertDelivery:
+def build_delivery(config: Config, secrets_dir: Path) -> AlertDelivery:
     """Build the delivery to the people in flightmode.toml."""
     people, alerts = config.people, config.alerts
     # Two clusters may have the same name, but not the same nodes.

@@ -1,10 +1,9 @@
 """Builds a database node's duties that concern the backups."""
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from flightmode.backup.schedule import BackupSchedule
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.config.derived.backup_places import name_storage
 from flightmode.daemon.duties.rehearsal_duty import build_rehearsal_duty
 from flightmode.daemon.duties.second_storage_duties import build_second_storage_duties
@@ -34,11 +33,8 @@ from flightmode.steward.backups import (
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.store.port import Store
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
 
-
-def build_backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
+def build_backup_duties(config: Config, node: str, store: Store) -> tuple[Duty, ...]:
     """Build them.  Raises FlightmodeError, for example without a key for the storage."""
     own = postgres_config(config, node)
     server, old_wal = LocalWal(own), OldWal(own)

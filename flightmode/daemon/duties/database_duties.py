@@ -2,13 +2,12 @@
 
 from collections.abc import Iterator
 from functools import partial
-from typing import TYPE_CHECKING
 
 import structlog
 
 from flightmode.agent.clock import SystemClock
 from flightmode.alert.ack_and_flight_records import FLIGHT, OwnerFlight
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.config.derived.derived_values import api_url, list_database_nodes
 from flightmode.config.derived.needs_replication_origins import needs_replication_origins
 from flightmode.daemon.duties.backup_duties import build_backup_duties
@@ -41,13 +40,10 @@ from flightmode.steward.monitors import damaged_pages, resource_limits
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-
 _log = structlog.get_logger("daemon")
 
 
-def build_database_duties(config: "Config", node: str, store: Store) -> Iterator[Duty]:
+def build_database_duties(config: Config, node: str, store: Store) -> Iterator[Duty]:
     """Yield the duties.  Without a key for the storage, only the backups are left out."""
     try:
         backups = build_backup_duties(config, node, store)
@@ -81,7 +77,7 @@ def build_database_duties(config: "Config", node: str, store: Store) -> Iterator
     yield Duty(reindex_after_upgrade.NAME, DutyPlacement.LEADER, reindex_after_upgrade.EVERY_S, reindex.work)
 
 
-def _build_first_aid_duty(config: "Config", node: str, store: Store) -> Duty:
+def _build_first_aid_duty(config: Config, node: str, store: Store) -> Duty:
     places, server = locations_of(config, node), postgres_config(config, node)
     urls = {name: api_url(config, name) for name in config.nodes}
     tls = fast_client_context(places.tls_dir)

@@ -1,9 +1,7 @@
 """Builds the duty `rehearsal`, for one storage or two."""
 
-from typing import TYPE_CHECKING
-
 from flightmode.backup.stanza_naming import list_earlier_stanzas
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.config.derived.backup_places import name_storage
 from flightmode.daemon.factories import archive_config, postgres_config, second_archive_config
 from flightmode.errors import ConfigError
@@ -19,11 +17,8 @@ from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
 
-
-def build_rehearsal_duty(config: "Config", node: str, store: Store) -> Duty:
+def build_rehearsal_duty(config: Config, node: str, store: Store) -> Duty:
     """Build it.  Raises like `archive_config`."""
     room, every_s = locations_of(config, node).restored_dir, config.backup.rehearse_every_days * 86400
     scratch = ScratchServer(

@@ -2,10 +2,10 @@
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from flightmode.backup.schedule import BackupSchedule
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.config.derived.backup_places import name_storage
 from flightmode.daemon.factories import archive_config, postgres_config, second_archive_config
 from flightmode.errors import FlightmodeError
@@ -35,9 +35,6 @@ from flightmode.steward.backups.copy_to_second_storage import (
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.store.port import Store
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-
 _LATER_S: Final = 20.0
 """The first storage's duty ends the segments.  This one only does while that one hangs."""
 
@@ -47,7 +44,7 @@ RunAlone = Callable[[Callable[[], Awaitable[None]]], Awaitable[None]]
 
 
 def build_second_storage_duties(
-    config: "Config", node: str, store: Store, schedule: BackupSchedule, run_alone: RunAlone, priority: BackupPriority
+    config: Config, node: str, store: Store, schedule: BackupSchedule, run_alone: RunAlone, priority: BackupPriority
 ) -> tuple[Duty, ...]:
     """Build them.  A missing key of the second storage is only reported: the first must get its backups."""
     try:

@@ -4,10 +4,10 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from flightmode.agent.clock import SystemClock
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.config.derived.backup_places import name_storage
 from flightmode.daemon.duties.alert_duties import build_alert_channels, read_heartbeat_url
 from flightmode.daemon.factories import archive_config, second_archive_config
@@ -25,9 +25,6 @@ from flightmode.steward.loop import StewardClocks
 from flightmode.steward.probe_service_reachability import Prove, RequiredService, ServiceProver
 from flightmode.store.port import Store
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-
 EVERY_S: Final = 180.0
 THOROUGH_S: Final = 3600.0
 """A write leaves a version in a bucket, and reading the index takes several requests."""
@@ -36,7 +33,7 @@ MAIL_S: Final = 1800.0
 _STORAGE_S: Final = 18.0
 
 
-def build_proof_duty(config: "Config", node: str, store: Store) -> Duty:
+def build_proof_duty(config: Config, node: str, store: Store) -> Duty:
     """Build the duty.  A secret or a file that is missing makes its proof fail."""
     clock = SystemClock()
     needs = tuple(list_required_services(config, node, clock.now_s))
@@ -44,7 +41,7 @@ def build_proof_duty(config: "Config", node: str, store: Store) -> Duty:
     return ServiceProver(node, config.cluster.name, store, needs, clocks).build_duty()
 
 
-def list_required_services(config: "Config", node: str, now_s: Callable[[], float]) -> Iterator[RequiredService]:
+def list_required_services(config: Config, node: str, now_s: Callable[[], float]) -> Iterator[RequiredService]:
     """Yield this node's needs."""
     secrets_dir = locations_of(config, node).secrets_dir
     is_database = config.nodes[node].kind is NodeKind.DATABASE
@@ -71,7 +68,7 @@ def probe_interval_s(channels: Sequence[NotificationChannel]) -> float:
     return MAIL_S if any(x.label.lower().startswith("mailto") for x in channels) else EVERY_S
 
 
-def _build_storage_proof(config: "Config", node: str, now_s: Callable[[], float], *, is_second: bool = False) -> Prove:
+def _build_storage_proof(config: Config, node: str, now_s: Callable[[], float], *, is_second: bool = False) -> Prove:
     try:
         if is_second and (second := second_archive_config(config, node)) is not None:
             return SecondStorageProof(PgBackRest(second, _STORAGE_S), now_s, name_storage(second.place)).prove

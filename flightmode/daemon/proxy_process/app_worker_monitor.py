@@ -10,10 +10,11 @@ import socket
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import structlog
 
+from flightmode.config import Config
 from flightmode.config.rules.database_owner_rules import database_owner, password_file_name
 from flightmode.errors import FlightmodeError
 from flightmode.model.app.app_report import LEASES, AppReport, WorkerState
@@ -28,9 +29,6 @@ from flightmode.pki import read_secret
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.timeouts import limit_time
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-
 _log = structlog.get_logger("proxy.workers")
 
 _STALE_S: Final = 30.0
@@ -41,7 +39,7 @@ _HANGS: Final = AppReport(problem="the look at the processes hangs")
 class LocalWorkers:
     """The workers of this machine."""
 
-    def __init__(self, get_config: Callable[[], "Config"], places: ProxyPaths, watcher: AppWatcher) -> None:
+    def __init__(self, get_config: Callable[[], Config], places: ProxyPaths, watcher: AppWatcher) -> None:
         self._get_config, self._places = get_config, places
         self._watcher = watcher
         self._report: AppReport | None = None

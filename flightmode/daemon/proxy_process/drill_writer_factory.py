@@ -3,9 +3,10 @@
 import asyncio
 import importlib
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
+from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import site_of
+from flightmode.config.proxy import Proxy
 from flightmode.errors import ProxySettingsWrong
 from flightmode.model.app.app_role import APP
 from flightmode.model.drills.drill_database_name import DATABASE
@@ -15,12 +16,8 @@ from flightmode.parts.drills.proxy.site_visitor import SiteVisitor
 from flightmode.pki import read_secret
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-    from flightmode.config.proxy import Proxy
 
-
-def writer_address(listening: "Proxy", config: "Config") -> dict[str, object]:
+def writer_address(listening: Proxy, config: Config) -> dict[str, object]:
     """Return where the writer connects.  `listening` has the settings of the proxy's start.
 
     Raises ProxySettingsWrong if the proxy would not admit it.
@@ -37,7 +34,7 @@ def writer_address(listening: "Proxy", config: "Config") -> dict[str, object]:
 
 
 async def build_drill_writer(
-    listening: "Proxy", config: "Config", places: ProxyPaths, name: str, now_s: Callable[[], float]
+    listening: Proxy, config: Config, places: ProxyPaths, name: str, now_s: Callable[[], float]
 ) -> DrillWriter:
     """Build a writer whose rows have this name.  Raises FlightmodeError."""
     password = read_secret(places.secrets_dir, APP)

@@ -9,12 +9,11 @@ import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
 
 import structlog
 
 from flightmode import _native
-from flightmode.config import policy_of
+from flightmode.config import Config, policy_of
 from flightmode.config.derived.derived_values import primary_lookup_urls
 from flightmode.errors import TakeOverFailed
 from flightmode.pki import client_context
@@ -33,16 +32,13 @@ from flightmode.proxy.topology import TopologyUpdate
 from flightmode.store.etcd import EtcdStore, ProxyStore
 from flightmode.timeouts import limit_time
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-
 _log = structlog.get_logger("daemon.proxy_takeover")
 
 TAKE_OVER = "--take-over"
 _PRIMARY_WITHIN_S = 15.0
 
 
-def build_store_factory(config: "Config", places: ProxyPaths, clock: Callable[[], float]) -> Callable[[], EtcdStore]:
+def build_store_factory(config: Config, places: ProxyPaths, clock: Callable[[], float]) -> Callable[[], EtcdStore]:
     """Return a factory for clients of the cluster's store, with the current certificate.
 
     Raises FileMissing, FileUnsafe, CertificateInvalid.
@@ -51,7 +47,7 @@ def build_store_factory(config: "Config", places: ProxyPaths, clock: Callable[[]
     return partial(ProxyStore, primary_lookup_urls(config), tls, clock=clock)
 
 
-async def wait_for_topology(config: "Config", places: ProxyPaths, clock: Callable[[], float]) -> TopologyUpdate:
+async def wait_for_topology(config: Config, places: ProxyPaths, clock: Callable[[], float]) -> TopologyUpdate:
     """Wait until the primary is known.  A successor must know it before it takes any client.
 
     Raises TakeOverFailed.

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from flightmode.backup.second_storage_state import check_storage_change, is_working_second_storage
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import BackupStorageKind
 from flightmode.config.derived.backup_places import name_storage
 from flightmode.errors import FlightmodeError, RequestWrong, shell_quote
 from flightmode.operations.backups.list_and_request import fetch_backups

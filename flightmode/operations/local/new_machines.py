@@ -9,7 +9,6 @@ from typing import Any
 from flightmode.config import Config
 from flightmode.config.rules.validation_rules import is_ip_address
 from flightmode.config.text.machine_logins import update_machines
-from flightmode.config.text.pasted_values import clean_address, clean_settings
 from flightmode.errors import RequestWrong
 from flightmode.model.hosts.api_and_ssh_address import SSH_PORT
 from flightmode.model.hosts.machine_login import (
@@ -19,6 +18,7 @@ from flightmode.model.hosts.machine_login import (
     parse_destination,
     split_logins_from_hosts,
 )
+from flightmode.model.text.pasted_values import clean_address, clean_settings
 from flightmode.remote.ssh_config import find_configured_user, list_addresses, resolve_destination
 
 _FORMS = "HOST is like 203.0.113.5, ubuntu@203.0.113.5:2222, ubuntu@[2001:db8::5]:2222, or an alias of ~/.ssh/config"

@@ -10,13 +10,13 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
-from flightmode.config.text.pasted_values import clean_settings
 from flightmode.model.hosts.api_and_ssh_address import (
     API_PORT,
     TLS_DIRECTORY,
     NodeContact,
 )
 from flightmode.model.hosts.machine_login import list_machine_tables, split_logins_from_hosts
+from flightmode.model.text.pasted_values import clean_settings
 from flightmode.operations.local.config_file import DEFAULT_CONFIG, locate_operator_cert, read_config_text, require_node
 from flightmode.operations.local.logins import format_ssh_arguments
 

@@ -2,14 +2,14 @@
 
 from typing import TYPE_CHECKING
 
+from flightmode.config import Config
 from flightmode.model.drills.drill import DrillKind
 
 if TYPE_CHECKING:
-    from flightmode.config import Config
     from flightmode.parts.drills.rules.schedule import DrillSchedule
 
 
-def read_drill_schedule(config: "Config") -> "DrillSchedule | None":
+def read_drill_schedule(config: Config) -> "DrillSchedule | None":
     """Return [drills], or None if it has no schedule."""
     drills = config.drills
     if drills.schedule is None:

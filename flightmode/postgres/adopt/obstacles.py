@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.config.rules.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.errors import DataUnreadable, NotAdoptable, shell_quote
 from flightmode.model.postgres.postgres_state import DataDirectory
+from flightmode.model.postgres.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.postgres.adopt import client_lockout_warnings
 from flightmode.postgres.adopt.old_config import (
     OldServerConfig,

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.config.rules.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.errors import NotAdoptable, PostgresCommandFailed, shell_quote
+from flightmode.model.postgres.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.postgres.system.environment import ENVIRONMENT, SETTING, parse_environment_file, unquote_value
 from flightmode.postgres.system.run_program import run_as_current_user
 

@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Iterator
 
 from flightmode.config import Config
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import BackupStorageKind
 from flightmode.pki import extract_public_keys
 from flightmode.provision.desired.desired_state import AGENT, AGENT_S, AUTHORITY, OWN_USER, DesiredHost, HostRole
 from flightmode.provision.facts.host_facts import HostFacts

@@ -141,14 +141,13 @@ def test_an_isolated_proxy_stays_isolated_and_outlives_a_broken_file(toml: Path)
 
 
 @pytest.mark.slow
-def test_the_proxy_reloads_its_settings_and_never_loads_their_parser(toml: Path) -> None:
+def test_the_proxy_reloads_its_settings_and_keeps_its_command_line(toml: Path) -> None:
     port, log = free_port(), toml.with_name("proxy.log")
     listening_at(toml, port)
     # An application's directory must not shadow Python's modules.
     toml.with_name("pickle.py").write_text("raise SystemExit('shadowed')")
     argv = [str(Path(sys.executable).with_name("flightmode")), "proxy", "--config", str(toml)]
-    environment = {**os.environ, "PYTHONPROFILEIMPORTTIME": "1"}
-    with log.open("wb") as file, subprocess.Popen(argv, cwd=toml.parent, env=environment, stderr=file) as process:
+    with log.open("wb") as file, subprocess.Popen(argv, cwd=toml.parent, stderr=file) as process:
         try:
             until_blocking(lambda: "proxy starting" in log.read_text(), "it runs")
             listening_at(toml, port + 1)
@@ -158,8 +157,3 @@ def test_the_proxy_reloads_its_settings_and_never_loads_their_parser(toml: Path)
         finally:
             process.kill()
     assert words[-5:-1] == argv
-    # Each Python prints this heading once, and the second one is the proxy.
-    _, _, after_exec = log.read_text().split("| imported package\n")
-    loaded = set(re.findall(r"(?m)^import time:.*\| +(\S+)$", after_exec))
-    assert "flightmode.proxy.cluster_watch" in loaded
-    assert loaded & {"prometheus_client", "psycopg", "pydantic", "rich.text", "tomlkit", "typer"} == set()

@@ -10,7 +10,7 @@ from flightmode.backup.second_storage_state import (
     describe_second_shortfall,
     is_working_second_storage,
 )
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import BackupStorageKind
 from flightmode.errors import RequestWrong
 from flightmode.health.backup_checks import check_rehearsals, check_second_storage
 from flightmode.health.preflight import show_finding

@@ -24,8 +24,6 @@ def test_a_verb_is_called_by_the_name_that_it_is_found_by(name: str) -> None:
 @pytest.mark.parametrize(
     ("verb", "not_needed"),
     [
-        # Long-running services print no colours, so they don't need rich.
-        *((verb, ("rich",)) for verb in ("agent", "steward", "proxy")),
         # `agent` is in the same module, and a restarted agent must load before its lease ends.
         ("fence", ("asyncssh", "aiohttp", "psycopg")),
         ("deploy", ("aiohttp", "psycopg", "structlog")),
@@ -60,6 +58,15 @@ def test_the_words_after_status_are_read_without_pydantic(tmp_path: Path) -> Non
     ran = subprocess.run(argv, capture_output=True, text=True)
     assert "FM401" in ran.stderr
     assert ran.stdout == "False\n"
+
+
+def test_no_part_makes_status_load_pydantic() -> None:
+    asked = (
+        "import sys; from flightmode.hooks import load_all_hooks\n"
+        "from flightmode.operations.status import StatusHooks\n"
+        "print(bool(load_all_hooks(StatusHooks)), 'pydantic' in sys.modules)"
+    )
+    assert subprocess.check_output([sys.executable, "-c", asked], text=True) == "True False\n"
 
 
 def test_a_verb_with_a_slip_of_the_finger_is_guessed(capsys: pytest.CaptureFixture[str]) -> None:

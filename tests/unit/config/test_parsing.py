@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 
 from flightmode.config import Config, etcd_endpoints, locations_of, parse_config, policy_of
 from flightmode.config.derived.derived_values import api_url, client_hba_lines, primary_lookup_urls
-from flightmode.config.rules.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.config.rules.validation_rules import RULES, Rule
 from flightmode.config.text.line_numbers import index_toml_lines
 from flightmode.errors import ConfigInvalid
 from flightmode.model.cluster.member import ClusterNode, NodeKind
 from flightmode.model.cluster.policy import Policy
+from flightmode.model.postgres.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings, render_conf
 from tests.unit.config.parsing_setup import GOOD, changed, problems
 

@@ -2,8 +2,7 @@
 
 import pytest
 
-from flightmode.config.backup import Backup, BackupStorage, find_backup_mistakes
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorage, BackupStorageKind, find_backup_mistakes
 from flightmode.config.derived.backup_places import with_second_storage
 from flightmode.repository.pgbackrest_settings import second_secret_names
 

@@ -3,7 +3,6 @@
 from pathlib import Path
 
 from flightmode.config import parse_config
-from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon.steward import build_duties
 from flightmode.notify.secret_names import HEARTBEAT_SECRET
 from flightmode.pki import CertificateAuthority, write_private
@@ -36,5 +35,5 @@ def duties(node: str, home: Path, store: MemoryStore | None = None, more: str = 
     (home / "secrets").mkdir(mode=0o700, exist_ok=True)
     write_private(home / "secrets" / HEARTBEAT_SECRET, "https://beat.example/1\n")
     config = parse_config(TOML + PLACES + JO + SETTINGS + more, base=home)
-    found = build_duties(to_plain_config(config), node, store or MemoryStore(MemoryCluster()))
+    found = build_duties(config, node, store or MemoryStore(MemoryCluster()))
     return {each.name: each for each in found}

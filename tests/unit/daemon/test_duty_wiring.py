@@ -10,7 +10,6 @@ import pytest
 from flightmode.alert.ack_and_flight_records import FLIGHT, OwnerFlight
 from flightmode.config import parse_config
 from flightmode.config.derived.derive_entry_site import CA_SECRET
-from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon.api import expected_reporters
 from flightmode.daemon.duties import alert_duties, database_duties, rehearsal_duty
 from flightmode.daemon.duties.service_proof_duty import list_required_services
@@ -130,7 +129,7 @@ async def test_the_probes_trust_a_private_authority_only_with_its_roots(has_root
 )
 def test_the_api_expects_proofs_of_the_nodes_that_have_needs(more: str, needs: dict[str, str], tmp_path: Path) -> None:
     config = parse_config(TOML + PLACES + more, base=tmp_path)
-    found = ((node, list_required_services(to_plain_config(config), node, lambda: 0.0)) for node in config.nodes)
+    found = ((node, list_required_services(config, node, lambda: 0.0)) for node in config.nodes)
     assert {node: x.words.split()[-1] for node, its in found for x in its} == needs
     assert expected_reporters(config).provers == tuple(needs)
 

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-LARGE = {"aiohttp", "asyncio", "cattrs", "cryptography", "prometheus_client", "psycopg", "pydantic", "rich", "typer"}
+LARGE = {"aiohttp", "asyncio", "cattrs", "cryptography", "prometheus_client", "psycopg", "pydantic", "typer"}
 NEEDED = {
     "cache_evictor": set(),
     "staging_cache": set(),

@@ -7,7 +7,6 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.config import locations_of, parse_config
-from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon.factories import postgres_config
 from flightmode.errors import RecordUnavailable
 from flightmode.model.cluster.audit_log import AuditEntry, AuditLogRecord
@@ -45,7 +44,7 @@ async def test_a_node_s_facts_reach_its_record(
             return ()
 
     clocks = StewardClocks(lambda: 100.0, lambda: WALL_S)
-    setup = StewardSetup(to_plain_config(config), node, store, lambda: postgres_config(config, node))
+    setup = StewardSetup(config, node, store, lambda: postgres_config(config, node))
     recording = asyncio.create_task(history_recorder.run_recorder(setup, clocks))
     try:
         found = await until(events)

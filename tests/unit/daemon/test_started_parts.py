@@ -8,7 +8,6 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.config.derived.derived_values import api_url
-from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon import entry, proxy, steward
 from flightmode.model.drills.drill_fault import DrillFaultKind, FaultOrder
 from flightmode.model.web.entry import EntryOrders, EntryReport, EntryRequests
@@ -46,7 +45,7 @@ async def test_the_steward_records_while_its_duties_run_and_stops_before_its_sto
     monkeypatch.setattr(steward, "build_duties", lambda *_: (duty,))
     monkeypatch.setattr(steward, "Steward", lambda *_: Mock(run=run))
     monkeypatch.setattr(history, "_build_and_run_recorder", recorder := Mock(side_effect=record))
-    config = to_plain_config(parse_config(TOML + PLACES, base=tmp_path))
+    config = parse_config(TOML + PLACES, base=tmp_path)
     await steward._run_until_major_upgrade(config, "wit")
     assert happened == ["records", "duties end", "has stopped", "duty closed", "reports whole", "store closed"]
     setup = recorder.call_args.args[0]
@@ -110,7 +109,7 @@ async def test_the_status_page_asks_each_node_at_its_own_address_only(
     monkeypatch.setattr(NodeApiClient, "get", fetch := AsyncMock(return_value=NodeReply(0, b"", "silent")))
     CertificateAuthority.create("shop").issue_node("wit", ["127.0.0.1"]).save(tmp_path / "tls", "node")
     config = parse_config(TOML + PLACES + SECTION, base=tmp_path)
-    status_page_duty.build_status_page_duty(to_plain_config(config), "wit")
+    status_page_duty.build_status_page_duty(config, "wit")
     me, _, _, _, cluster, nodes, _ = made.call_args.args
     assert (me, list(nodes)) == ("wit", list(config.nodes))
     for client, names in ((cluster, ["wit", "ams", "fra"]), *((nodes[n], [n]) for n in nodes)):

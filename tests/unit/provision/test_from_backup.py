@@ -7,8 +7,7 @@ import pytest
 
 from flightmode.cli.commands import provision as command
 from flightmode.config import parse_config
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.errors import RequestWrong
 from flightmode.model.hosts.provision_progress import ProvisionProgress
 from flightmode.provision.desired.systemd_units import PROGRAM

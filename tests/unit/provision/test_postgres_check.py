@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.config import Config
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import BackupStorageKind
 from flightmode.errors import HostUnfit
 from flightmode.machine.pending_update_queries import count_security_updates
 from flightmode.model.backups.stanza import ClusterOrigin

@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.backup.deletion_protection_verdict import judge_protection
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, ArchiveConfig
 from flightmode.repository.probe_bucket_protection import BucketProtectionTest

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveTaken, BackupCutShort
 from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest import PgBackRest

@@ -7,8 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig
 

@@ -9,8 +9,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.backup.stanza_naming import new_cluster_ancestry
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.errors import ArchiveError, ClusterUnclear, RequestWrong
 from flightmode.model.backups.backup_archive import BackupKind, Lineage, LineageBranch, RepositoryContents, StoredFile
 from flightmode.model.backups.stanza import ClusterOrigin, StoredCluster

@@ -10,8 +10,7 @@ from pathlib import Path
 import pytest
 
 from flightmode import process
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
 from flightmode.model.backups.backup_archive import Lineage, LineageBranch
 from flightmode.model.wal.timeline import TimelineHistory

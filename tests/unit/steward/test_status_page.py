@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from flightmode.alert.finding_signals import signals_from_findings
-from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon.steward import build_duties
 from flightmode.errors import ConfigInvalid, FileMissing, StatusPageNotPushed
 from flightmode.model.monitoring.status import Status
@@ -149,7 +148,7 @@ def test_a_wrong_bucket_is_refused(tmp_path: Path, text: str, told: str) -> None
 
 def test_the_witness_has_the_duty_too_but_only_with_a_bucket(made: Path) -> None:
     def names(toml: Path) -> list[str]:
-        duties = build_duties(to_plain_config(load_cluster_dir(toml).config), "wit", None)  # type: ignore[arg-type]
+        duties = build_duties(load_cluster_dir(toml).config, "wit", None)  # type: ignore[arg-type]
         return [each.name for each in duties]
 
     toml = local(made)

@@ -10,8 +10,8 @@ from textwrap import fill
 from typing import Any, Final
 
 from flightmode.config.derived.derive_entry_site import normalize_domain
-from flightmode.config.text.pasted_values import clean_domain
 from flightmode.errors import ProjectUnclear, RequestWrong
+from flightmode.model.text.pasted_values import clean_domain
 from flightmode.operations.init import ExtraSettings
 from flightmode.parts.app.operations.pack_git_commit import read_project
 from flightmode.parts.app.project.detect.describe_project import describe_project

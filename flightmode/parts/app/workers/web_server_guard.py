@@ -6,19 +6,17 @@ The request is a file, for which a unit waits.  So the proxy needs no right over
 import asyncio
 from collections.abc import Callable
 from contextlib import closing
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import structlog
 
+from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import health_check_path, site_of
 from flightmode.machine.live_app_settings import AppSettingsFollower
 from flightmode.model.web.entry import mark_as_probe
 from flightmode.parts.app.rules.hung_web_server import WebProbe, WebSilence, extend_silence, is_restart_due
 from flightmode.parts.app.workers.local_app_state import AppWatcher
 from flightmode.timeouts import limit_time
-
-if TYPE_CHECKING:
-    from flightmode.config import Config
 
 _log = structlog.get_logger("proxy.web")
 
@@ -47,7 +45,7 @@ async def is_page_answered(port: int, host: str, path: str, within_s: float = _A
 class WebServerGuard:
     """The guard of one machine."""
 
-    def __init__(self, get_config: Callable[[], "Config"], watcher: AppWatcher) -> None:
+    def __init__(self, get_config: Callable[[], Config], watcher: AppWatcher) -> None:
         self._get_config, self._watcher = get_config, watcher
         self._follower = AppSettingsFollower(get_config())
         self._silence: WebSilence | None = None

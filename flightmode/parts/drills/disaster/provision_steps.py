@@ -14,8 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config, locations_of
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.config.derived.derived_values import bootstrap_node_name
 from flightmode.errors.base import ErrorCase
 from flightmode.model.cluster.member import NodeKind

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Final
 from flightmode.model.cluster.member import NodeKind
 
 if TYPE_CHECKING:
+    # The fault runner loads this module as root, and reads no settings.
     from flightmode.config import Config
 
 TABLE: Final = "inet flightmode_fault"

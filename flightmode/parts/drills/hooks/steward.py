@@ -4,10 +4,9 @@ import asyncio
 from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from flightmode.agent.clock import SystemClock
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.config.derived.derived_values import api_url
 from flightmode.config.derived.needs_replication_origins import needs_replication_origins
 from flightmode.health.finding import Finding
@@ -37,11 +36,8 @@ from flightmode.steward.hooks import AlertSource, AskNodes, StewardHooks, Stewar
 from flightmode.steward.loop import StewardClocks
 from flightmode.store.port import Store
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
 
-
-def _build_drill_duty(config: "Config", node: str, store: Store) -> Duty:
+def _build_drill_duty(config: Config, node: str, store: Store) -> Duty:
     """Build the duty.  It asks only this node's API, because the other stewards ask theirs."""
     tls, clock = fast_client_context(locations_of(config, node).tls_dir), SystemClock()
     client = ApiStatusClient(node, {node: api_url(config, node)}, tls)

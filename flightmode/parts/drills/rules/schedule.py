@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.config.derived.cron_schedule import next_due_time
+from flightmode.cron_schedule import next_due_time
 from flightmode.model.app.jobs import ScheduledJob
 from flightmode.model.drills.drill import DrillKind, DrillRequest, DrillsRecord
 

@@ -4,10 +4,11 @@ import os
 import pickle
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from flightmode import process
+from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import DNS_SECRET, normalize_domain
+from flightmode.config.entry import Dns
 from flightmode.errors import ConfigError, DnsError, DnsSettingsInvalid
 from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.cloudflare import CloudflareApi
@@ -19,17 +20,13 @@ from flightmode.parts.entry.dns.provider_safety_wrapper import CheckedDnsProvide
 from flightmode.pki.private_files import read_private_text
 from flightmode.process.python_module import module_argv
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-    from flightmode.config.entry import Dns
 
-
-def build_dns_provider(config: "Config", secrets_dir: Path) -> DnsProvider:
+def build_dns_provider(config: Config, secrets_dir: Path) -> DnsProvider:
     """Return the provider.  This can't fail: a bad secret makes its calls raise DnsRefused."""
     return ReloadingDnsProvider(config.entry.dns, secrets_dir / DNS_SECRET)
 
 
-async def probe_dns_provider(config: "Config", secrets_dir: Path, name: str) -> None:
+async def probe_dns_provider(config: Config, secrets_dir: Path, name: str) -> None:
     """Read one name's records with this node's secret.  Raises DnsError."""
     provider = build_dns_provider(config, secrets_dir)
     if config.entry.dns.provider != "rfc2136":
@@ -42,7 +39,7 @@ async def probe_dns_provider(config: "Config", secrets_dir: Path, name: str) -> 
         raise DnsError(ended.output.strip() or f"the read ended with status {ended.status}")
 
 
-def build_name_server_reader(config: "Config") -> NameServers:
+def build_name_server_reader(config: Config) -> NameServers:
     """Return the reader of the zones' authoritative servers."""
     # Imported here, because only a trial needs dnspython's resolver.
     from flightmode.parts.entry.dns.authoritative_servers import AuthoritativeServers
@@ -54,7 +51,7 @@ def build_name_server_reader(config: "Config") -> NameServers:
 class ReloadingDnsProvider:
     """A `DnsProvider` that reads its secret for each call, so that a new one needs no restart."""
 
-    settings: "Dns"
+    settings: Dns
     secret: Path
     deadline_s: float = DEADLINE_S
 

@@ -4,12 +4,11 @@ import ssl
 from collections.abc import Iterator
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import structlog
 
 from flightmode.agent.clock import SystemClock
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.config.derived.derive_entry_site import CA_SECRET, find_dns_zone, normalize_domain, site_of
 from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.errors import FileMissing, FileUnsafe, RecordUnreadable
@@ -43,13 +42,10 @@ from flightmode.steward.probe_service_reachability import RequiredService
 from flightmode.store import codec
 from flightmode.store.port import Store
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
-
 _log = structlog.get_logger("daemon")
 
 
-def build_entry_duties(config: "Config", site: EntrySite, node: str, store: Store) -> tuple[Duty, ...]:
+def build_entry_duties(config: Config, site: EntrySite, node: str, store: Store) -> tuple[Duty, ...]:
     """Build the duties that this site needs.  The witness only probes."""
     secrets_dir, clock = locations_of(config, node).secrets_dir, SystemClock()
     clocks = StewardClocks(clock.now_s, clock.wall_s)
@@ -75,7 +71,7 @@ def build_entry_duties(config: "Config", site: EntrySite, node: str, store: Stor
     return tuple(duties)
 
 
-def _list_required_services(config: "Config", node: str) -> Iterator[RequiredService]:
+def _list_required_services(config: Config, node: str) -> Iterator[RequiredService]:
     """Yield what a node needs to lead customers away from a dead entry.  The proofs only read."""
     site, secrets_dir = site_of(config), locations_of(config, node).secrets_dir
     if site is None or node not in list_database_nodes(config):
@@ -91,7 +87,7 @@ def _list_required_services(config: "Config", node: str) -> Iterator[RequiredSer
 
 
 def _build_certificate_duty(
-    config: "Config", site: EntrySite, node: str, secrets_dir: Path, records: EntryRecords, clocks: StewardClocks
+    config: Config, site: EntrySite, node: str, secrets_dir: Path, records: EntryRecords, clocks: StewardClocks
 ) -> Duty:
     entry = config.entry
     subject = build_subject(entry.acme_directory, site.domains)

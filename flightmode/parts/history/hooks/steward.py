@@ -5,13 +5,13 @@ import shutil
 from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import structlog
 
 from flightmode.alert.ack_and_flight_records import COPY
 from flightmode.alert.alert_book import AlertBook
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.config.derived.derived_values import api_url
 from flightmode.health.finding import Finding
 from flightmode.model.monitoring.history_feed_messages import OWN_KEY
@@ -30,9 +30,6 @@ from flightmode.steward.hooks import AlertSource, StewardHooks, StewardSetup
 from flightmode.steward.loop import StewardClocks
 from flightmode.steward.probe_service_reachability import RequiredService
 from flightmode.store import codec
-
-if TYPE_CHECKING:
-    from flightmode.config import Config
 
 _log = structlog.get_logger("daemon")
 
@@ -102,7 +99,7 @@ def _build_duties(setup: StewardSetup) -> Iterator[Duty]:
         yield build_status_page_duty(setup.config, setup.node)
 
 
-def _list_required_services(config: "Config", node: str) -> Iterator[RequiredService]:
+def _list_required_services(config: Config, node: str) -> Iterator[RequiredService]:
     if config.status_page.bucket:
         from flightmode.parts.history.steward.status_page_duty_factory import probe_bucket_access
 

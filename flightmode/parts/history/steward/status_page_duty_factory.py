@@ -1,10 +1,9 @@
 """Builds the steward's duty for [status_page]."""
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from flightmode.agent.clock import SystemClock
-from flightmode.config import locations_of
+from flightmode.config import Config, locations_of
 from flightmode.config.derived.derived_values import api_url
 from flightmode.model.monitoring.external_service_probes import InconclusiveProof
 from flightmode.parts.history.steward.status_page_duty import StatusPageDuty
@@ -15,11 +14,8 @@ from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.duty import Duty
 from flightmode.steward.loop import StewardClocks
 
-if TYPE_CHECKING:
-    from flightmode.config import Config
 
-
-def build_status_page_duty(config: "Config", node: str) -> Duty:
+def build_status_page_duty(config: Config, node: str) -> Duty:
     """Build the duty.  Every node has it, because any may be the last one."""
     places, section, clock = locations_of(config, node), config.status_page, SystemClock()
     urls = {name: api_url(config, name) for name in config.nodes}
@@ -35,7 +31,7 @@ def build_status_page_duty(config: "Config", node: str) -> Duty:
     ).duty()
 
 
-async def probe_bucket_access(config: "Config", node: str) -> InconclusiveProof | None:
+async def probe_bucket_access(config: Config, node: str) -> InconclusiveProof | None:
     """Try whether this node may write the page.  Raises FlightmodeError."""
     secrets_dir = locations_of(config, node).secrets_dir
     return await asyncio.to_thread(StatusBucket(config.status_page, secrets_dir, read_secret).probe_upload)

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from flightmode.config.derived.cron_schedule import next_due_time
+from flightmode.cron_schedule import next_due_time
 from flightmode.model.app.jobs import (
     KEPT_RUNS,
     SILENT_S,

@@ -6,7 +6,7 @@ from typing import Final
 
 import structlog
 
-from flightmode.config.derived.cron_schedule import next_due_time
+from flightmode.cron_schedule import next_due_time
 from flightmode.errors import PostgresError
 from flightmode.model.app.jobs import JobRunnerSettings, JobRunState, JobsSnapshot, ScheduledJob
 from flightmode.parts.jobs.rules import scheduling

@@ -9,8 +9,9 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.config.derived.backup_places import name_storage
-from flightmode.config.text.pasted_values import clean_alert_address, clean_toml
+from flightmode.config.text.machine_logins import clean_toml
 from flightmode.errors import ConfigInvalid
+from flightmode.model.text.pasted_values import clean_alert_address
 from tests.unit.config.parsing_setup import GOOD
 
 S3 = GOOD + '\n[backup]\nkind = "s3"\n'

@@ -15,8 +15,7 @@ from flightmode.backup.stanza_naming import (
     find_stanza_identifier,
     new_cluster_ancestry,
 )
-from flightmode.config.backup import Backup
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.errors import (
     ArchiveError,
     ArchiveTaken,

@@ -11,8 +11,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.backup import Backup, BackupStorage
-from flightmode.config.backup_storage_kinds import BackupStorageKind
+from flightmode.config.backup import Backup, BackupStorage, BackupStorageKind
 from flightmode.errors import ArchiveError, ClusterUnclear, StepFailed
 from flightmode.model.hosts.config_referenced_file import FileReader, NamedFile
 from flightmode.parts.drills.disaster.provision_steps import (

@@ -4,7 +4,7 @@ from datetime import datetime
 
 import pytest
 
-from flightmode.config.derived.cron_schedule import format_local_time, next_due_time
+from flightmode.cron_schedule import format_local_time, next_due_time
 from flightmode.model.app.jobs import ScheduledJob
 
 SKIPS, DOUBLES = "2027-03-28T01:20+01:00", "2027-10-31T01:50+02:00"

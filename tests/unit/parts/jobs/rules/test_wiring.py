@@ -14,7 +14,6 @@ from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.cli.commands import jobs as verb
 from flightmode.config import parse_config
 from flightmode.config.derived.derived_values import jobs_of
-from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon.duties.alert_duties import build_alert_duties
 from flightmode.daemon.steward import build_duties
 from flightmode.errors import ConfigInvalid
@@ -124,7 +123,7 @@ def test_the_leader_s_steward_has_the_duty_and_every_steward_alerts(tmp_path: Pa
     write_private(tmp_path / "secrets" / "people-ada", "ntfy://127.0.0.1:1/shop\n")
     places = '[tls]\ndirectory = "tls"\n[secrets]\ndirectory = "secrets"\n[people.ada]\n'
     config, store = (
-        to_plain_config(parse_config(APP + JOBS + places, base=tmp_path)),
+        parse_config(APP + JOBS + places, base=tmp_path),
         MemoryStore(MemoryCluster()),
     )
     assert [x.where for x in build_duties(config, "ams", store) if x.name == "jobs"] == [DutyPlacement.LEADER]

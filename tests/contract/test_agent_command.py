@@ -1,4 +1,4 @@
-"""`flightmode agent` shares its memory with its API, and nothing else.  A witness without etcd shows that."""
+"""`flightmode agent` runs its API as a child.  A witness without etcd shows that."""
 
 import asyncio
 import sys
@@ -16,7 +16,6 @@ from tests.contract.api_over_https_setup import ask
 from tests.wait import until
 
 pytestmark = pytest.mark.slow
-LEAST_SHARED_BYTES = 8e6
 
 
 @pytest.fixture
@@ -45,14 +44,13 @@ async def serving_api(agent: psutil.Process) -> psutil.Process:
         return [each for each in agent.children() if any(c.status == "LISTEN" for c in each.net_connections("tcp"))]
 
     (api,) = await until(find, "the API has its port", not_yet=(psutil.NoSuchProcess,))
-    python, *_, flag, module, _link = filter(None, api.cmdline())
+    python, *_, flag, module, _link = api.cmdline()
     assert (python, flag, module) == (sys.executable, "-m", "flightmode.daemon.api")
     return api
 
 
-async def test_the_api_shares_pages_but_no_file_and_dies_with_the_agent(agent: psutil.Process, tmp_path: Path) -> None:
+async def test_the_api_shares_no_file_and_dies_with_the_agent(agent: psutil.Process, tmp_path: Path) -> None:
     api = await serving_api(agent)
-    assert sum(each.shared_dirty for each in api.memory_maps() if "/" not in each.path) > LEAST_SHARED_BYTES
     state = str(tmp_path / "state")
     assert [each for each in agent.open_files() if each.path.startswith(state)]
     assert not [each for each in api.open_files() if each.path.startswith(state)]
@@ -62,19 +60,13 @@ async def test_the_api_shares_pages_but_no_file_and_dies_with_the_agent(agent: p
     await until(lambda: not api.is_running() or api.status() == psutil.STATUS_ZOMBIE, not_yet=(psutil.NoSuchProcess,))
 
 
-async def test_a_witness_answers_without_the_libraries_for_its_settings_and_certificates(
-    agent: psutil.Process, tmp_path: Path
-) -> None:
+async def test_a_witness_answers_without_etcd(agent: psutil.Process, tmp_path: Path) -> None:
     api = await serving_api(agent)
     (port,) = (each.laddr.port for each in api.net_connections("tcp") if each.status == "LISTEN")
     assert (await ask("GET", f"https://127.0.0.2:{port}/status", client_context(tmp_path / "tls")))[0] == 200
-    of_agent, of_api = (" ".join(each.path for each in process.memory_maps()) for process in (agent, api))
-    assert "pydantic_core" in of_api
-    assert "pydantic_core" not in of_agent
-    assert "/cryptography/" not in of_agent + of_api
 
 
-async def test_a_forked_api_that_dies_is_replaced(agent: psutil.Process) -> None:
+async def test_an_api_that_dies_is_replaced(agent: psutil.Process) -> None:
     first = await serving_api(agent)
     first.kill()
     await until(lambda: not first.is_running())

@@ -6,7 +6,6 @@ already, because a storage's name is made of its settings (`backup_places.py`).
 
 import base64
 import re
-import tomllib
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
@@ -107,18 +106,6 @@ def clean_settings(data: Any) -> bool:
         if cleaned and cleaned != holder[key]:
             holder[key], has_changed = cleaned, True
     return has_changed
-
-
-def clean_toml(text: str) -> str:
-    """Return a valid flightmode.toml as hosts get it.  An older release there would refuse pasted values."""
-    if not clean_settings(tomllib.loads(text)):
-        return text
-    # Imported here: it is slow to import.
-    import tomlkit
-
-    document = tomlkit.parse(text)
-    clean_settings(document)
-    return tomlkit.dumps(document)
 
 
 def _list_clean_values(data: Any) -> Iterator[tuple[Any, Any, str]]:
