@@ -10,7 +10,8 @@ from flightmode.model.hosts.ability import Ability
 from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.older_releases.infer_abilities import TESTS
 from flightmode.provision.facts.probe_abilities import ABILITIES_PROBE, render_ability_test
-from flightmode.provision.facts_with_parts import parse_facts
+from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
+from tests.unit.provision.plan_setup import want
 
 PACKAGE = Path(flightmode.__file__).parent
 SITE = "lib/python3.11/site-packages"
@@ -70,3 +71,9 @@ def test_a_host_without_a_release_lacks_nothing(tmp_path: Path) -> None:
     facts = parse_facts(run_on_host(f"{ABILITIES_PROBE}\necho end", tmp_path / "missing").stdout)
     assert facts is not None
     assert not facts.release_lacks
+
+
+@pytest.mark.parametrize("name", ["ams", "wit", "web"])
+def test_every_host_is_asked_and_no_other_probe_looks_into_the_package(name: str) -> None:
+    before, after = render_facts_script(want(name)).split(f"\n{ABILITIES_PROBE}\n")
+    assert "site-packages" not in before + after
