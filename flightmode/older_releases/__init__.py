@@ -31,6 +31,7 @@ Released code starts these by name:
     daemon/proxy_api_check.py                               0.1.0
     daemon/rehearsal.py                                     0.1.0
     proxy/alone.py                                          0.1.0
+    daemon/proxy_config_reader.py                           340ce633
 
 An optional field of a record, and a branch on an `Ability`, stay with the code that uses them.
 """

@@ -31,7 +31,8 @@ STARTED = {
     "67b7881a": "daemon.api daemon.following daemon.rehearsal proxy.alone",
     "e7cd0cbe": "daemon.cache daemon.entry daemon.fault_runner daemon.import_worker daemon.jobs daemon.major_trial "
     "daemon.proxy_api_check daemon.staging_runner daemon.trial_start daemon.withdraw",
-    "0.2.0": "daemon.cache_proxy daemon.passphrase_worker daemon.staging_cache daemon.staging_job process.send_files",
+    "0.2.0": "daemon.cache_proxy daemon.passphrase_worker daemon.proxy_config_reader "
+    "daemon.staging_cache daemon.staging_job process.send_files",
     "340ce633": "daemon.etcd_guard",
 }
 """The modules for `python -m`, by the first release that uses them.  Commands also find `daemon.api` in `ps`."""
