@@ -1,7 +1,7 @@
 """Finds out what the calling process can reach of its own lab's cluster.  It changes nothing.
 
 It uses every key, token and password that it can read.  Its argument is a JSON object, and it
-prints the columns of SECURITY.md's table that it has reached.
+prints the columns of reference/security.md's table that it has reached.
 """
 
 import glob

@@ -1,4 +1,4 @@
-"""Tries each cell of SECURITY.md's table of principals, on the story's own hosts."""
+"""Tries each cell of reference/security.md's table of principals, on the story's own hosts."""
 
 import hashlib
 import inspect
@@ -29,7 +29,7 @@ _LINK_LOCAL = "169.254.77.1"
 
 def read_table() -> dict[str, set[str]]:
     """Return the columns that say "yes", for each principal."""
-    text = (CHECKOUT / "SECURITY.md").read_text().partition("\n| who has taken over |")[2]
+    text = (CHECKOUT / "docs/reference/security.md").read_text().partition("\n| who has taken over |")[2]
     head, _, *rows = text.partition("\n\n")[0].splitlines()
     columns = head.strip("| ").split(" | ")
     cells = (row.strip("| ").split(" | ") for row in rows)

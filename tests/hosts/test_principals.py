@@ -1,4 +1,4 @@
-"""Each principal reaches what SECURITY.md says, in a new cluster and in an upgraded one.
+"""Each principal reaches what reference/security.md says, in a new cluster and in an upgraded one.
 
 Both have backups, an application with a job and an entry on the database nodes, the cache, and a
 deputy.  Clients write through the proxy of a node.  The new cluster also renews its secrets.

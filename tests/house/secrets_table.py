@@ -1,11 +1,11 @@
-"""Generates the table of secrets in SECURITY.md from `provision/credentials/secret_catalog.py`."""
+"""Generates the table of secrets in reference/security.md from `provision/credentials/secret_catalog.py`."""
 
 from pathlib import Path
 from typing import Final
 
 from flightmode.provision.credentials.secret_catalog import ALL_SECRETS, SecretKind
 
-PAGE: Final = Path(__file__).parents[2] / "SECURITY.md"
+PAGE: Final = Path(__file__).parents[2] / "docs" / "reference" / "security.md"
 _BEGIN: Final = "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->\n"
 _END: Final = "<!-- The end of the made table. -->"
 
