@@ -97,13 +97,12 @@ ALL = (*MUTANTS, *FAST, *GIVEN, *RETURN, *PEOPLE, *GUARDS, *CALM, *MAJORITY, *UN
 _CHECK = ("decide/__init__.py", "    check_invariants(view, decision)\n", "")
 
 
-def main(names: str = "", *, known: bool = False, every: int = 1, first: int = 0) -> int:
+def main(names: str = "", *, known: bool = False) -> int:
     """Run those whose name contains `names`, one a core; 1 when one survives.
 
-    `known`: each only on the plan that has found it before, which takes minutes.  `every`: 6 takes
-    every sixth, beginning with number `first`.
+    `known`: each only on the plan that has found it before, which takes minutes.
     """
-    chosen = [mutant for mutant in ALL if names in mutant.name][first::every]
+    chosen = [mutant for mutant in ALL if names in mutant.name]
     left = [mutant.name for mutant in survivors(chosen, known=known)]
     print(f"{len(chosen)} planted; survived: {', '.join(left) or 'none'}")
     return 1 if left else 0

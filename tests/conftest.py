@@ -6,13 +6,23 @@ import signal
 import sys
 from collections.abc import Generator
 from contextlib import nullcontext
+from pathlib import Path
 
 import pytest
 from hypothesis import settings
 
 from flightmode.signals import reset_signals
 from tests.tiers import durations
-from tests.tiers.marks import CORE, EXTENDED, PARALLEL, file_of, is_parallel, only_core_programs, tier_of
+from tests.tiers.marks import (
+    CORE,
+    EXTENDED,
+    PARALLEL,
+    file_of,
+    is_parallel,
+    may_have_core_tests,
+    only_core_programs,
+    tier_of,
+)
 
 pytest_plugins = ["tests.failure_logs"]
 # A failed assertion of a shared module shows its values too.
@@ -60,6 +70,14 @@ def no_drill_holds(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPat
     """Keep a command in a unit test from calling the made-up addresses in its flightmode.toml."""
     if file_of(request.node.nodeid).startswith(("tests/unit/", "tests/house/")):
         monkeypatch.setattr("flightmode.parts.drills.operations.hold_off_drills.send_hold", lambda *_: None)
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Don't import a file for the core tier if all its tests are in another one."""
+    if config.option.markexpr in (CORE, f"{CORE} and not alone") and collection_path.match("test_*.py"):
+        file = os.path.relpath(collection_path, config.rootpath)
+        return None if may_have_core_tests(file, collection_path.read_text()) else True
+    return None
 
 
 @pytest.hookimpl(wrapper=True)

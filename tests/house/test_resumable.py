@@ -17,11 +17,13 @@ from tests.wait import NEVER_S, WAIT_S, until_blocking
 ROOT = Path(__file__).parents[2]
 WORKERS = ("-p", "xdist.plugin", "--numprocesses=1", "--dist=loadfile")
 _RUN = """
-import signal, sys
+import os, signal, sys
 from pathlib import Path
 from tests.tiers.resumable import run_all
+from tests.tiers.shards import parse_shard
+shard, since = parse_shard(os.environ["SHARD"]) if "SHARD" in os.environ else None, os.environ.get("SINCE")
 signal.signal(signal.SIGINT, signal.default_int_handler)
-sys.exit(run_all({"only": sys.argv[1:]}, Path.cwd(), Path.cwd().parent / "reports"))
+sys.exit(run_all({"only": sys.argv[1:]}, Path.cwd(), Path.cwd().parent / "reports", shard=shard, since=since))
 """
 _TEST = """
 import os, pathlib, signal, time, pytest
@@ -92,6 +94,35 @@ def test_it_continues_after_a_power_cut_and_a_failure_stays(suite: Suite) -> Non
         assert "  failed: test_b.py::test_it\n  was interrupted: test_c.py::test_it\n" in told
     assert suite.ran == "abccd"
     assert "assert not is_first" in (kept / "failures.txt").read_text()
+
+
+@pytest.mark.slow
+def test_the_journals_of_shards_are_merged_and_a_missing_share_runs(suite: Suite) -> None:
+    suite.commit(a="pass", b="assert not is_first", c="pass")
+    assert "PASSED in shard 1/4 only: 1 passed" in suite.run(*WORKERS, SHARD="1/4")
+    assert "FAILED in shard 2/4 only: 0 passed, 1 failed" in suite.run(SHARD="2/4")
+    assert "PASSED in shard 4/4 only: 0 passed" in suite.run(SHARD="4/4")
+    assert suite.ran == "ab"
+    assert suite.run().endswith("FAILED: 2 passed, 1 failed, 0 skipped, 0 not run\n")
+    assert suite.ran == "abc"
+
+
+@pytest.mark.slow
+def test_after_a_fix_only_the_failed_the_changed_and_the_missing_run(suite: Suite) -> None:
+    suite.commit(a="pass", b="assert not is_first", c="pass", d=POWER_CUT)
+    first = head(suite.root)[:12]
+    suite.run()
+    assert "needs another commit" in suite.run(SINCE="HEAD")
+    suite.commit(c="assert True")
+    second = head(suite.root)[:12]
+    told = suite.run(SINCE=first)
+    assert told.endswith(f"PASSED: 4 passed, 0 failed, 0 skipped, 0 not run, 1 of the passed ran at {first}\n")
+    (suite.root / "test_d.py").unlink()
+    suite.commit()
+    assert "PASSED: 3 passed" in suite.run(SINCE=second)
+    assert suite.ran == "abcdbcd"
+    results = (suite.root.parent / "reports" / head(suite.root) / "results.txt").read_text()
+    assert [line.split()[0] for line in results.splitlines()] == [first, second, second]
 
 
 @pytest.mark.slow

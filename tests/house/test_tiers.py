@@ -7,11 +7,11 @@ import pytest
 
 from chaos.programs import bin_dir
 from tests.tiers import __main__ as runner
-from tests.tiers import durations, rotation
-from tests.tiers.marks import CORE, EXTENDED, STORY, TIERS, is_parallel, tier_of
+from tests.tiers import changes, durations, seeds, shards
+from tests.tiers.checkout import git
+from tests.tiers.marks import CORE, EXTENDED, STORY, TIERS, is_parallel, may_have_core_tests, tier_of
 
 ROOT = Path(__file__).parents[2]
-SECONDS = {f"tests/integration/test_{letter}.py": 150 for letter in "abcdefgh"}
 
 
 @pytest.mark.parametrize(
@@ -70,29 +70,77 @@ def test_a_core_test_can_t_start_a_program_of_the_longer_tiers(program: str) -> 
         subprocess.run([program, "--version"], check=False)
 
 
-def test_the_rotation_begins_at_every_file_in_turn() -> None:
-    firsts = [rotation.choose(number, [], SECONDS).rotation[0] for number in range(len(SECONDS))]
-    assert firsts == sorted(SECONDS)
+@pytest.mark.parametrize(
+    ("source", "is_imported"),
+    [
+        ("pytestmark = pytest.mark.slow", False),
+        ("pytestmark = [\n    pytest.mark.integration,\n    pytest.mark.timing,\n]", False),
+        ("pytestmark = pytest.mark.slow_but_first", True),
+        ("pytestmark = [pytest.mark.integration]\n@pytest.mark.slow\ndef test_it(): ...", True),
+        ("class TestIt:\n    pytestmark = pytest.mark.slow", True),
+    ],
+)
+def test_the_core_tier_leaves_out_only_files_that_are_marked_as_a_whole(source: str, is_imported: bool) -> None:
+    assert may_have_core_tests("tests/unit/test_it.py", source) == is_imported
 
 
 def test_a_slice_keeps_to_its_budget_and_names_what_it_leaves_out() -> None:
-    changed = ["README.md", "tests/integration/test_g.py", "tests/integration/test_h.py"]
-    chosen = rotation.choose(0, changed, SECONDS)
-    assert chosen.for_changes == ("tests/integration/test_g.py",)
-    assert chosen.left_out == ("tests/integration/test_h.py",)
-    assert chosen.rotation == ("tests/integration/test_a.py", "tests/integration/test_b.py")
+    seconds = {"close": changes.BUDGET_S - 10, "huge": changes.BUDGET_S + 1, "a": 9, "b": 2, "unchanged": 1}
+    assert changes.choose_slice([{"huge", "close"}, {"a", "b", "close"}], seconds) == (["close", "b"], ["huge", "a"])
 
 
-def test_a_file_beyond_the_budget_gets_a_slice_of_its_own() -> None:
-    long = "tests/hosts/test_upgrade.py"
-    chosen = rotation.choose(0, [], {long: rotation.BUDGET_S + 1, **SECONDS})
-    assert (chosen.rotation, chosen.for_changes) == ((long,), ())
+def test_a_change_selects_the_tests_of_its_package_and_the_users_of_a_helper(tmp_path: Path) -> None:
+    restore, keys, story = "tests/integration/test_restore.py", "tests/test_keys.py", "tests/hosts/test_it.py"
+    sources = {
+        "flightmode/pki/keys.py": "",
+        "hosts/image.py": "",
+        "tests/lab.py": "import hosts.image",
+        restore: "",
+        keys: "from flightmode.pki import (\n    keys,\n)",
+        story: "from tests.lab import Lab",
+    }
+    for name, text in sources.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    git(tmp_path, "init")
+    git(tmp_path, "add", ".")
+    expected = {
+        "README.md": set(),
+        keys: {keys},
+        "flightmode/operations/backups/any.py": {restore},
+        "flightmode/pki/other.py": {keys},
+        "flightmode/pki/scripts/renew.sh": {keys},
+        "hosts/image.py": {story},
+        "hosts/boot.sh": {story},
+        "tests/hosts/conftest.py": {story},
+    }
+    assert {path: changes.ChangeMap(tmp_path).find_tests([path]) for path in expected} == expected
 
 
-def test_a_change_of_the_code_selects_its_tests() -> None:
-    restore = "tests/integration/test_restore.py"
-    changed = ["flightmode/operations/backups/restore_beside_cluster.py"]
-    assert rotation.choose(0, changed, {**SECONDS, restore: 100}).for_changes == (restore,)
+def test_a_new_seed_that_fails_joins_the_fixed_ones(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    kept = tmp_path / "kept.json"
+    kept.write_text('{"years": [9]}')
+    monkeypatch.setenv(seeds.VARIABLE, "700")
+    first, second = seeds.with_seeds("years", range(1, 3)).args[1]
+    assert (first.values, second.values) == ((700,), (701,))
+    seeds.keep_failed([f"test_it[{second.id}-15]"], kept)
+    monkeypatch.delenv(seeds.VARIABLE)
+    assert seeds.list_seeds("years", range(1, 3), kept) == [1, 2, 9, 701]
+    assert seeds.list_seeds("backups", range(1, 3), kept) == [1, 2]
+
+
+def test_shards_divide_the_time_and_only_the_simulator_s_files() -> None:
+    seconds = {"tests/simulation/test_a.py": 80, "tests/integration/test_b.py": 40}
+    tests = [f"{file}::test_it[{case}]" for file in seconds for case in range(4)]
+    tiers = dict.fromkeys(tests, EXTENDED)
+    found = [shards.select_tests(shards.Shard(number, 3), tiers, {EXTENDED: seconds}) for number in (1, 2, 3)]
+    assert found == [set(tests[4:]), {tests[0], tests[2]}, {tests[1], tests[3]}]
+
+
+@pytest.mark.parametrize("words", ["--all --shard 0/2", "--all --shard 3/2", "--all --shard 2", "--since HEAD"])
+def test_a_wrong_shard_or_a_lone_option_of_all_is_refused(words: str) -> None:
+    with pytest.raises(SystemExit, match=r"^2$"):
+        runner.main(words.split())
 
 
 def test_the_stories_of_a_file_are_timed_and_chosen_one_by_one() -> None:
@@ -100,17 +148,17 @@ def test_the_stories_of_a_file_are_timed_and_chosen_one_by_one() -> None:
     ran = [durations.Outcome(file, f"test_it[{old}]", STORY, 200, "passed") for old in "abc"]
     seconds = durations.updated({}, ran, ROOT)[STORY]
     assert seconds == {f"{file}::test_it[{old}]": 200 for old in "abc"}
-    chosen = rotation.choose(0, [file], seconds)
-    assert (*chosen.rotation, *chosen.for_changes, *chosen.left_out) == tuple(seconds)
+    assert changes.choose_slice([{file}], seconds) == (list(seconds)[:1], list(seconds)[1:])
 
 
 def test_the_table_of_changes_names_only_what_exists() -> None:
-    named = [path for paths, tests in rotation.TESTS_FOR.items() for path in (*paths, *tests)]
+    named = [path for paths, tests in changes.TESTS_FOR.items() for path in (*paths, *tests)]
     assert [path for path in named if not (ROOT / path).exists()] == []
 
 
 def test_recording_sums_up_files_and_forgets_removed_ones() -> None:
     ran = [durations.Outcome("dev", name, CORE, 1.4, "passed") for name in ("one", "two")]
+    ran.append(durations.Outcome("LICENSE", "ended early", STORY, 1, "failed"))
     old = {CORE: {"dev": 9, "gone.py": 5}, STORY: {"LICENSE": 7}}
     assert durations.updated(old, ran, ROOT) == {CORE: {"dev": 3}, STORY: {"LICENSE": 7}}
 

@@ -6,7 +6,7 @@ from bench.databases.schema_grammar import generate_case
 from bench.databases.schema_verdict import Grade
 from bench.databases.schemas import check_batch, list_commands
 from tests.integration.postgres_server import need
-from tests.tiers import rotation
+from tests.tiers.seeds import with_seeds
 
 pytestmark = pytest.mark.integration
 
@@ -21,10 +21,10 @@ async def test_a_database_with_its_own_time_zone_is_equal_after_an_import_and_an
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("major", [15, 18])
-async def test_no_command_has_a_fault_on_the_seeds_of_this_slice(major: int) -> None:
+@with_seeds("schemas", range(1, 2))
+async def test_no_command_has_a_fault_on_four_seeds_in_a_row(major: int, seed: int) -> None:
     need("18")
-    first = 1 + rotation.number() % 297
-    cases = [generate_case(seed, major) for seed in range(first, first + 4)]
+    cases = [generate_case(each, major) for each in range(seed, seed + 4)]
     verdicts = await check_batch(major, list_commands(major), cases)
     assert [each for each in verdicts if each.grade is Grade.FAULT] == []
     assert {each.command for each in verdicts} == set(list_commands(major))

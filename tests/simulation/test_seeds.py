@@ -8,18 +8,14 @@ import pytest
 
 from simulator import mutants, regression_plans
 from simulator.__main__ import tell
+from simulator.planted import Mutant
 from simulator.planted_fast_path import BY_PLAN, FAST
 from simulator.run import plan_of, run
-from tests.tiers import rotation
-
-CORE_SEEDS = range(1, 11)
-_FIRST_OTHER = 11 + 30 * rotation.number()
-OTHER_SEEDS = range(_FIRST_OTHER, _FIRST_OTHER + 30)
-"""Each CI slice runs different seeds."""
+from tests.tiers.seeds import with_seeds
 
 
 @pytest.mark.slow_but_first
-@pytest.mark.parametrize("seed", [*CORE_SEEDS, *(pytest.param(seed, marks=pytest.mark.slow) for seed in OTHER_SEEDS)])
+@with_seeds("failovers", range(1, 41))
 def test_no_promise_is_broken(seed: int) -> None:
     result = run(plan_of(seed))
     assert result.violations == [], f"python -m simulator --seed {seed} --trace"
@@ -52,17 +48,15 @@ def test_other_seeds_tell_other_stories() -> None:
     assert run(plan_of(1)).history.story != run(plan_of(2)).history.story
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(1200)
-def test_planted_bugs_that_were_found_once_are_found_again() -> None:
-    """Runs a sixth of the planted bugs.  The CI slice chooses which."""
-    assert mutants.main(known=True, every=6, first=rotation.number() % 6) == 0
-
-
-@pytest.mark.long
-@pytest.mark.timeout(2400)
-def test_every_planted_bug_that_was_found_once_is_found_again() -> None:
-    assert mutants.main(known=True) == 0
+@pytest.mark.parametrize(
+    "mutant",
+    [pytest.param(each, marks=pytest.mark.long if at % 6 else pytest.mark.slow) for at, each in enumerate(mutants.ALL)],
+    ids=lambda mutant: mutant.name,
+)
+def test_a_planted_bug_that_was_found_once_is_found_again(mutant: Mutant) -> None:
+    """CI runs every sixth."""
+    assert mutants.survivors([mutant], known=True) == []
 
 
 def test_the_lists_of_planted_bugs_name_planted_bugs() -> None:

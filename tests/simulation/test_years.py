@@ -8,10 +8,7 @@ from simulator.years.cases import CASES
 from simulator.years.checkers import find_violations
 from simulator.years.plan import draw_plan
 from simulator.years.run import run_years
-from tests.tiers import rotation
-
-_FIRST_OTHER = 4 * rotation.number()
-"""Each CI slice runs different seeds."""
+from tests.tiers.seeds import with_seeds
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -40,7 +37,7 @@ def test_the_same_plan_gives_the_same_history() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(_FIRST_OTHER, _FIRST_OTHER + 4))
+@with_seeds("years", range(4))
 def test_no_rule_is_broken_in_five_years(seed: int) -> None:
     history = run_years(draw_plan(seed))
     assert find_violations(history) == [], f"python -m simulator.years --seeds 1 --from {seed} --trace"

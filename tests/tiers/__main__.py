@@ -2,27 +2,26 @@
 
 import argparse
 import os
+import random
 import subprocess
 import sys
 import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 from bench.harness.scratch import in_memory
 from flightmode.signals import reset_signals
-from tests.tiers import durations, resumable, rotation
-from tests.tiers.checkout import git, imports_from
-from tests.tiers.marks import EXTENDED, PARALLEL, STORY, unit_of
+from tests.tiers import changes, durations, resumable, seeds, shards
+from tests.tiers.checkout import git, imports_from, resolve_commit
+from tests.tiers.marks import EXTENDED, PARALLEL, SIMULATION, STORY, file_of, tier_of, unit_of
 
 ROOT = Path(__file__).parents[2]
 REPORTS = ROOT / ".flightmode" / "tests"
-_WORKERS = 4
-"""For two cores: much of the time, a test waits for a server."""
 _RECENT_COMMITS = 10
 _INTERRUPTED = 2
 
@@ -35,27 +34,44 @@ class Part:
     arguments: tuple[str, ...]
     needs_every_file: bool = False
     """It fails if all tests of a file are skipped."""
+    is_beside: bool = False
+    """It starts with the part before it, and the next part waits for both."""
     is_filler: bool = False
-    """It runs at the lowest priority beside the part before it, which leaves a core unused."""
+    """It starts with the part before it, at the lowest priority. No other part waits for it."""
     is_in_memory: bool = False
     """Its temporary files are in memory, if there is room."""
 
 
-_SIDE_BY_SIDE = (f"--numprocesses={_WORKERS}", "--dist=loadfile", "--no-loadscope-reorder")
+def _by_file(workers: int) -> tuple[str, ...]:
+    return f"--numprocesses={workers}", "--dist=loadfile", "--no-loadscope-reorder"
+
+
+_BY_CASE = ("--numprocesses=logical", "--dist=load", "--maxschedchunk=1")
+_SERVERS = ("tests/integration", "tests/contract")
+_NOT_UNIT = tuple(f"--ignore={folder}" for folder in (*_SERVERS, SIMULATION, "tests/house", "tests/hosts"))
 CORE_PARTS = (
-    Part("core", ("-m", "core and not alone", "--ignore=tests/house", *_SIDE_BY_SIDE), is_in_memory=True),
+    Part("servers", ("-m", "core and not alone", *_SERVERS, *_by_file(3)), is_in_memory=True),
+    Part("unit", ("-m", "core", *_NOT_UNIT, *_by_file(2)), is_beside=True, is_in_memory=True),
+    # The simulator's time is virtual, so it can wait for a free core for minutes.
+    Part("simulation", ("-m", "core", SIMULATION, "--timeout=900"), is_filler=True),
     Part("cluster", ("-m", "core and alone", "tests/integration/test_end_to_end.py")),
-    Part("house", ("-m", "core", "tests/house", "--numprocesses=2", "--dist=loadfile"), is_filler=True),
+    Part("house", ("-m", "core", "tests/house", "--timeout=900"), is_filler=True),
 )
-_PARALLEL_PART = Part("extended-parallel", ("-m", f"{EXTENDED} and {PARALLEL}", *_SIDE_BY_SIDE))
+"""For two cores. Each worker imports all files of its part, so several small parts cost less than a large one."""
+_PARALLEL_PARTS = (
+    Part("extended-parallel", ("-m", f"{EXTENDED} and {PARALLEL}", f"--ignore={SIMULATION}", *_by_file(4))),
+    Part("extended-simulation", ("-m", f"{EXTENDED} and {PARALLEL}", SIMULATION, *_BY_CASE)),
+)
 _SERIAL_PART = Part("extended", ("-m", f"{EXTENDED} and not {PARALLEL}"))
-EXTENDED_PARTS = (_PARALLEL_PART, _SERIAL_PART)
+EXTENDED_PARTS = (*_PARALLEL_PARTS, _SERIAL_PART)
 STORY_PARTS = (Part("stories", ("-m", STORY, "tests/hosts"), needs_every_file=True),)
-ALL_PARTS = (_SERIAL_PART, *STORY_PARTS, _PARALLEL_PART, *CORE_PARTS)
-"""What CI runs least comes first. It fails most often, and a fix starts the run again."""
+ALL_PARTS = (_SERIAL_PART, *STORY_PARTS, *_PARALLEL_PARTS, *CORE_PARTS)
+"""What CI runs least comes first, because it fails most often."""
+_IN_A_SLICE = ("-m", "not core and not long")
+_IN_EACH_SLICE = (f"{SIMULATION}test_seeds.py", f"{SIMULATION}backups/test_backup_seeds.py")
 
 
-def main(argv: Sequence[str]) -> int:
+def _build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="./dev test",
         description="Runs the core tier. Options that are not listed here go to pytest.",
@@ -69,7 +85,16 @@ def main(argv: Sequence[str]) -> int:
         tier.add_argument(flag, dest="parts", action="store_const", const=its_parts, help=text)
     tier.add_argument("--all", action="store_true", help="every test that has no result yet for this commit")
     tier.add_argument("--slice", metavar="COMMIT", help="the longer tests that CI runs for it")
-    parser.add_argument("--record", action="store_true", help="write the durations of this run")
+    drawn = random.randrange(10**6, 10**9)
+    tier.add_argument("--new-seeds", metavar="FIRST", nargs="?", type=int, const=drawn, help="keeps those that fail")
+    tier.add_argument("--record", action="store_true", help="copy the durations of earlier runs into the checkout")
+    parser.add_argument("--shard", metavar="I/N", type=shards.parse_shard, help="with --all: one of N machines' share")
+    parser.add_argument("--since", metavar="COMMIT", help="with --all: keep its results for unchanged packages")
+    return parser
+
+
+def main(argv: Sequence[str]) -> int:
+    parser = _build_parser()
     wanted, for_pytest = parser.parse_known_args(argv)
     if wanted.all:
         if for_pytest:
@@ -77,38 +102,49 @@ def main(argv: Sequence[str]) -> int:
         if not imports_from(ROOT, "flightmode"):
             sys.exit(f"Python does not find flightmode in {ROOT}. Unset PYTHONPATH, or run ./dev clean --all.")
         every = {part.name: part.arguments for part in ALL_PARTS}
-        return resumable.run_all(every, ROOT, REPORTS, record=wanted.record)
-    parts = slice_of(wanted.slice) if wanted.slice else wanted.parts or CORE_PARTS
-    return run(parts, for_pytest, record=wanted.record)
+        return resumable.run_all(every, ROOT, REPORTS, shard=wanted.shard, since=wanted.since)
+    if wanted.shard or wanted.since:
+        parser.error("--shard and --since need --all")
+    if wanted.record:
+        durations.record_noted(ROOT, REPORTS)
+        return 0
+    if wanted.new_seeds is not None:
+        return _try_new_seeds(wanted.new_seeds, for_pytest)
+    if wanted.slice:
+        return run(slice_of(wanted.slice), for_pytest)
+    # An option may leave out a part of a file.
+    return run(wanted.parts or CORE_PARTS, for_pytest, is_timed=set(for_pytest) <= {"-q", "-v"})
+
+
+def _try_new_seeds(first: int, for_pytest: Sequence[str]) -> int:
+    print(f"To repeat this run: ./dev test --new-seeds {first}", flush=True)
+    os.environ[seeds.VARIABLE] = str(first)
+    part = Part("new-seeds", ("-m", "seeded", *git(ROOT, "grep", "-l", "^@with_seeds", "tests"), *_BY_CASE))
+    try:
+        return run([part], for_pytest)
+    finally:
+        seeds.keep_failed(each.name for each in _read_report(part, REPORTS) if each.result == "failed")
 
 
 def slice_of(commit: str) -> tuple[Part, ...]:
-    """Print what the slice of this commit holds, and return it."""
-    full = git(ROOT, "rev-parse", "--verify", f"{commit}^{{commit}}")[0]
+    """Print what the slice of this commit holds, and return it. It depends on the changed files, not on the hash."""
+    full = resolve_commit(ROOT, commit)
     # The oldest commit of a shallow clone would seem to add every file.
     recent = ("-c", "log.showRoot=false", "log", f"-{_RECENT_COMMITS}")
-    changed = git(ROOT, *recent, "--name-only", "--format=", full)
-    known, number = durations.recorded(), int(full[:8], 16)
-    known_s = {**known[EXTENDED], **known[STORY]}
-    seconds = {unit: known_s.get(unit, rotation.UNMEASURED_S) for unit in _units_beyond_core()}
-    seeds = ("tests/simulation/test_seeds.py", "tests/simulation/backups/test_backup_seeds.py")
-    for file in seeds:
-        del seconds[file]
-    chosen = rotation.choose(number, changed, seconds)
-    os.environ[rotation.VARIABLE] = str(number)
+    changed = set(git(ROOT, *recent, "--name-only", "--format=", full))
+    known, tests = durations.recorded(), changes.ChangeMap(ROOT)
+    units = _units_beyond_core().difference(_IN_EACH_SLICE)
+    seconds = {unit: durations.estimate_s(known, tier_of(file_of(unit), {"slow"}), unit) for unit in units}
+    chosen, left_out = changes.choose_slice((tests.find_closest(changed), tests.find_tests(changed)), seconds)
     print(f"To repeat this run: ./dev test --slice {full[:12]}")
-    for title, files in (
-        ("in turn", chosen.rotation),
-        ("for recent changes", chosen.for_changes),
-        ("for recent changes, but left out for lack of time", chosen.left_out),
-    ):
-        print(f"{title}:", *files or ["none"], sep="\n  ")
-    files = (*seeds, *chosen.for_changes, *chosen.rotation)
-    return (Part("slice", ("-m", "not core and not long", *files)),)
+    for title, files in (("for recent changes", chosen), ("left out for lack of time", left_out)):
+        print(f"{title}:", *files or ["none"], sep="\n  ", flush=True)
+    fixed = Part("seeds", (*_IN_A_SLICE, *_IN_EACH_SLICE, *_BY_CASE))
+    return (fixed, Part("slice", (*_IN_A_SLICE, *sorted(chosen)))) if chosen else (fixed,)
 
 
 def _units_beyond_core() -> set[str]:
-    argv = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-m", "not core and not long"]
+    argv = [sys.executable, "-m", "pytest", "--collect-only", "-q", *_IN_A_SLICE]
     listed = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False)
     if listed.returncode != 0:
         sys.exit(f"pytest can't collect the tests:\n{listed.stdout[-3000:]}{listed.stderr}")
@@ -119,15 +155,14 @@ def run(
     parts: Sequence[Part],
     for_pytest: Sequence[str],
     *,
-    record: bool = False,
+    is_timed: bool = False,
     reports: Path = REPORTS,
 ) -> int:
     """Run each part, also after one has failed. Return 0 only if each of them passed tests."""
     outcomes: list[durations.Outcome] = []
     lines, status = [], 0
     for part, ended, took_s in _runs(parts, for_pytest, reports):
-        report = reports / f"{part.name}.xml"
-        found = durations.outcomes_in(report) if report.exists() else []
+        found = _read_report(part, reports)
         passed = ended == 0 and any(each.result == "passed" for each in found)
         skipped = _skipped_files(found)
         passed = passed and not (skipped and part.needs_every_file)
@@ -136,48 +171,59 @@ def run(
         lines += [f"  all tests were skipped: {file}" for file in skipped]
         outcomes += found
         status = status or int(not passed)
-    if record:
-        durations.record(durations.updated(durations.recorded(), outcomes, ROOT))
+    if is_timed and outcomes:
+        durations.note_run(outcomes, ROOT, reports)
     count = Counter(each.result for each in outcomes)
     print("", *lines, sep="\n")
     print(f"{count['passed']} passed, {count['failed']} failed, {count['skipped']} skipped")
     return status
 
 
-def _runs(parts: Sequence[Part], for_pytest: Sequence[str], reports: Path) -> Iterator[tuple[Part, int, float]]:
-    """Run the parts until one is interrupted.  Yield each with its exit status and its seconds."""
-
-    def command(part: Part) -> list[str]:
-        report = reports / f"{part.name}.xml"
-        report.unlink(missing_ok=True)
-        argv = [sys.executable, "-m", "pytest", f"--junitxml={report}", *part.arguments]
-        return [*(("nice", "-n", "19") if part.is_filler else ()), *argv, *for_pytest]
-
-    for part, following in zip(parts, (*parts[1:], None), strict=True):
-        if part.is_filler:
-            continue
-        filler, began_s = following if following and following.is_filler else None, time.monotonic()
-        with ThreadPoolExecutor() as pool:
-            quiet = partial(subprocess.run, cwd=ROOT, capture_output=True, text=True)
-            beside = None if filler is None else pool.submit(quiet, command(filler))
-            ended = _run_in_memory(command(part)) if part.is_in_memory else subprocess.call(command(part), cwd=ROOT)
-            yield part, ended, time.monotonic() - began_s
-        if filler is not None and beside is not None:
-            print(beside.result().stdout + beside.result().stderr, end="")
-            yield filler, beside.result().returncode, time.monotonic() - began_s
-        if ended == _INTERRUPTED:
-            return
+def _read_report(part: Part, reports: Path) -> list[durations.Outcome]:
+    report = reports / f"{part.name}.xml"
+    return durations.outcomes_in(report) if report.exists() else []
 
 
-def _run_in_memory(argv: Sequence[str]) -> int:
-    """Run pytest with its temporary files in memory, where `fsync` is free. Tests also start programs there."""
-    memory = in_memory()
+def _runs(parts: Sequence[Part], for_pytest: Sequence[str], reports: Path) -> list[tuple[Part, int, float]]:
+    """Run the parts until one is interrupted.  Return each with its exit status and its seconds."""
+    started: dict[Part, Future[tuple[int, float]]] = {}
+    with ThreadPoolExecutor(len(parts)) as pool:
+        for part in parts:
+            if not (part.is_beside or part.is_filler):
+                statuses = [ended.result()[0] for each, ended in started.items() if not each.is_filler]
+                if _INTERRUPTED in statuses:
+                    break
+            started[part] = pool.submit(_run_part, part, for_pytest, reports)
+        return [(part, *ended.result()) for part, ended in started.items()]
+
+
+def _run_part(part: Part, for_pytest: Sequence[str], reports: Path) -> tuple[int, float]:
+    """Return pytest's exit status and its seconds. A part that runs beside another prints only at its end."""
+    report, began_s = reports / f"{part.name}.xml", time.monotonic()
+    report.unlink(missing_ok=True)
+    argv = ["nice", "-n", "19"] if part.is_filler else []
+    argv += [sys.executable, "-m", "pytest", f"--junitxml={report}", *part.arguments, *for_pytest]
+    output = subprocess.PIPE if part.is_beside or part.is_filler else None
+    with _room_in_memory(part) as room:
+        # pytest's own choice would make the paths too long for Unix sockets.
+        argv += [f"--basetemp={room}/pytest"] if room else []
+        environment = os.environ | ({"TMPDIR": room} if room else {})
+        done = subprocess.run(argv, cwd=ROOT, env=environment, stdout=output, text=True, check=False)
+    if done.stdout:
+        print(f"\n{done.stdout}", end="", flush=True)
+    return done.returncode, time.monotonic() - began_s
+
+
+@contextmanager
+def _room_in_memory(part: Part) -> Iterator[str | None]:
+    """Yield a folder in memory, where `fsync` is free, or None. Tests also start programs there."""
+    memory = in_memory() if part.is_in_memory else None
     if memory is None or os.statvfs(memory).f_flag & os.ST_NOEXEC:
-        return subprocess.call(argv, cwd=ROOT)
+        yield None
+        return
     with tempfile.TemporaryDirectory(prefix="fm-", dir=memory, ignore_cleanup_errors=True) as room:
         Path(room).chmod(0o1777)
-        # pytest's own choice would make the paths too long for Unix sockets.
-        return subprocess.call([*argv, f"--basetemp={room}/pytest"], cwd=ROOT, env=os.environ | {"TMPDIR": room})
+        yield room
 
 
 def _skipped_files(found: Sequence[durations.Outcome]) -> list[str]:

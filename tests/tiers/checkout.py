@@ -16,8 +16,12 @@ def git(root: Path, *words: str) -> list[str]:
     return [line for line in done.stdout.splitlines() if line]
 
 
+def resolve_commit(root: Path, name: str) -> str:
+    return git(root, "rev-parse", "--verify", f"{name}^{{commit}}")[0]
+
+
 def head(root: Path) -> str:
-    return git(root, "rev-parse", "HEAD")[0]
+    return resolve_commit(root, "HEAD")
 
 
 def uncommitted(root: Path) -> list[str]:

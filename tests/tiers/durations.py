@@ -1,4 +1,7 @@
-"""The measured seconds of each test file, by tier. They order the core tier and size a slice."""
+"""The measured seconds of each test file, by tier. They order the tests, and size slices and shards.
+
+Each run notes its seconds beside its reports. Only the committed file chooses tests, so all machines choose alike.
+"""
 
 import json
 from collections import defaultdict
@@ -7,9 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
-from tests.tiers.marks import file_of, unit_of
+from tests.tiers.marks import CORE, EXTENDED, STORY, file_of, unit_of
 
 FILE = Path(__file__).with_name("durations.json")
+_UNMEASURED_S = {CORE: 10, EXTENDED: 90, STORY: 400}
 
 Seconds = Mapping[str, Mapping[str, int]]
 """By tier, then by file or story: see `marks.unit_of`."""
@@ -27,8 +31,12 @@ class Outcome:
     """`passed`, `failed` or `skipped`."""
 
 
-def recorded() -> Seconds:
-    return json.loads(FILE.read_text())
+def recorded(file: Path = FILE) -> Seconds:
+    return json.loads(file.read_text()) if file.exists() else {}
+
+
+def estimate_s(seconds: Seconds, tier: str, unit: str) -> int:
+    return max(1, seconds.get(tier, {}).get(unit, _UNMEASURED_S[tier]))
 
 
 def outcomes_in(report: Path) -> list[Outcome]:
@@ -53,16 +61,36 @@ def outcomes_in(report: Path) -> list[Outcome]:
 
 
 def updated(old: Seconds, outcomes: Iterable[Outcome], root: Path) -> Seconds:
-    """Return `old` with the seconds of the files that ran, and without files that are gone."""
-    measured: dict[str, dict[str, float]] = defaultdict(lambda: defaultdict(float))
+    """Return `old` with the seconds of the files that passed, and without files that are gone."""
+    ran = defaultdict[tuple[str, str], list[Outcome]](list)
     for each in outcomes:
-        measured[each.tier][unit_of(f"{each.file}::{each.name}")] += each.seconds
-    merged = {tier: {**old.get(tier, {}), **measured[tier]} for tier in {*old, *measured}}
+        ran[each.tier, unit_of(f"{each.file}::{each.name}")].append(each)
+    measured = defaultdict[str, dict[str, int]](dict)
+    for (tier, unit), tests in ran.items():
+        if tier and {each.result for each in tests} - {"skipped"} == {"passed"}:
+            measured[tier][unit] = round(sum(each.seconds for each in tests))
+    return _merge(old, measured, root)
+
+
+def note_run(outcomes: Iterable[Outcome], root: Path, reports: Path) -> None:
+    noted = reports / FILE.name
+    _write(noted, updated(recorded(noted), outcomes, root))
+
+
+def record_noted(root: Path, reports: Path) -> None:
+    """Copy the seconds that earlier runs have noted into the committed file."""
+    _write(FILE, _merge(recorded(), recorded(reports / FILE.name), root))
+
+
+def _merge(old: Seconds, new: Seconds, root: Path) -> Seconds:
+    merged = {tier: {**old.get(tier, {}), **new.get(tier, {})} for tier in {*old, *new}}
     return {
-        tier: {unit: round(took) for unit, took in units.items() if (root / file_of(unit)).is_file()}
+        tier: {unit: took for unit, took in units.items() if (root / file_of(unit)).is_file()}
         for tier, units in merged.items()
     }
 
 
-def record(seconds: Seconds) -> None:
-    FILE.write_text(json.dumps(seconds, indent=1, sort_keys=True) + "\n")
+def _write(file: Path, seconds: Seconds) -> None:
+    draft = file.with_suffix(".new")
+    draft.write_text(json.dumps(seconds, indent=1, sort_keys=True) + "\n")
+    draft.replace(file)

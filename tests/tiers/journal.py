@@ -8,6 +8,7 @@ Each line is a JSON list, and lines are only appended. A session is one run of p
 | `collected`, tests | the session means to run these |
 | `began`, test | |
 | `result`, test, result, why, tier, seconds | it counts once `checked` follows in the same session |
+| `taken`, test, result, why, tier, seconds, commit | a result from a shard, or from an earlier commit |
 | `checked` | the checkout has not been touched since the run began |
 | `ended` | pytest came to its end |
 """
@@ -31,6 +32,8 @@ class Entry:
     why: str = ""
     tier: str = ""
     seconds: float = 0.0
+    commit: str = ""
+    """The commit at which the test ran, if that is not the journal's own."""
 
 
 @dataclass(slots=True)
@@ -52,6 +55,12 @@ class Progress:
     def not_run(self) -> list[str]:
         return sorted(self.collected - self.results.keys())
 
+    def add(self, test: str, entry: Entry) -> None:
+        """Nothing replaces a failure, and an earlier commit's result replaces nothing."""
+        known = self.results.get(test)
+        if known is None or (known.result != FAILED and not entry.commit):
+            self.results[test] = entry
+
     def apply(self, line: list[Any]) -> None:
         match line:
             case ["session"]:
@@ -67,10 +76,11 @@ class Progress:
             case ["result", test, *entry]:
                 self.running.discard(test)
                 self._unchecked.append((test, Entry(*entry)))
+            case ["taken", test, *entry]:
+                self.add(test, Entry(*entry))
             case ["checked"]:
                 for test, found in self._unchecked:
-                    if test not in self.results or self.results[test].result != FAILED:
-                        self.results[test] = found
+                    self.add(test, found)
                 self._unchecked = []
             case ["ended"]:
                 self.has_ended = True
@@ -85,6 +95,16 @@ def read(journal: Path) -> Progress:
             continue
         progress.apply(line)
     return progress
+
+
+def merge_results(folder: Path, part: str) -> dict[str, Entry]:
+    """Return the tests that passed or failed in the part's journal, or in that of any of its shards."""
+    merged = Progress()
+    for journal in sorted(folder.glob(f"{part}.*jsonl")):
+        for test, entry in read(journal).results.items():
+            if entry.result != SKIPPED:
+                merged.add(test, entry)
+    return merged.results
 
 
 def append(journal: Path, *lines: list[Any], durably: bool = True) -> None:

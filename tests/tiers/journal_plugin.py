@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.tiers import checkout, journal
+from tests.tiers import checkout, durations, journal, shards
 from tests.tiers.journal import FAILED, PASSED, SKIPPED
-from tests.tiers.marks import file_of
+from tests.tiers.marks import CORE, file_of
 
 _CHECK_EVERY_S = 5.0
 """A look at the checkout costs more than most tests. Each new file and each failure gets one too."""
@@ -19,6 +19,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--journal", help="append the results to this file")
     parser.addoption("--fingerprint", help="stop when the checkout no longer has it")
     parser.addoption("--leave-out", help="a JSON list of the tests that need not run")
+    parser.addoption("--shard", type=shards.parse_shard, help="run only this share of the tests")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -30,6 +31,9 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     # Not from the journal: a worker that replaces a crashed one must collect the same tests.
     done = set(json.loads(Path(config.option.leave_out).read_text()))
+    if config.option.shard:
+        tiers = {item.nodeid: str(dict(item.user_properties).get("tier", CORE)) for item in items}
+        done |= tiers.keys() - shards.select_tests(config.option.shard, tiers, durations.recorded())
     config.hook.pytest_deselected(items=[item for item in items if item.nodeid in done])
     items[:] = [item for item in items if item.nodeid not in done]
 

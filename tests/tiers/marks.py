@@ -1,6 +1,7 @@
 """Puts each test into exactly one tier, and keeps core tests from using what core lacks."""
 
 import os
+import re
 import subprocess
 from collections.abc import Iterator, Set
 from contextlib import contextmanager
@@ -13,6 +14,9 @@ from chaos.programs import ROOT as CONDA_PROGRAMS
 
 CORE, EXTENDED, STORY = TIERS = ("core", "extended", "story")
 PARALLEL = "parallel"
+SIMULATION = "tests/simulation/"
+
+_MARKS_OF_A_FILE = re.compile(r"^pytestmark = (\[[^\]]*|.*)", re.MULTILINE)
 
 _NOT_IN_CORE = frozenset(
     {"chromium", "debootstrap", "go", "java", "node", "pgbouncer", "php", "ruby"} | {"sshd", "strace", "systemd-nspawn"}
@@ -27,9 +31,15 @@ def tier_of(file: str, marks: Set[str]) -> str:
     return EXTENDED if marks & {"slow", "long", "timing", "hosts"} else CORE
 
 
+def may_have_core_tests(file: str, source: str) -> bool:
+    """Judge a test file by its `pytestmark`, without the cost of importing it."""
+    marks = re.findall(r"pytest\.mark\.(\w+)", " ".join(_MARKS_OF_A_FILE.findall(source)))
+    return tier_of(file, set(marks)) == CORE
+
+
 def is_parallel(file: str, marks: Set[str], fixtures: Set[str]) -> bool:
     """Whether an extended test may run beside others: it only computes, or uses single servers."""
-    is_small = file.startswith(("tests/simulation/", "tests/unit/")) or "machine" in fixtures
+    is_small = file.startswith((SIMULATION, "tests/unit/")) or "machine" in fixtures
     return is_small and not marks & {"timing", "hosts"}
 
 

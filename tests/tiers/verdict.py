@@ -1,10 +1,12 @@
 """Judges the results of `./dev test --all`."""
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
 from tests.tiers.journal import FAILED, PASSED, SKIPPED, Progress
 from tests.tiers.marks import file_of
+from tests.tiers.shards import Shard
 
 _IN: Final = "tests/integration/"
 EXPECTED_SKIPS: Final[Mapping[str, tuple[str, ...]]] = {
@@ -43,12 +45,13 @@ def judge(parts: Mapping[str, Progress]) -> str:
     return "PASSED" if all(is_complete(part) and part.having(PASSED) for part in parts.values()) else "INCOMPLETE"
 
 
-def describe(commit: str, parts: Mapping[str, Progress]) -> list[str]:
+def describe(commit: str, parts: Mapping[str, Progress], shard: Shard | None = None) -> list[str]:
     """Name everything that did not simply pass. The last line is the verdict."""
     lines = []
     for name, part in parts.items():
         took_s = sum(entry.seconds for entry in part.results.values())
         lines.append(f"{name}: {judge({name: part})}, {len(part.having(PASSED))} passed, {took_s:.0f} s in tests")
+        lines += [f"  {each}" for each in _count_earlier(part)]
         lines += [f"  failed: {test}" for test in part.having(FAILED)]
         for test in part.having(SKIPPED):
             why = part.results[test].why
@@ -61,4 +64,11 @@ def describe(commit: str, parts: Mapping[str, Progress]) -> list[str]:
     counts.append(f"{sum(len(part.not_run()) for part in parts.values())} not run")
     if unfinished := [name for name, part in parts.items() if not part.has_ended]:
         counts.append(f"not finished: {' '.join(unfinished)}")
-    return [*lines, f"{commit[:12]} {judge(parts)}: {', '.join(counts)}"]
+    counts += _count_earlier(*parts.values())
+    scope = f" in shard {shard} only" if shard else ""
+    return [*lines, f"{commit[:12]} {judge(parts)}{scope}: {', '.join(counts)}"]
+
+
+def _count_earlier(*parts: Progress) -> list[str]:
+    commits = Counter(entry.commit for part in parts for entry in part.results.values() if entry.commit)
+    return [f"{count} of the passed ran at {commit[:12]}" for commit, count in sorted(commits.items())]

@@ -9,11 +9,7 @@ from simulator.backups.facts import Expired
 from simulator.backups.plan import Plan, Step, plan_of
 from simulator.backups.run import run
 from simulator.planted import Mutant
-from tests.tiers import rotation
-
-_FIRST_OTHER = 100 + 20 * rotation.number()
-OTHER_SEEDS = range(_FIRST_OTHER, _FIRST_OTHER + 20)
-"""Each CI slice runs different seeds."""
+from tests.tiers.seeds import with_seeds
 
 CORE_PLANS = {
     "lost commits": ("failover forced_failover burst restore_in_place forced_back idle restore_in_place"),
@@ -46,7 +42,7 @@ def test_what_has_failed_once_does_not_fail_again(path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", OTHER_SEEDS)
+@with_seeds("backups", range(100, 120))
 def test_no_rule_is_broken(seed: int) -> None:
     assert run(plan_of(seed)).violations == [], f"python -m simulator.backups --seed {seed} --trace"
 
@@ -58,21 +54,17 @@ def test_the_same_plan_gives_the_same_facts() -> None:
     assert (once.facts, once.story) == (again.facts, again.story)
 
 
-def _in_this_slice(at: int) -> bool:
-    return at % 6 == rotation.number() % 6
-
-
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "mutant",
     [
-        pytest.param(each, marks=pytest.mark.slow if _in_this_slice(at) else pytest.mark.long)
+        pytest.param(each, marks=pytest.mark.long if at % 6 else pytest.mark.slow)
         for at, each in enumerate(planted.MUTANTS)
     ],
     ids=lambda mutant: mutant.name,
 )
 def test_a_planted_bug_is_found(mutant: Mutant) -> None:
-    """A CI slice runs a sixth of them."""
+    """CI runs every sixth."""
     assert planted.is_found(mutant)
 
 
