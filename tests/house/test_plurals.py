@@ -18,6 +18,8 @@ NOUNS = re.compile(
 
 def uncounted(source: str) -> list[str]:
     """List the f-string values that precede a plural.  Arithmetic is taken for a duration."""
+    if not NOUNS.search(source):
+        return []
     texts = (each for each in ast.walk(ast.parse(source)) if isinstance(each, ast.JoinedStr))
     return [
         f"{{{ast.unparse(value.value)}}}{after.value}"

@@ -107,9 +107,9 @@ def test_texts_of_the_program_are_plain(name: str) -> None:
 
 def messages_in(source: str) -> str:
     """Every string of a module, one a line, except its docstrings."""
-    tree = ast.parse(source)
-    docstrings = {each.value for each in ast.walk(tree) if isinstance(each, ast.Expr)}
-    constants = (each for each in ast.walk(tree) if isinstance(each, ast.Constant))
+    nodes = list(ast.walk(ast.parse(source)))
+    docstrings = {each.value for each in nodes if isinstance(each, ast.Expr)}
+    constants = (each for each in nodes if isinstance(each, ast.Constant))
     texts = (each.value for each in constants if each not in docstrings)
     return "\n".join(text for text in texts if isinstance(text, str) and text not in STORED)
 
