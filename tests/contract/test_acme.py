@@ -128,6 +128,7 @@ async def test_another_process_fetches_the_same_certificate_again(pebble: Pebble
     assert "useless certificate: the private key belongs to none" in refused["problem"]
 
 
+@pytest.mark.slow
 async def test_a_failed_validation_ends_the_order_and_names_the_domain(pebble: Pebble) -> None:
     domains = (SHOP, LOST)
     url, key, _ = call(pebble, domains, "place", KEY)["result"]

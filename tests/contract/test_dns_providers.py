@@ -87,6 +87,7 @@ async def test_a_change_touches_one_value_among_500_records(service: Any, provid
     assert zone_of(service) == others | {("shop", "A", f"192.0.2.{n}", 120) for n in (2, 3)}
 
 
+@pytest.mark.slow_but_first
 @on(*ALL, *QUICK)
 async def test_the_apex_a_text_and_any_spelling_of_ipv6_work(service: Any, provider: DnsProvider) -> None:
     before = zone_of(service)
@@ -149,6 +150,7 @@ async def test_a_removal_that_the_provider_ignores_is_no_success(service: Any, p
     assert type(failure.value) is DnsError
 
 
+@pytest.mark.slow_but_first
 @on(*ALL, *QUICK, *FIXED_TTL)
 async def test_a_wildcard_has_records_of_its_own_and_lends_them_to_no_name(service: Any, provider: DnsProvider) -> None:
     before, star = zone_of(service), DnsRecordSet(f"*.{ZONE}", "A")

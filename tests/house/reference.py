@@ -8,6 +8,7 @@ import inspect
 import pkgutil
 import sys
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any, Final, get_args
 
@@ -38,6 +39,7 @@ _EXITS: Final = {
 """The exit statuses that don't come from `sysexits.h`."""
 
 
+@cache
 def pages() -> dict[str, str]:
     """File name -> content, below docs/reference/."""
     return {

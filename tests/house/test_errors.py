@@ -89,7 +89,10 @@ def hints(tree: ast.AST) -> Iterator[ast.expr | None]:
 
 
 def hints_in(path: Path) -> list[tuple[int, str]]:
-    found = ((each, literal(each)) for each in hints(ast.parse(path.read_text())))
+    source = path.read_text()
+    if "hint" not in source and "Finding" not in source:
+        return []
+    found = ((each, literal(each)) for each in hints(ast.parse(source)))
     return [(each.lineno, text) for each, text in found if each is not None and text is not None]
 
 

@@ -18,6 +18,7 @@ from tests.house.reference import known_errors
 
 RUNBOOK = Path(__file__).parents[2] / "docs" / "runbook"
 PAGES = sorted(RUNBOOK.glob("*.md"))
+ALL_COMMANDS = typer.main.get_command(app)
 COMMAND = re.compile(r"(?:^|`|sudo )(flightmode [^`\n|;#]+)", re.MULTILINE)
 
 
@@ -36,7 +37,7 @@ def test_each_problem_has_its_page_and_a_line_in_the_index(kind: type[Flightmode
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: path.stem)
 def test_each_command_of_a_page_exists_with_its_options(path: Path) -> None:
     for line in COMMAND.findall(path.read_text()):
-        command: Any = typer.main.get_command(app)
+        command: Any = ALL_COMMANDS
         words = shlex.split(line)[1:]
         while words and words[0] in getattr(command, "commands", {}):
             command = command.commands[words.pop(0)]

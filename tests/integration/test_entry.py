@@ -112,6 +112,7 @@ async def test_requests_reach_the_own_application_or_else_the_other(tmp_path: Pa
         assert (report.requests, report.failed, report.problem) == (6, 3, "")
 
 
+@pytest.mark.slow
 async def test_a_new_certificate_loses_no_request_and_all_survives_a_reboot(tmp_path: Path) -> None:
     async with bed_of(tmp_path, 1, has_own_certificate=False) as bed:
         entry, bed.trust = bed.entries["web1"], False

@@ -34,6 +34,7 @@ async def test_a_node_that_lags_undoes_no_drain_also_after_a_restart(tmp_path: P
         assert (report.obeys, report.apps[0].is_drained) == (2, False)
 
 
+@pytest.mark.slow
 async def test_a_failed_reload_waits_and_a_certificate_may_lack_a_new_domain(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -57,6 +58,7 @@ async def test_a_failed_reload_waits_and_a_certificate_may_lack_a_new_domain(
         assert (report.problem, bool(report.fingerprint)) == ("", True)
 
 
+@pytest.mark.slow
 async def test_the_daemon_reports_to_every_node_and_announces_its_route(tmp_path: Path) -> None:
     cluster, apps = CertificateAuthority.create("cluster"), CertificateAuthority.create("apps")
     without_etcd, node = Node(), Node()

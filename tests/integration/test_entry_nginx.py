@@ -151,6 +151,7 @@ async def test_uploads_end_before_they_fill_the_disk(tmp_path: Path, monkeypatch
         assert bed.apps["web1"].seen == []
 
 
+@pytest.mark.slow
 async def test_a_dead_or_hung_nginx_is_reported_but_not_its_restart(tmp_path: Path) -> None:
     now_s = 0.0
 

@@ -257,6 +257,7 @@ async def test_without_a_certificate_nobody_reads_the_records(place: Place) -> N
         assert (await post(place.api_url + path, {}, stranger))[0] == 403
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio(loop_scope="module")
 async def test_an_application_s_machine_knows_which_nodes_tell_it_who_leads(
     place: Place,

@@ -221,6 +221,7 @@ async def eventually_waits(node: Node) -> None:
     await until(waits, "a commit waits")
 
 
+@pytest.mark.slow
 async def test_our_own_acts_do_not_wait_for_a_standby_that_is_gone(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.server.set_sync_names(("fra",))

@@ -102,6 +102,7 @@ async def test_a_planned_stop_waits_for_transactions_that_are_under_way(machine:
     await user.close()
 
 
+@pytest.mark.slow
 async def test_once_the_proxies_are_idle_a_planned_stop_waits_only_for_other_clients(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -116,6 +117,7 @@ async def test_once_the_proxies_are_idle_a_planned_stop_waits_only_for_other_cli
         await asyncio.wait_for(stop, WAIT_S)
 
 
+@pytest.mark.slow
 async def test_a_transaction_that_does_not_end_is_not_waited_for_longer(machine: Machine) -> None:
     ams = await machine.primary()
     user = await psycopg.AsyncConnection.connect(ams.client())
@@ -209,6 +211,7 @@ async def test_a_file_that_was_not_reloaded_admits_nobody(machine: Machine) -> N
     await ams.until("it says so", lambda seen: seen.admits_clients)
 
 
+@pytest.mark.slow
 async def test_a_clock_that_was_set_back_keeps_nobody_out(machine: Machine) -> None:
     """The file's mtime is then in the future, so every reload seems older than the file."""
     ams = await machine.primary()
@@ -436,6 +439,7 @@ async def test_locales_that_are_other_than_the_databases_are_told(machine: Machi
     assert all(words in each for words, each in zip(expected, told, strict=True))
 
 
+@pytest.mark.slow
 async def test_timeouts_of_a_user_do_not_end_our_connections(machine: Machine) -> None:
     ams = await machine.primary()
     names = ["statement_timeout", "idle_session_timeout", "lock_timeout"]

@@ -20,6 +20,7 @@ def is_slow(client: store.SimStore) -> bool:
     return AT_S <= client._etcd.loop.time() < AT_S + 25.0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("takes_s", [0.65, 0.95])
 def test_a_store_that_answers_late_and_always_fences_nobody(monkeypatch: pytest.MonkeyPatch, takes_s: float) -> None:
     """The fence must get a confirmed renewal's deadline before the next slow renewal is sent."""
@@ -52,7 +53,7 @@ def test_a_store_that_answers_no_commit_in_time_and_carries_each_out_fences_nobo
     assert gap_s(result, AT_S) < 1.0
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["ams", "fra"])
 def test_a_restart_in_a_pause_ends_before_it(node: str) -> None:
     result = play(
@@ -64,7 +65,7 @@ def test_a_restart_in_a_pause_ends_before_it(node: str) -> None:
     assert gap_s(result, AT_S) < 2.0
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("later_s", [0.1, 0.3, 0.5])
 def test_a_pause_in_the_middle_of_a_switchover_keeps_nobody_down(later_s: float) -> None:
     result = play(
@@ -75,7 +76,7 @@ def test_a_pause_in_the_middle_of_a_switchover_keeps_nobody_down(later_s: float)
     assert gap_s(result, AT_S) < 2.0
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("later_s", [0.0, 0.01, 0.04])
 def test_a_pause_in_the_middle_of_a_failover_lets_it_end(later_s: float) -> None:
     result = play(
@@ -87,7 +88,7 @@ def test_a_pause_in_the_middle_of_a_failover_lets_it_end(later_s: float) -> None
     assert gap_s(result, AT_S) < 2.0
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("later_s", [0.05, 0.6])
 def test_a_disk_that_stalls_in_a_restart_leaves_the_lead_to_the_standby(later_s: float) -> None:
     result = play(
@@ -115,7 +116,7 @@ def test_who_is_forced_to_lead_and_would_lose_nothing_does_so_at_once() -> None:
     assert gap_s(result, AT_S) < 20.0
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("harm", ["hang fence", "kill agent"])
 def test_of_two_standbys_the_one_that_can_take_over_is_counted_on(harm: str) -> None:
     result = play(

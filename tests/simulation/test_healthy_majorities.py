@@ -18,7 +18,7 @@ def test_an_etcd_that_reads_and_refuses_writes_costs_no_commit(later_s: float) -
     assert gap_s(result, AT_S) < 1.0
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("paused", [(), (PAUSE,)], ids=["running", "paused"])
 @pytest.mark.parametrize("later_s", [0.3, 0.5, 0.6, 0.7, 0.8, 0.9, 1.0])
 def test_a_restart_ends_although_its_agent_dies_in_the_middle(later_s: float, paused: tuple[Fault, ...]) -> None:
@@ -50,7 +50,7 @@ def test_who_was_fenced_in_a_pause_starts_again_although_its_agent_dies(later_s:
     assert gap_s(result, AT_S) < 3.0
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("later_s", [0.005, 0.01, 0.02])
 def test_a_term_goes_back_when_the_fence_of_its_new_leader_stays_away(later_s: float) -> None:
     """The target has accepted the term but is not promoted yet.  The old primary is healthy."""

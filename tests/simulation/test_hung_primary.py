@@ -53,7 +53,7 @@ def test_a_new_agent_finds_that_the_primary_hangs() -> None:
     assert 60.0 < gap_s(result, AT_S) < 75.0
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_postmaster_that_its_disk_keeps_from_dying_is_replaced_all_the_same(seed: int) -> None:
     """A process blocked in a write, to its log for example, dies only when the disk responds."""

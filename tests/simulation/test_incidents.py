@@ -9,7 +9,7 @@ from simulator.history import BecamePrimary, StateChanged
 from tests.simulation.stories import AT_S, began_s, fenced, gap_s, leaders, play, rules, states
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("member", ["wit", "fra"])
 def test_row_01_a_leader_of_etcd_whose_disk_stalls_holds_up_no_primary(member: str) -> None:
     """A stalled etcd member does not stay etcd's leader, so the primary's renewals continue."""
@@ -104,7 +104,7 @@ def test_row_28_a_long_recovery_is_waited_for() -> None:
     assert len(began) == 2
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["freeze", "suspend"])
 @pytest.mark.parametrize(("node", "within_s"), [("fra", 4.0), ("wit", 1.5)])
 def test_row_59_a_machine_beside_the_primary_that_stands_still_costs_a_moment(

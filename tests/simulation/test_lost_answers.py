@@ -10,6 +10,7 @@ def lost(node: str, act: str, later_s: float = 0.0) -> Fault:
     return Fault(AT_S - 0.1, "lose answer", node, other=act, amount=later_s)
 
 
+@pytest.mark.slow
 def test_a_primary_renews_while_its_postgres_does_not_answer_an_act() -> None:
     """If the loop waited for that reply, the permission would end first."""
     result = play(lost("ams", "admit"), Fault(AT_S, "ask", "ams", other="restart"))
@@ -27,7 +28,7 @@ def test_a_failover_outlives_a_lost_answer(act: str, later_s: float) -> None:
     assert gap_s(result, AT_S) < 7.0
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("act", ["stop", "start", "kill", "void"])
 def test_a_restart_outlives_a_lost_answer_of_the_fence(act: str) -> None:
     result = play(lost("ams", act), Fault(AT_S, "ask", "ams", other="restart"))

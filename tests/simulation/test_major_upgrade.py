@@ -57,12 +57,14 @@ def test_clients_return_to_the_same_leader_when_the_new_standby_is_synchronous()
     assert gap_s(result, ASKED_S) < 8.0
 
 
+@pytest.mark.slow
 def test_a_third_database_node_comes_back_by_a_copy() -> None:
     result = undisturbed(three=True)
     assert last(result)[1].phase is UpgradePhase.DONE
     assert len(copied(result)) == 1
 
 
+@pytest.mark.slow
 def test_a_second_upgrade_follows_a_failed_one_and_a_successful_one() -> None:
     again = (Fault(at_s, "upgrade", amount=WITHIN_S) for at_s in (12.0, 28.0))
     result = upgraded(Fault(0.0, "fail step", "ams", 10.0, "prepare"), *again, lasts_s=42.0)

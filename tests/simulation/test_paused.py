@@ -9,6 +9,7 @@ from tests.simulation.stories import AT_S, gap_s, leaders, play
 PAUSED = Fault(AT_S, "ask", "", other="pause", amount=60.0)
 
 
+@pytest.mark.slow
 def test_a_clock_that_is_set_in_a_pause_costs_nothing() -> None:
     """The fence's deadline moves earlier by the size of the step, but is still far away."""
     result = play(PAUSED, Fault(AT_S + 5.0, "jump", "ams", 0.0, amount=0.8))
@@ -16,6 +17,7 @@ def test_a_clock_that_is_set_in_a_pause_costs_nothing() -> None:
     assert leaders(result) == ["ams"]
 
 
+@pytest.mark.slow
 def test_a_clock_that_is_set_by_more_than_a_pause_costs_a_restart_and_not_the_pause() -> None:
     """The fence can't tell a step of the clock from a machine that stood still."""
     result = play(PAUSED, Fault(AT_S + 5.0, "jump", "ams", 0.0, amount=-70.0))
@@ -41,7 +43,7 @@ def test_what_was_ended_in_a_pause_by_others_stays_down_although_a_clock_is_set(
     assert all(each.at_s > AT_S + 50.0 for each in again)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("expires_s", [0.05, 0.1, 0.15])
 def test_a_restart_that_expires_while_it_is_under_way_is_carried_through(expires_s: float) -> None:
     """PostgreSQL is down by then, and only the request says that it must start again."""

@@ -18,7 +18,7 @@ def deadlines(fault: Fault) -> list[Extended]:
     return [each for each in told if each.node == "ams" and each.at_s >= fault.at_s]
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["suspend", "jump"])
 def test_a_moment_is_no_reason_to_stop_a_primary(kind: str) -> None:
     """A live migration or a snapshot suspends a machine for about two seconds.
@@ -30,7 +30,7 @@ def test_a_moment_is_no_reason_to_stop_a_primary(kind: str) -> None:
     assert leaders(result) == ["ams"]
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("later_s", [0.4, 0.5, 0.6, 0.7])
 def test_a_new_permission_is_asked_for_at_once(later_s: float) -> None:
     """The rest of the old permission may end before the next regular renewal is due."""

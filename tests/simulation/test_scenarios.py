@@ -34,6 +34,7 @@ def test_a_switchover_takes_less_than_a_second() -> None:
     assert waited == [], "a look before the stop was over made the one that matters late"
 
 
+@pytest.mark.slow
 def test_the_old_primary_is_promotable_soon_after_a_switchover() -> None:
     result = play(Fault(AT_S, "ask", other="switchover"), lasts_s=AT_S + 5.0)
     back_s = next(at_s for at_s, state in states(result) if state.sync == ("ams",))
@@ -50,7 +51,7 @@ def test_a_primary_stops_only_after_a_slow_etcd_has_the_news_for_the_proxies() -
     assert all(said)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("later_s", [0.72, 0.8, 0.9, 1.0])
 def test_who_leads_since_a_moment_is_not_restarted_for_the_standby_that_it_was(
     later_s: float,
@@ -65,6 +66,7 @@ def test_who_leads_since_a_moment_is_not_restarted_for_the_standby_that_it_was(
     assert [rule.split(": ")[1] for rule in told] == ["refused"]
 
 
+@pytest.mark.slow
 def test_writes_go_on_until_the_target_of_a_switchover_has_nearly_caught_up() -> None:
     """The target lags by 183 MB on a link of 25 MB/s.  Writes continue while it catches up."""
     behind = Fault(AT_S - 1.0, "narrow link", "fra", 30.0, amount=25.0)
@@ -76,6 +78,7 @@ def test_writes_go_on_until_the_target_of_a_switchover_has_nearly_caught_up() ->
     assert began_s(result, 2) - stopped_s(result, "ams") < 1.0
 
 
+@pytest.mark.slow
 def test_a_target_that_does_not_catch_up_costs_no_writes() -> None:
     behind = Fault(AT_S - 1.0, "narrow link", "fra", 40.0, amount=2.0)
     much = Fault(AT_S, "write much", "ams", amount=183.0)
@@ -86,6 +89,7 @@ def test_a_target_that_does_not_catch_up_costs_no_writes() -> None:
     assert "did not catch up in time; writes continued" in ended.why
 
 
+@pytest.mark.slow
 def test_the_last_of_the_wal_may_take_longer_than_the_patience_with_others() -> None:
     """The sessions write 80 MB while PostgreSQL stops, and the link carries 20 MB/s."""
     result = play(
@@ -97,6 +101,7 @@ def test_the_last_of_the_wal_may_take_longer_than_the_patience_with_others() -> 
     assert gap_s(result, AT_S) < 6.0
 
 
+@pytest.mark.slow
 def test_a_target_that_gets_no_more_is_given_up_at_once() -> None:
     result = play(
         Fault(AT_S - 1.0, "narrow link", "fra", 30.0, amount=20.0),
@@ -118,6 +123,7 @@ def test_a_killed_postmaster_is_handed_over_at_once() -> None:
     assert began_s(result, 2) < AT_S + 0.5
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("seed", _seeds(10, in_core=3))
 def test_a_standby_takes_over_beside_the_last_processes_of_the_dead_primary(seed: int) -> None:
     """Their commits in progress may be acknowledged until the standby detaches, not later (I3)."""
@@ -146,7 +152,7 @@ def test_a_postmaster_that_dies_under_a_look_is_handed_over_too(seed: int, etcd_
     assert began_s(result, 2) < at_s + (1.0 if etcd_slow_s == 0 else 3.0)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("lives_s", [0.01, 0.03, 0.06, 0.5])
 @pytest.mark.parametrize("seed", _seeds(3, in_core=1))
 def test_a_standby_that_comes_and_goes_and_takes_nothing_is_lost(seed: int, lives_s: float) -> None:
@@ -174,6 +180,7 @@ def test_a_primary_that_is_cut_off_stops_before_it_is_replaced() -> None:
     assert ended.at_s < began_s(result, 2)
 
 
+@pytest.mark.slow
 def test_a_standby_that_its_primary_has_outgrown_starts_anew_and_can_take_over() -> None:
     result = play(Fault(AT_S, "outgrow", "fra"), Fault(AT_S + 20, "power", "ams", 15.0))
     assert any(rule.startswith("following: outgrown:") for rule in rules(result, "fra"))
@@ -181,6 +188,7 @@ def test_a_standby_that_its_primary_has_outgrown_starts_anew_and_can_take_over()
     assert gap_s(result, AT_S + 19) < 2.5
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("later_s", [0.0, 0.2, 0.4, 0.6, 0.8])
 def test_a_lost_standby_costs_a_moment_and_no_change_of_leader(later_s: float) -> None:
     """The primary probes itself before it drops the standby.  That must never add a delay."""
@@ -195,6 +203,7 @@ def test_a_cut_between_the_database_nodes_is_a_degrade_and_no_failover() -> None
     assert CommitMode.SOLO in [state.mode for at_s, state in states(result) if at_s > AT_S]
 
 
+@pytest.mark.slow
 def test_a_lost_witness_costs_nothing() -> None:
     result = play(Fault(AT_S, "cut", "wit", 15.0))
     assert [state.mode for _, state in states(result)] == [CommitMode.SOLO, CommitMode.SYNC]
@@ -269,6 +278,7 @@ def test_a_standby_is_promotable_soon_after_one_loss_and_late_if_it_flaps() -> N
     assert second > cuts[1].at_s + 10.0
 
 
+@pytest.mark.slow
 def test_a_standby_that_flaps_before_it_is_promotable_stops_writes_only_twice() -> None:
     """While the fence hangs, commits wait for a returning standby, but etcd never records it."""
     cuts = [Fault(AT_S + 7 * i, "cut", "ams", 2.6, other="fra") for i in range(4)]
@@ -277,6 +287,7 @@ def test_a_standby_that_flaps_before_it_is_promotable_stops_writes_only_twice() 
     assert gap_s(result, cuts[2].at_s) < 0.6
 
 
+@pytest.mark.slow
 def test_one_pause_of_the_standby_stops_writes_once() -> None:
     """It replies again before the WAL towards it is sent again."""
     result = play(Fault(AT_S, "freeze", "fra", 1.5))
@@ -284,12 +295,14 @@ def test_one_pause_of_the_standby_stops_writes_once() -> None:
     assert gap_s(result, AT_S + 1.2) < 0.6
 
 
+@pytest.mark.slow
 def test_a_removal_that_etcd_answers_late_is_one_loss() -> None:
     result = play(Fault(AT_S - 1, "hold swap", "ams", 1.2, other="solo", amount=0.1), Fault(AT_S, "freeze", "fra", 2.0))
     (back_s,) = (at_s for at_s, state in states(result) if state.mode is CommitMode.SYNC and at_s > AT_S)
     assert back_s < AT_S + 6.0
 
 
+@pytest.mark.slow
 def test_the_death_of_an_agent_disturbs_nobody() -> None:
     result = play(Fault(AT_S, "kill agent", "ams", 2.0))
     assert leaders(result) == ["ams"]
@@ -301,6 +314,7 @@ def test_the_death_of_a_fence_is_the_death_of_postgres_and_is_handed_over() -> N
     assert gap_s(result, AT_S) < 8.0
 
 
+@pytest.mark.slow
 def test_a_leader_whose_fence_stays_away_lets_the_standby_lead() -> None:
     result = play(Fault(AT_S, "kill fence", "ams", 20.0))
     assert leaders(result) == ["ams", "fra"]
@@ -409,6 +423,7 @@ def test_one_observer_is_not_enough() -> None:
     assert CommitMode.SOLO in [state.mode for at_s, state in states(result) if at_s > AT_S]
 
 
+@pytest.mark.slow
 def test_the_death_of_agent_and_witness_link_is_no_loss_of_the_host() -> None:
     """wit gets no sign of life, but fra still hears the fence.  So fra must wait for the ttl."""
     result = play(Fault(AT_S, "hang agent", "ams", 20.0), Fault(AT_S, "cut", "ams", 20.0, other="wit"))
@@ -422,12 +437,14 @@ def test_streaming_wal_is_a_sign_of_life() -> None:
     assert leaders(result) == ["ams"]
 
 
+@pytest.mark.slow
 def test_renewals_are_a_sign_of_life() -> None:
     """No heartbeat gets through, and no WAL is written: the leader still renews."""
     result = play(Fault(AT_S, "mute", "ams", 10.0), lasts_s=40.0)
     assert leaders(result) == ["ams"]
 
 
+@pytest.mark.slow
 def test_a_host_that_comes_back_in_time_is_not_replaced() -> None:
     result = play(Fault(AT_S, "cut", "ams", 1.0))
     assert leaders(result) == ["ams"]

@@ -28,6 +28,7 @@ def test_what_has_failed_once_does_not_fail_again(path: Path) -> None:
     assert result.violations == [], f"python -m simulator --plan {path} --trace"
 
 
+@pytest.mark.slow
 def test_the_same_seed_tells_the_same_story() -> None:
     once, again = run(plan_of(64)), run(plan_of(64))
     assert once.history.story == again.history.story

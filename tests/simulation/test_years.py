@@ -11,6 +11,7 @@ from simulator.years.run import run_years
 from tests.tiers.seeds import with_seeds
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", CASES)
 def test_one_kind_of_decay_rings_in_time(name: str) -> None:
     history = run_years(CASES[name])
@@ -26,12 +27,13 @@ def test_a_healthy_year_has_no_alarm() -> None:
     assert any(each.is_healthy for each in history.boardings)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_all_kinds_of_decay_together_break_no_rule(seed: int) -> None:
     assert find_violations(run_years(draw_plan(seed, 90))) == []
 
 
+@pytest.mark.slow
 def test_the_same_plan_gives_the_same_history() -> None:
     assert run_years(draw_plan(1, 15)) == run_years(draw_plan(1, 15))
 

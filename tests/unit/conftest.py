@@ -1,11 +1,24 @@
 """Fixtures that run `init`, for tests of commands that need no running cluster."""
 
+import tomllib
 from collections.abc import Iterator
+from copy import deepcopy
+from functools import lru_cache
 from pathlib import Path
 
 import pytest
 
 from tests.unit.commands import flightmode
+
+_parse_toml = lru_cache(maxsize=64)(tomllib.loads)
+
+
+@pytest.fixture(autouse=True)
+def _parse_each_text_once() -> Iterator[None]:
+    """Tests of commands would spend an eighth of their time on the comments of the same flightmode.toml."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(tomllib, "loads", lambda text, **options: deepcopy(_parse_toml(text, **options)))
+        yield
 
 
 @pytest.fixture(autouse=True)

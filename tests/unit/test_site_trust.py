@@ -48,6 +48,7 @@ async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
     writer.close()
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("kind", ["leaf", "chain", "self-signed", "self-signed authority"])
 async def test_the_probes_accept_the_old_and_the_new_certificate_and_no_other(kind: str, tmp_path: Path) -> None:
     make = {

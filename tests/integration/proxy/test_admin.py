@@ -165,6 +165,7 @@ def test_paused_clients_wait_and_go_on_when_resumed(stage: Stage):
         assert told == [(7,)]
 
 
+@pytest.mark.slow
 def test_who_waits_in_vain_for_a_paused_database_hears_what_to_say():
     """The error must name the missing RESUME, and not blame the pool's size."""
     times = {"hold_for_s": 0.5, "query_wait_s": 0.5}

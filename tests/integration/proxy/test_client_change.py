@@ -147,6 +147,7 @@ def test_a_startup_value_means_what_it_means_directly_or_is_refused(stage: Stage
         )
 
 
+@pytest.mark.slow
 def test_without_the_library_a_reset_returns_to_the_startup_value_too() -> None:
     with staged(server_library=False, pool_size=2) as plain:
         plain.server.sql(SCHEMA)

@@ -190,6 +190,7 @@ def test_pitfall_40_both_sides_full_is_no_deadlock(real: Flightmode):
         assert not sending.is_alive()
 
 
+@pytest.mark.slow
 def test_a_thousand_half_open_clients_are_gone_after_their_deadline(real: Flightmode):
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(4096, hard), hard))
@@ -438,6 +439,7 @@ def test_a_server_that_dies_of_its_clients_settings_is_not_asked_without_end():
         assert server.sessions - sessions < 40
 
 
+@pytest.mark.slow
 @also_timed(5)
 def test_who_kills_its_servers_is_given_up_in_time_also_while_they_serve_others(limit_s: float):
     def fragile(wire: Wire, _: Sham) -> None:

@@ -160,6 +160,7 @@ def test_who_was_known_is_still_known_after_a_reload_without_a_primary():
             assert client.is_asked() == "SCRAM"
 
 
+@pytest.mark.slow
 @also_timed(8)
 def test_names_that_nobody_has_keep_no_user_out_while_the_primary_hangs(limit_s: float):
     with asking() as here, ExitStack() as stack:

@@ -83,6 +83,7 @@ def test_whose_password_only_its_client_knows_is_sent_to_log_in_anew_when_it_was
             assert again.execute("SELECT 1").fetchone() == (1,)
 
 
+@pytest.mark.slow
 def test_nobody_is_sent_away_for_an_old_password_while_a_server_is_left():
     with (
         listing(scram_secret("old")) as (stage, _),

@@ -150,7 +150,7 @@ def every_type(direct: Wire, form: int) -> Iterator[tuple[str, Value]]:
         yield from ((name, value) for value in values)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("form", [TEXT, BINARY], ids=["text", "binary"])
 def test_a_value_of_every_type_is_set_as_on_a_direct_connection(shop: Shop, form: int) -> None:
     with (

@@ -35,7 +35,7 @@ def test_no_rule_is_broken_by_a_kind_of_fault(name: str) -> None:
     assert any(each.commits is None for each in result.restores)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("path", plan.kept(), ids=lambda path: path.stem)
 def test_what_has_failed_once_does_not_fail_again(path: Path) -> None:
     assert run(plan.load(path)).violations == [], f"python -m simulator.backups --plan {path}"

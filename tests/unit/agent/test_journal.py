@@ -35,6 +35,7 @@ def test_a_directory_that_cannot_be_made_is_tried_again_for_each_record(tmp_path
     journal.close()
 
 
+@pytest.mark.slow
 def test_a_disk_that_stands_still_holds_up_neither_decisions_nor_the_end(tmp_path: Path) -> None:
     journal = FileJournal(tmp_path)
     # Opening a pipe that nobody reads blocks, like a dead disk.

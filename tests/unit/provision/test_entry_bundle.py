@@ -66,6 +66,7 @@ def test_nodes_get_the_newest_secrets_and_only_entries_get_the_site_s_key(site: 
     assert ams.entry["certificate.pem"].startswith(b"-----BEGIN CERTIFICATE")
 
 
+@pytest.mark.slow
 def test_an_entry_keeps_its_certificate_until_it_is_renewed(site: Path) -> None:
     def certificate() -> bytes:
         return bundle(site, "ams").entry["tls/client.crt"]
@@ -99,6 +100,7 @@ WRONG = (
 )
 
 
+@pytest.mark.slow
 def test_check_and_provision_refuse_a_wrong_file_alike(site: Path, capsys: pytest.CaptureFixture[str]) -> None:
     config, home = load_cluster_dir(site).config, site.parent
     for path, content, words in WRONG:

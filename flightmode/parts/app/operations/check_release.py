@@ -41,6 +41,9 @@ async def check_release(machines: DeployMachines, names: Sequence[str], release:
     return judge_release([parse_facts(name, ran.out) for name, ran in answers.items()], setup)
 
 
+_FACTS = TypeAdapter(ReleaseFacts)
+
+
 def describe_setup(config: Config) -> ReleaseSetup:
     """Return what the rule needs of flightmode.toml."""
     app = config.app
@@ -70,7 +73,7 @@ def parse_facts(machine: str, output: str) -> ReleaseFacts:
     """Read a machine's answer.  The application could have written it, so no control character gets through."""
     lines = [each.removeprefix(MARK) for each in output[-ANSWER_BYTES:].split("\n") if each.startswith(MARK)]
     try:
-        facts = TypeAdapter(ReleaseFacts).validate_python(_clean_texts(json.loads("".join(lines[-1:]))))
+        facts = _FACTS.validate_python(_clean_texts(json.loads("".join(lines[-1:]))))
     except (ValueError, RecursionError):
         return ReleaseFacts(unasked=[f"anything on {machine}: the check gave no answer"])
     facts.variables = [each for each in facts.variables if re.fullmatch(r"\w+", each.name)]

@@ -52,6 +52,7 @@ async def test_a_release_that_fails_with_customers_is_taken_back(site: Site) -> 
     assert site.story.endswith("b ams, undrain ams, drain ams, a ams, undrain ams")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("lives", [4, 7, 8, 9, 10])
 async def test_a_killed_deploy_continues_and_ends_its_drain(site: Site, lives: int) -> None:
     site.lives = lives
@@ -87,6 +88,7 @@ async def test_rollback_goes_back_one_release_each_time_without_a_migration(site
         await site.deploys().rollback()
 
 
+@pytest.mark.slow
 async def test_a_rollback_that_loses_a_machine_at_any_command_goes_back_only_one_release(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -92,6 +92,7 @@ async def test_then_a_new_machine_comes_at_the_same_address(found: Path) -> None
     assert "node replace" not in told
 
 
+@pytest.mark.slow
 async def test_or_another_one_and_etcd_gets_no_new_certificate_before_that_has_come(
     found: Path,
 ) -> None:
@@ -103,6 +104,7 @@ async def test_or_another_one_and_etcd_gets_no_new_certificate_before_that_has_c
     assert next_step(found) == "flightmode certs renew"
 
 
+@pytest.mark.slow
 async def test_a_newcomer_that_is_lost_too_makes_room_for_the_next(found: Path) -> None:
     world = lacking()
     await renews(found, world, "ams")
@@ -144,6 +146,7 @@ async def test_no_node_is_replaced_before_all_others_trust_the_new_authority(fou
     assert read_skipped_nodes(found) == ["ams"]
 
 
+@pytest.mark.slow
 async def test_a_node_that_is_back_has_its_turn_and_is_left_out_no_longer(found: Path) -> None:
     await renews(found, lacking(), "ams")
     world = lacking("wit")

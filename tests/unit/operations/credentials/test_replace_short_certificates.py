@@ -31,6 +31,7 @@ def shorten(here: ClusterDir, folder: str) -> None:
     (here.home / folder / "client.crt").write_bytes(issuer.issue_client("short", 825).certificate)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("folder", ["operator", "apps/web/tls", "entries/fra/tls", "cache/wit/tls"])
 def test_one_short_certificate_brings_new_keys_that_end_with_the_ca(here: ClusterDir, folder: str) -> None:
     old = read_leaves(here)

@@ -130,6 +130,7 @@ def test_adopt_logs_in_like_its_node(
     assert (host, path, login.user, login.port, login.alias) == ("10.0.0.4", "/data", "debian", 2200, "box")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("ssh_config")
 @pytest.mark.parametrize(("by", "new"), [("10.0.0.4", ("root", 22, None)), ("box", ("debian", 2200, "box"))])
 async def test_a_replacement_reaches_each_machine_by_its_own_login(toml: Path, by: str, new: Any) -> None:
@@ -140,6 +141,7 @@ async def test_a_replacement_reaches_each_machine_by_its_own_login(toml: Path, b
     assert {each for each in seen if each[0] in ("ams", "par")} == {("ams", "ubuntu", 2222, None), ("par", *new)}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("ssh_config")
 @pytest.mark.parametrize(("host", "new"), [("10.0.0.4", ("admin", 22, None)), ("box", ("debian", 2200, "box"))])
 async def test_a_move_reaches_each_machine_by_its_own_login(toml: Path, host: str, new: Any) -> None:
@@ -161,6 +163,7 @@ def test_a_new_login_changes_no_file_that_a_service_reads(toml: Path) -> None:
     assert path in set(list_unwanted_files(before)) - set(list_unwanted_files(after))
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
 @pytest.mark.parametrize(
     "web",

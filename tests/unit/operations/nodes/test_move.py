@@ -31,6 +31,7 @@ class WorldWithOnlyCopy(World):
         return replace(status, nodes=tuple(nodes))
 
 
+@pytest.mark.slow
 async def test_the_option_that_a_refusal_names_lets_the_move_go_on(toml: Path) -> None:
     text, world = elsewhere(read_config_text(toml)), WorldWithOnlyCopy()
     with pytest.raises(RequestRefused, match="add --drop-commits"):
@@ -40,6 +41,7 @@ async def test_the_option_that_a_refusal_names_lets_the_move_go_on(toml: Path) -
     assert read_config_text(toml) == text
 
 
+@pytest.mark.slow
 async def test_it_ends_with_the_text_that_was_read_at_first(toml: Path) -> None:
     """The file of --to may be changed, or gone, an hour later."""
     text, world = elsewhere(read_config_text(toml)), World()

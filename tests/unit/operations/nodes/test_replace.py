@@ -55,6 +55,7 @@ async def test_an_exchange_goes_its_way(toml: Path) -> None:
     require_nothing_pending(load_cluster_dir(toml))
 
 
+@pytest.mark.slow
 async def test_the_cache_leaves_first_and_again_after_an_interruption(toml: Path) -> None:
     replace_file_text(toml, f"{read_config_text(toml)}\n[cache]\nmemory_mb = 32\n")
     world = World()
@@ -76,6 +77,7 @@ async def test_a_node_whose_cache_cannot_leave_is_replaced_only_once_it_is_off(t
     assert world.told[-1] == "provision par fra wit"
 
 
+@pytest.mark.slow
 async def test_a_connection_that_breaks_while_the_cache_leaves_ends_the_replacement(toml: Path) -> None:
     replace_file_text(toml, before := f"{read_config_text(toml)}\n[cache]\nmemory_mb = 32\n")
     world = World(when=Mock(side_effect=HostUnreachable("the connection broke")))
@@ -285,7 +287,7 @@ def test_flightmode_toml_keeps_its_mode(toml: Path) -> None:
 # ------------------------------------------------------------- the new machine is lost too
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("event", ["etcd is asked", FOLLOW, "fra hears of it", "provision par fra wit"])
 async def test_another_one_comes_in_the_place_of_one_that_is_lost_before_it_was_there(toml: Path, event: str) -> None:
     world = World()
@@ -305,7 +307,7 @@ async def test_another_one_comes_in_the_place_of_one_that_is_lost_before_it_was_
     assert not (toml.parent / "nodes" / "par").exists()
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("event", ["fra leads", FOLLOW, "provision osl fra wit"])
 async def test_the_second_exchange_too_goes_on_where_it_stopped(toml: Path, event: str) -> None:
     """If the node that is being removed leads by then, it hands over."""
@@ -352,6 +354,7 @@ async def test_a_newcomer_whose_disk_was_emptied_is_another_member(toml: Path) -
     assert [each.id for each in world.members.known] == [2, 3, 101]
 
 
+@pytest.mark.slow
 def test_a_newcomer_that_was_installed_anew_is_taken_with_its_new_key(
     toml: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -390,6 +393,7 @@ async def test_an_old_machine_that_is_half_dead_keeps_no_new_one_from_coming(tom
     require_nothing_pending(load_cluster_dir(toml))
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("broken", [set(), {"ams"}])
 async def test_a_machine_that_keeps_its_secrets_is_named(toml: Path, broken: set[str]) -> None:
     news = list[News]()
@@ -414,6 +418,7 @@ async def test_a_fresh_machine_that_is_uninstalled_does_not_hide_the_old_disk(to
     assert "The old disk of fra" in str(news[-1])
 
 
+@pytest.mark.slow
 async def test_the_old_disk_of_an_incoming_machine_that_comes_anew_is_named(toml: Path) -> None:
     news, world = list[News](), World()
     world.cut_at("provision par fra wit")
@@ -424,6 +429,7 @@ async def test_the_old_disk_of_an_incoming_machine_that_comes_anew_is_named(toml
     assert "old disk of par" in next(judge_left_secrets(toml)).what
 
 
+@pytest.mark.slow
 async def test_another_machine_comes_in_the_place_of_one_that_was_to_come_anew(toml: Path) -> None:
     world = await anew_cut_off(toml, FOLLOW)
     world.away.add("fra")
@@ -478,6 +484,7 @@ async def test_a_machine_that_does_not_fit_costs_etcd_no_member(toml: Path) -> N
         require_nothing_pending(load_cluster_dir(toml))
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("way", ["finish", "again"])
 async def test_one_that_was_cut_off_goes_on_and_nothing_else_begins(toml: Path, way: str) -> None:
     """This holds even while the node responds: its agent runs, but its etcd member was removed."""

@@ -79,6 +79,7 @@ async def test_one_that_was_cut_off_is_finished_while_another_is_lost(toml: Path
     require_nothing_pending(load_cluster_dir(toml))
 
 
+@pytest.mark.slow
 async def test_two_lost_machines_give_way_to_others_one_after_the_other(toml: Path) -> None:
     world = one_left({"fra", "wit"})
     await exchanging(toml, world).replace_node(by("10.0.0.4", out="fra"))

@@ -290,6 +290,7 @@ async def test_silence_alone_revokes_nothing(toml: Path) -> None:
     assert {each.stem for each in list_left_secrets_records(toml)} >= {*NODES, "web"}
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.usefixtures("hosts")
 @pytest.mark.parametrize("options", [(), ("--run-jobs",), ("--take-web-traffic",)])
 def test_either_option_says_that_production_is_gone(

@@ -93,6 +93,7 @@ def cluster(toml: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     return made
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", PROCESSES)
 async def test_it_fails_and_names_each_process_of_a_host_that_stayed_behind(cluster: Cluster, name: str) -> None:
     cluster.hosts[name] = Host(dict.fromkeys(PROCESSES[name], "old"), installed="old")
@@ -103,6 +104,7 @@ async def test_it_fails_and_names_each_process_of_a_host_that_stayed_behind(clus
     ]
 
 
+@pytest.mark.slow
 async def test_a_closed_port_of_the_witness_s_store_is_only_a_warning(cluster: Cluster) -> None:
     cluster.hosts["fra"].reaches_store, told = False, list[object]()
     assert await cluster.upgrade(told.append) == 0
@@ -111,6 +113,7 @@ async def test_a_closed_port_of_the_witness_s_store_is_only_a_warning(cluster: C
     assert "Open port 8010/tcp" in caution
 
 
+@pytest.mark.slow
 async def test_long_certificates_come_with_the_one_round_of_restarts(cluster: Cluster) -> None:
     home = cluster.cluster_dir.home
     CertificateAuthority.load(home / "ca").issue_node("wit", (), days=825).save(home / "nodes/wit/tls", "node")
@@ -118,6 +121,7 @@ async def test_long_certificates_come_with_the_one_round_of_restarts(cluster: Cl
     assert cluster.days_when_rolling == [3653]
 
 
+@pytest.mark.slow
 async def test_it_replaces_a_stranded_proxy_before_the_nodes_and_succeeds(cluster: Cluster) -> None:
     cluster.hosts["web"].runs["proxy"] = "old"
     assert await cluster.upgrade() == 1

@@ -68,7 +68,7 @@ class Stewards:
         assert self.server.requests[before] == "POST /"
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hours", "round_s", "nodes"),
     [
