@@ -12,8 +12,8 @@ from posixpath import basename, dirname
 from tests.tiers.checkout import git
 from tests.tiers.marks import SIMULATION, file_of
 
-BUDGET_S = 360
-"""For the tests of recent changes in a slice, in recorded seconds."""
+BUDGET_S = 240
+"""For the tests of recent changes in a slice, in recorded seconds. A slow machine takes twice as long."""
 _PRODUCT = "flightmode/"
 _IMPORT = re.compile(r"^ *(?:from ([\w.]+) import (\([^)]*|.*)|import ([\w.]+))", re.MULTILINE)
 

@@ -22,6 +22,7 @@ from flightmode.parts.app.rules.release_findings import ReleaseFinding, ReleaseS
 
 _LONGEST_TEXT: Final = 500
 _SHORTEST_LOAD_S: Final = 30.0
+_FACTS = TypeAdapter(ReleaseFacts)
 
 
 async def check_release(machines: DeployMachines, names: Sequence[str], release: str) -> list[ReleaseFinding]:
@@ -39,9 +40,6 @@ async def check_release(machines: DeployMachines, names: Sequence[str], release:
     script = run_probe(config, release, pack_probe(), request)
     answers = await run_on_each(names, lambda name: machines.run_step(name, script))
     return judge_release([parse_facts(name, ran.out) for name, ran in answers.items()], setup)
-
-
-_FACTS = TypeAdapter(ReleaseFacts)
 
 
 def describe_setup(config: Config) -> ReleaseSetup:
