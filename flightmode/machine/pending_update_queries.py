@@ -6,6 +6,8 @@
 import re
 from typing import Final
 
+from flightmode.program_files import render_program
+
 UPGRADE: Final = ("upgrade", "--with-new-pkgs", "-y", "-q")
 """apt-get's arguments.  Each kernel is a new package, which a plain `upgrade` holds back.
 Never `dist-upgrade`: it may remove packages, and it might be one that we run."""
@@ -21,28 +23,7 @@ REFRESHING: Final = "/var/lib/apt/periodic/flightmode-refreshing"
 _SECURITY: Final = re.compile(r"^Inst (?:linux-image-|postgresql-\d+ .*\(\S+ [^)]*-pgdg|.*\(\S+ [^)]*[Ss]ecurity)")
 """PGDG has no security archive, so each of its minor releases of PostgreSQL counts."""
 
-NEWER_KERNEL: Final = r"""
-systemd-detect-virt --container --quiet 2>/dev/null || {
-running=$(uname -r)
-# 6.1.0-28-cloud-amd64, 6.12.41+deb13-cloud-amd64: both of the flavour cloud-amd64.
-flavour=$(echo "$running" | sed -E 's/^[^-]+-([0-9][^-]*-)?//')
-installed() {
-    dpkg-query -W -f "\${db:Status-Status} \${$1}\n" "$2" 2>/dev/null | sed -n 's/^installed //p'
-}
-newest=$(installed Depends "linux-image-$flavour" | sed -nE 's/.*linux-image-([^ ,]+).*/\1/p')
-[ -n "$newest" ] || newest=$(installed Package "linux-image-[0-9]*" |
-    sed -nE "s/^linux-image-([^-]+-([0-9][^-]*-)?$flavour)(-unsigned)?\$/\1/p" |
-    sort -V | tail -n 1)
-# Debian sometimes fixes a kernel without giving it a new name.
-built=$(uname -v | sed -nE 's/.* Debian ([0-9][^ ]*).*/\1/p')
-fixed=$(installed Version "linux-image-$running")
-if [ -n "$newest" ] && dpkg --compare-versions "$newest" gt "$running"; then
-    echo reboot
-elif [ -n "$built" ] && [ -n "$fixed" ] && dpkg --compare-versions "$fixed" gt "$built"; then
-    echo reboot
-fi
-}
-"""
+NEWER_KERNEL: Final = render_program(__file__, "newer_kernel.sh")
 """A shell script that prints `reboot` if a newer kernel of the running flavour is installed.
 
 The flavour's metapackage names that kernel.  Without one, it is the highest that is installed.

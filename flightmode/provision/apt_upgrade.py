@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from flightmode.config import Config
 from flightmode.errors import StepFailed
 from flightmode.machine.pending_update_queries import NEWER_KERNEL, REPLACED_FILE, UPGRADE, count_security_updates
+from flightmode.program_files import render_program
 from flightmode.provision.commands.apt_install import UPDATE, locked_apt_command
 from flightmode.provision.desired.desired_state import AGENT, FENCE, PROXY, DesiredHost, HostRole
 from flightmode.provision.facts.probe_process_releases import PIDS_OF
@@ -55,20 +56,13 @@ class OutdatedSoftware:
 
 def render_stale_units_script(units: Sequence[str]) -> str:
     """A shell script that names each unit which runs replaced files.  It exits if it can't tell."""
-    return f"""{PIDS_OF}
-old={shlex.quote(REPLACED_FILE)}
-unknown() {{ echo "it is unknown whether $unit runs replaced files: $1" >&2; exit 1; }}
-for unit in {shlex.join(units)}; do
-    pids_of "$unit" || unknown "its processes could not be listed"
-    for pid in $pids; do
-        grep -qE "$old" "/proc/$pid/maps" 2>/dev/null
-        case $? in
-            0) echo "stale $unit"; break ;;
-            1) ;;
-            *) [ ! -e "/proc/$pid" ] || unknown "/proc/$pid/maps can't be read" ;;
-        esac
-    done
-done"""
+    return render_program(
+        __file__,
+        "list_stale_units.sh",
+        define_pids_of=PIDS_OF,
+        replaced_file=shlex.quote(REPLACED_FILE),
+        units=shlex.join(units),
+    )
 
 
 def render_outdated_script(wanted: DesiredHost) -> str:

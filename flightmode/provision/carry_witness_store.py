@@ -14,6 +14,7 @@ from typing import Final
 from flightmode.errors import WitnessWalUnavailable
 from flightmode.errors.base import ErrorCase
 from flightmode.model.hosts.durable_shell import render_durable_move
+from flightmode.program_files import render_program
 from flightmode.remote.ssh import SshHost
 from flightmode.timeouts import limit_time
 
@@ -65,16 +66,9 @@ def _render_pack(store_dir: Path) -> str:
 
     The earlier ones count too: a new term's log is empty at first, and then has to catch up.
     """
-    return f"""export LC_ALL=C
-cd {quote(str(store_dir.parent))} 2>/dev/null || exec tar -cf - -T /dev/null
-for lines in 1p '2,$p'; do
-    for store in wal $(ls -dr wal.of-* 2>/dev/null); do
-        for log in $(ls -dr "$store"/{"[0-9]" * 10} 2>/dev/null | sed -n "$lines"); do
-            printf '%s\\n' "$log/header.json" "$log"/*.pieces
-        done
-    done
-done | tar --format=ustar --no-recursion --verbatim-files-from -cf - -T - 2>/dev/null
-"""
+    return render_program(
+        __file__, "pack_witness_store.sh", state_dir=quote(str(store_dir.parent)), ten_digits="[0-9]" * 10
+    )
 
 
 async def _stream_files(witness: SshHost, pack: str, primary: SshHost, draft: str, most_bytes: int) -> tuple[int, bool]:

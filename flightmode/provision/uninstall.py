@@ -16,6 +16,7 @@ from flightmode.model.drills.drill_fault import ENTRY_RUNNER, NODE_RUNNER
 from flightmode.model.hosts.durable_shell import render_durable_move
 from flightmode.model.hosts.host_process_releases import RELEASES
 from flightmode.model.node_users import PROXY_USER
+from flightmode.program_files import render_program
 from flightmode.provision.adopt.adopt_cutover_script import OF_OLD
 from flightmode.provision.commands.rename_together import RENAMES_FILES
 from flightmode.provision.commands.symlink_safe_commands import render_in_data_parent, render_probe_functions
@@ -138,21 +139,7 @@ def stop_units_command(units: tuple[str, ...]) -> str:
 
     A missing unit counts as stopped, because a host may be only half set up.
     """
-    return f"""set -e
-for unit in {" ".join(map(quote, units))}; do
-    known=$(systemctl show --property=LoadState --value "$unit")
-    if [ "$known" != not-found ]; then
-        systemctl stop "$unit"
-        [ "$known" = masked ] || systemctl disable --quiet "$unit"
-    fi
-    state=$(systemctl show --property=ActiveState --value "$unit")
-    case "$state" in
-        inactive) ;;
-        failed) systemctl reset-failed "$unit" ;;
-        *) echo "$unit does not stop: it is $state" >&2; exit 1 ;;
-    esac
-done
-"""
+    return render_program(__file__, "stop_units.sh", units=" ".join(map(quote, units)))
 
 
 def move_data_aside_command(data_dir: str, user: str) -> str:
@@ -164,39 +151,19 @@ def move_data_aside_command(data_dir: str, user: str) -> str:
     rename = f"""kept=$data.of-$(date +%Y%m%dT%H%M%S)
 {render_durable_move('"$data"', '"$kept"')} &&
     {{ [ ! -e "$data.unfinished" ] || {render_durable_move('"$data.unfinished"', '"$kept.unfinished"')}; }}"""
-    return f"""set -e
-[ -e {data} ] || exit 0
-real=$(realpath {data})
-{render_probe_functions(user)}
-for home in /etc/postgresql/*/*; do
-    [ -e "$home/postgresql.conf" ] || continue
-    ! read_file "$home/start.conf" 2>/dev/null | grep -qE '^[[:space:]]*disabled' || continue
-    major=$(basename "$(dirname "$home")") name=$(basename "$home")
-    its=$(run_for "$home" pg_conftool -s "$major" "$name" show data_directory 2>/dev/null) ||
-        continue
-    [ "$(realpath -m "$its")" != "$real" ] || exit 0
-done
-for process in /proc/[0-9]*; do
-    if [ "$(readlink "$process/cwd" 2>/dev/null)" = "$real" ]; then
-        echo "process ${{process#/proc/}} still uses $real" >&2
-        exit 1
-    fi
-done
-{render_in_data_parent(data_dir, user, rename)}
-"""
+    return render_program(
+        __file__,
+        "move_data_aside.sh",
+        data=data,
+        define_probe_functions=render_probe_functions(user),
+        rename_data=render_in_data_parent(data_dir, user, rename),
+    )
 
 
 def clean_up_leftovers_command(data_dir: str) -> str:
     """A shell command that deletes journal, log and record, and prints the rest.  Repeatable."""
     state, data = quote(STATE), quote(data_dir)
-    return f"""set -e
-rm -f {state}/journal.jsonl {state}/journal.jsonl.[0-9]*
-rm -f {state}/postgres.log {state}/postgres.log.[0-9]*
-[ ! -d {state}/record ] || find {state}/record -maxdepth 1 -name 'record.sqlite*' -delete
-[ ! -d {state}/record ] || [ -L {state}/record ] || rmdir --ignore-fail-on-non-empty {state}/record
-[ ! -d {state}/wal ] || [ -L {state}/wal ] || rmdir --ignore-fail-on-non-empty {state}/wal
-[ ! -d {state} ] || rmdir --ignore-fail-on-non-empty {state}
-for path in {state}/* {state}-etcd.* {f"{data} {data}.*" if data_dir else ""}; do
-    [ ! -e "$path" ] || echo "$path"
-done | sort -u
-"""
+    script = render_program(
+        __file__, "clean_up_leftovers.sh", state=state, data_dirs=f"{data} {data}.*" if data_dir else ""
+    )
+    return f"{script}\n"

@@ -14,8 +14,10 @@ from flightmode.errors import HostUnfit
 from flightmode.operations.checks.port_connectivity import check_ports
 from flightmode.provision.desired.desired_state import TOML
 from flightmode.provision.desired.nftables import render_node_firewall
+from flightmode.provision.network import port_probe
 from flightmode.provision.network.port_check import PortRoundTrip
 from flightmode.remote.port import RemoteCommandResult
+from flightmode.remote.system_python import SYSTEM_PYTHON
 from hosts import providers
 from hosts.commands import run
 from tests.unit.provision.plan_setup import want
@@ -35,10 +37,11 @@ class Shell:
 
     namespace: str
     home: Path
+    python: str = SYSTEM_PYTHON
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
         line = f"PATH={self.home}:$PATH; {command.replace(TOML, str(self.home / 'toml'))}"
-        argv = ("nsenter", f"--net=/run/netns/{self.namespace}", "sh", "-c", line)
+        argv = ("nsenter", f"--net=/run/netns/{self.namespace}", "sh", "-c", line.replace(SYSTEM_PYTHON, self.python))
         child = await asyncio.create_subprocess_exec(*argv, stdout=asyncio.subprocess.PIPE)
         out, _ = await child.communicate()
         return RemoteCommandResult(await child.wait(), out.decode(), "")
@@ -132,10 +135,25 @@ async def test_our_own_firewall_does_not_refuse_a_new_machine(net: Net) -> None:
     assert "6 (provision has yet to open the firewall)" in net.said[0]
 
 
-async def test_a_host_without_perl_is_unknown(net: Net) -> None:
-    net.shells["fra"].has_program("perl", "exit 127")
+async def test_a_host_without_python_is_named_and_the_others_are_checked(net: Net) -> None:
+    net.shells["fra"].python = "/nowhere/python3"
     await net.check()
-    assert "no probe was possible" in net.said[0]
+    assert "the ports to and from fra can't be tried before Python is installed" in net.said[0]
+    assert "no probe was possible" in net.said[1]
+    net.shells["ams"].blocks("tcp dport 2380 reject")
+    (line,) = await net.refusals()
+    assert "on 2380/tcp (etcd): the packets arrive at ams" in line
+
+
+async def test_other_traffic_does_not_crowd_a_probe_out(net: Net) -> None:
+    ams, fra, port, first = net.shells["ams"], net.shells["fra"], port_probe.ProbedPort(8009, "udp"), 61056
+    started = await ams.run(port_probe.start_watcher_command("check", first, []))
+    sender = "import socket; link = socket.socket(type=socket.SOCK_DGRAM)"
+    traffic = f"{sender}; [link.sendto(bytes(1400), ('{net.at['ams']}', 5432)) for _ in range(20_000)]"
+    assert (await fra.run(f'{SYSTEM_PYTHON} -c "{traffic}"')).status == 0
+    await fra.run(port_probe.send_probes_command("check", first, 63, [(net.at["ams"], port)]))
+    collected = await ams.run(port_probe.collect_results_command("check"))
+    assert port_probe.parse_probe_output(started.out + collected.out).arrived == {(port, 63): net.at["fra"]}
 
 
 async def test_a_node_that_sends_from_another_address_is_refused(net: Net) -> None:

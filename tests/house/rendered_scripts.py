@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -104,6 +105,8 @@ def _scripts_of_files(files: Iterable[DesiredFile]) -> Iterator[str]:
         text = file.content.decode()
         if text.startswith(("#!/bin/sh", "#!/bin/bash")) or file.path.endswith(".sh") or "[Service]" in text:
             yield text
+        # apt's hooks.  The comment shows test_shellcheck.py that the whole line is read.
+        yield from (f"# {hook[0]}\n{hook[1]}" for hook in re.finditer(r'\S+-Invoke\S* \{ "(.*)"; \};', text))
 
 
 def _scripts_of_steps(steps: Iterable[ProvisionStep]) -> Iterator[str]:
@@ -152,6 +155,10 @@ def _render_release() -> Iterator[str]:
     yield compile_on_host.LOOK
     yield compile_on_host._render_build_script(builder, "release")
     yield compile_on_host._start_build_command(builder, "/var/cache/build", "build.service")
+    host = Mock(run=AsyncMock(return_value=RemoteCommandResult(0, "", "")))
+    asyncio.run(compile_on_host._wait_for_build(builder, host, "/var/cache/build", "build.service", print))
+    asyncio.run(compile_on_host.remove_build_dirs(builder, host, Mock(build_id=_TOKEN)))
+    yield from (call.args[0] for call in host.run.call_args_list)
     yield install.unpack_command(RELEASE)
     yield proxy_library_steps.library_step(_desired_host(CONFIG, "ams")).command
     yield proxy_library_steps.rebuild_step(CONFIG, 18).command

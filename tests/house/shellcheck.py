@@ -4,6 +4,7 @@ import re
 import shlex
 import subprocess
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -14,6 +15,7 @@ _SANDBOXED = re.compile(rf"printf '%s\\n' {_QUOTED} > \S+/script$", re.MULTILINE
 """A deploy writes this script to a file, and runs that."""
 _WRITTEN_UNIT = re.compile(rf"printf %s (?='[^']*\[Service\]){_QUOTED}")
 _EXEC = re.compile(r"""^Exec\w+=[-+]*/bin/(sh|bash) -c (?:"((?:[^"\\]|\\.)*)"|'([^']*)')""", re.MULTILINE)
+_PYTHON = re.compile(rf"python3(?: -I)? -c {_QUOTED}")
 _FALSE_WHEN_RENDERED = (
     "SC2016",  # A `$` in single quotes is for the inner shell, whose script is read by itself.
     "SC2043",  # Python writes the list of a loop, which may have one word.
@@ -51,12 +53,24 @@ class ShellFinding:
     report: str = field(compare=False)
 
 
+def _drop_quoted_programs(script: str) -> str:
+    """To shellcheck, such a program is only a word that is slow to read.  One in shell is unpacked separately."""
+    for pattern in (_SANDBOXED, _PYTHON):
+        script = pattern.sub(lambda found: found[0].replace(found[1], "program"), script)
+    return script
+
+
 def run_shellcheck(scripts: Iterable[str], room: Path) -> set[ShellFinding]:
-    """Return the findings.  One process reads all scripts, which stay in `room`."""
+    """Return the findings.  Two processes read the scripts, which stay in `room`."""
     paths = []
-    for number, script in enumerate(scripts):
+    for number, script in enumerate(dict.fromkeys(map(_drop_quoted_programs, scripts))):
         paths.append(room / f"{number}.sh")
         paths[-1].write_text(script)
+    with ThreadPoolExecutor() as threads:
+        return set().union(*threads.map(_check_files, filter(None, (paths[::2], paths[1::2]))))
+
+
+def _check_files(paths: list[Path]) -> set[ShellFinding]:
     argv = ["shellcheck", "--norc", "--format=gcc", f"--exclude={','.join(_FALSE_WHEN_RENDERED)}"]
     ran = subprocess.run([*argv, *paths], capture_output=True, text=True, check=False)
     assert ran.returncode == bool(ran.stdout), ran.stderr

@@ -9,7 +9,7 @@ PACKAGE = Path(__file__).parents[2] / "flightmode"
 WRITE = re.compile(
     r"os\.f(data)?sync\(|os\.(replace|rename)\(|\.write_(text|bytes)\(|shutil\.(copy(2|file|tree)?|move)\(|mkstemp\("
     r'|open\((.*, )?"([wxa]b?\+?|r\+b?)"|\.replace\([\w./ ]+\)'
-    r"""|mv(?<!\wmv) [-"{$./]|"mv"|sed -i|sync(?<!\wsync) (-f|["'/{])"""
+    r"""|mv(?<!\wmv) [-"{@$./]|"mv"|sed -i|sync(?<!\wsync) (-f|["'/{@])"""
 )
 WORDS = ("sync(", "sync ", ".replace(", ".rename(", ".write_", "shutil.", "mkstemp", "open(", "mv", "sed -i")
 """Each match has one of these, which are much faster to find."""
@@ -18,13 +18,13 @@ RENAME = re.compile(r"\.rename(?<!durable_write\.rename)\((?!\))")
 EXCEPTIONS = {
     "in memory: /proc, /run, a pipe or a memfd": {
         "machine/home_scan.py": 2,
-        "parts/app/provision/worker_exit_lease_script.py": 1,
+        "parts/app/provision/worker_exit_lease.sh": 1,
         "parts/app/provision/worker_monitoring.py": 1,
         "parts/app/workers/lease_deadline_file.py": 2,
-        "provision/adopt/adopt_cutover_script.py": 1,
-        "provision/packages/block_automatic_restarts.py": 1,
+        "provision/adopt/start_cutover.sh": 1,
+        "provision/packages/post_apt_hook.sh": 1,
         "provision/steps/proxy_takeover_relay.py": 2,
-        "provision/service_probes/service_login_probe.py": 1,
+        "provision/service_probes/try_service_logins.py": 1,
         "remote/input_feeder.py": 1,
         "witness_wal/order_files.py": 3,
     },
@@ -98,7 +98,8 @@ def list_other_writes(source: str) -> list[str]:
 
 
 def test_every_other_write_has_a_reason() -> None:
-    sources = {str(path.relative_to(PACKAGE)): path.read_text() for path in PACKAGE.rglob("*.py")}
+    paths = [*PACKAGE.rglob("*.py"), *PACKAGE.rglob("*.sh")]
+    sources = {str(path.relative_to(PACKAGE)): path.read_text() for path in paths}
     exempt = ("process/durable_write.py", "model/hosts/durable_shell.py", "demo/")
     found = {name: list_other_writes(text) for name, text in sources.items() if not name.startswith(exempt)}
     allowed = {name: count for files in EXCEPTIONS.values() for name, count in files.items()}
@@ -107,7 +108,8 @@ def test_every_other_write_has_a_reason() -> None:
 
 
 @pytest.mark.parametrize(
-    "line", ["p.write_text(t)", 'open(p, "wb")', "a.rename(b)", "a.replace(b)", "shutil.copy(a, b)", "mv -T a b"]
+    "line",
+    ["p.write_text(t)", 'open(p, "wb")', "a.rename(b)", "a.replace(b)", "shutil.copy(a, b)", "mv -T a b", "mv @a@ b"],
 )
 def test_a_plain_write_is_found(line: str) -> None:
     assert list_other_writes(line) == [line]

@@ -19,5 +19,5 @@ SOURCE = Path(flightmode.__file__).parent
     ],
 )
 def test_no_command_needs_what_only_gnu_s_programs_do(pattern: str, instead: str) -> None:
-    texts = {path: path.read_text() for path in SOURCE.rglob("*.py")}
+    texts = {path: path.read_text() for files in ("*.py", "*.sh") for path in SOURCE.rglob(files)}
     assert [path.name for path, text in texts.items() if re.search(pattern, text)] == [], instead

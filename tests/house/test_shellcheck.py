@@ -1,4 +1,4 @@
-"""shellcheck reads the shell that the product holds in Python strings, and the repository's scripts."""
+"""shellcheck reads the shell that the product sends to hosts, and the repository's scripts."""
 
 import ast
 import re
@@ -7,11 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.program_files import PLACEHOLDER
 from tests.house.rendered_scripts import render_scripts
 from tests.house.shellcheck import ShellFinding, run_shellcheck, unpack_scripts
 
 ROOT = Path(__file__).parents[2]
 PRODUCT = ROOT / "flightmode"
+TEMPLATES = [path for path in PRODUCT.rglob("*.sh") if re.search("(?m)^## ", path.read_text())]
+"""The files for `render_program`.  shellcheck reads them with their values."""
 
 FALSE_FINDINGS = (
     ("SC2010", "! ls -A | grep -qv", "it asks only whether any other name is there"),
@@ -119,6 +122,13 @@ def test_each_module_with_shell_has_at_least_half_of_it_rendered(rendered: list[
     assert unread == NOT_READ.keys(), "render a module's scripts in rendered_scripts.py, or correct NOT_READ"
 
 
+def test_each_line_of_a_template_is_rendered(scripts: list[str]) -> None:
+    everything = "\n".join(scripts)
+    for path in TEMPLATES:
+        pieces = PLACEHOLDER.split(re.sub(r"(?m)^ *##.*\n", "", path.read_text()))[::2]
+        assert all(piece.strip() in everything for piece in pieces), f"render {path} in rendered_scripts.py"
+
+
 def test_a_mistake_is_found_wherever_a_script_is_wrapped(tmp_path: Path) -> None:
     texts = (
         "rm $plain",
@@ -135,6 +145,6 @@ def test_a_mistake_is_found_wherever_a_script_is_wrapped(tmp_path: Path) -> None
 def test_shellcheck_finds_nothing_in_the_script_files() -> None:
     files = [ROOT / "dev", *ROOT.glob(".ci/*"), ROOT / "tests/integration/proxy/drivers/missing"]
     files += [path for folder in ("flightmode", "requirements", "tests") for path in (ROOT / folder).rglob("*.sh")]
-    argv = ["shellcheck", "--norc", "--external-sources", "--format=gcc", *files]
+    argv = ["shellcheck", "--norc", "--external-sources", "--format=gcc", *sorted({*files} - {*TEMPLATES})]
     ran = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False)
     assert ran.returncode == 0, ran.stdout + ran.stderr

@@ -122,6 +122,7 @@ def test_errors_and_log_lines_are_plain() -> None:
     """The reference pages hold only the help texts, and one sentence for each error code."""
     sources = sorted((README.parent / "flightmode").rglob("*.py"))
     found = {str(path): found_in(messages_in(path.read_text())) for path in sources}
+    found |= {str(path): found_in(path.read_text()) for path in (README.parent / "flightmode").rglob("*.sh")}
     assert sources
     assert {name: lines for name, lines in found.items() if lines} == {}
 

@@ -36,7 +36,8 @@ from flightmode.provision.databases import database_sql
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
-from flightmode.provision.service_probes.service_health_scripts import ACCEPTED, REFUSED, login_test_command
+from flightmode.provision.service_probes.service_health_scripts import login_test_command
+from flightmode.provision.service_probes.try_proxy_login import ACCEPTED, REFUSED
 
 
 def check_changeable(config: Config, role: str, *, direct_clients_may_fail: bool) -> None:

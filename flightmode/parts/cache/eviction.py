@@ -10,6 +10,7 @@ from typing import Final
 
 from flightmode.model.app.cache import EVICTS_ABOVE, QUEUE_DATABASE
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
+from flightmode.program_files import render_program
 
 QUEUE_PREFIXES: Final = ("rq:", "redbeat:", "arq:", "saq:", "dramatiq:", "huey.", "bull:", "django_q:")
 """The beginnings of the keys of RQ, of Celery's scheduler RedBeat, and of other task queues."""
@@ -25,90 +26,14 @@ def _format_lua_list(texts: tuple[str, ...]) -> str:
     return "{" + ", ".join(f"'{each}'" for each in texts) + "}"
 
 
-IS_OF_QUEUE: Final = f"""
-local prefixes, words = {_format_lua_list(QUEUE_PREFIXES)}, {_format_lua_list(QUEUE_WORDS)}
-
-local function is_of_queue(key)
-    for _, prefix in ipairs(prefixes) do
-        if key:sub(1, #prefix) == prefix then return true end
-    end
-    for _, word in ipairs(words) do
-        if key:find(word, 1, true) then return true end
-    end
-    local kind = redis.call('TYPE', key).ok
-    return kind == 'list' or kind == 'stream'
-end
-"""
+IS_OF_QUEUE: Final = render_program(
+    __file__, "is_of_queue.lua", prefixes=_format_lua_list(QUEUE_PREFIXES), words=_format_lua_list(QUEUE_WORDS)
+)
 """Defines a Lua function that knows a queue's key by its name or its type."""
 
-# ARGV: `allkeys` or `volatile`; the order.  Returns how many keys it dropped, or -1 for idle.
-_SCRIPT: Final = f"""{IS_OF_QUEUE}
-local function count_excess_bytes()
-    local info = redis.call('INFO', 'memory')
-    local function read(name) return tonumber(info:match('\\n' .. name .. ':(%d+)')) end
-    local used = read('used_memory') - read('mem_not_counted_for_evict')
-    return used - read('maxmemory') * {EVICTS_ABOVE}, read('maxmemory')
-end
-
-local function may_evict(key, ttl_ms)
-    if is_of_queue(key) then return false end
-    return ttl_ms >= 0 or (ARGV[1] == 'allkeys' and redis.call('TYPE', key).ok == 'string')
-end
-
-local function rank_key(key, ttl_ms)
-    if ARGV[2] == 'ttl' then return -ttl_ms end
-    if ARGV[2] == 'random' then return math.random() end
-    return redis.call('OBJECT', 'IDLETIME', key)
-end
-
-local function sample_keys(databases)
-    local found = {{}}
-    for _, database in ipairs(databases) do
-        redis.call('SELECT', database)
-        for _ = 1, 64 do
-            local key = redis.call('RANDOMKEY')
-            local ttl_ms = key and redis.call('PTTL', key)
-            if key and may_evict(key, ttl_ms) then
-                table.insert(found, {{database, key, rank_key(key, ttl_ms)}})
-            end
-        end
-    end
-    table.sort(found, function(one, other) return one[3] > other[3] end)
-    return found
-end
-
-local function read_clock_ms()
-    local now = redis.call('TIME')
-    return now[1] * 1000 + now[2] / 1000
-end
-
-local excess, limit = count_excess_bytes()
-if excess <= 0 then return excess < -limit / 2 and -1 or 0 end
-if not redis.call('INFO', 'replication'):find('role:master') then return -1 end
-local databases, most_keys = {{}}, 0
-for database, keys in redis.call('INFO', 'keyspace'):gmatch('db(%d+):keys=(%d+)') do
-    if database ~= '{QUEUE_DATABASE}' then
-        table.insert(databases, database)
-        most_keys = math.max(most_keys, tonumber(keys))
-    end
-end
--- If the writers are ahead, it holds them up for longer, and chooses less carefully.
-local is_behind = excess > limit / 20
-local until_ms, dropped, misses = read_clock_ms() + (is_behind and 250 or 25), 0, 0
--- A few large values may hide among many small keys of a queue.
-local most_misses = math.min(3 + most_keys / 64, 64)
-repeat
-    local found = sample_keys(databases)
-    misses = #found == 0 and misses + 1 or 0
-    for place = 1, math.ceil(#found / (is_behind and 2 or 4)) do
-        if excess <= 0 then break end
-        redis.call('SELECT', found[place][1])
-        excess = excess - (redis.call('MEMORY', 'USAGE', found[place][2]) or 0)
-        dropped = dropped + redis.call('DEL', found[place][2])
-    end
-until excess <= 0 or misses >= most_misses or read_clock_ms() > until_ms
-return dropped > 0 and dropped or -1
-"""
+_SCRIPT: Final = render_program(
+    __file__, "eviction.lua", define_is_of_queue=IS_OF_QUEUE, evicts_above=EVICTS_ABOVE, queue_database=QUEUE_DATABASE
+)
 
 
 def evict_keys(connection: BlockingCacheConnection, policy: str) -> float:

@@ -17,6 +17,7 @@ from shlex import join, quote
 from flightmode.config import Config, locations_of
 from flightmode.model.hosts.durable_shell import render_durable_move, render_durable_write
 from flightmode.postgres.settings import CONF, HBA, OPEN, SUPERUSER, member_slot_name
+from flightmode.program_files import render_program
 from flightmode.provision.commands.symlink_safe_commands import render_as_user
 from flightmode.provision.desired.desired_state import AGENT, ETCD, FENCE, STAND_IN, UNITS, DesiredHost
 from flightmode.provision.desired.systemd_units import escape_specifiers, quote_argument, render_node_sandbox
@@ -159,19 +160,7 @@ ExecStopPost=/bin/sh {_ROOM}/script back
 TimeoutStartSec={forth_s + 30}
 TimeoutStopSec={_RETURNS_WITHIN_S + 300}
 """
-    command = f"""set -e
-mkdir -p {_ROOM} /run/systemd/system
-cat > {_ROOM}/script.new
-mv -f {_ROOM}/script.new {_ROOM}/script
-printf %s {quote(unit)} > /run/systemd/system/{ADOPTION}
-systemctl daemon-reload
-failed=
-systemctl start {ADOPTION} 2>/dev/null || failed=yes
-while [ "$(systemctl show --property=ActiveState --value {ADOPTION})" = deactivating ]; do
-    sleep 0.2
-done
-[ -z "$failed" ] || {{ cat {_ROOM}/said >&2; exit 1; }}
-"""
+    command = render_program(__file__, "start_cutover.sh", room=_ROOM, unit_text=quote(unit), adoption=ADOPTION)
     return [
         trial_start_step(config, wanted, old),
         # A first primary also waits for the others to say that they have no data.
@@ -196,95 +185,31 @@ def render_cutover_script(config: Config, wanted: DesiredHost, old: DebianCluste
     asks = join(["runuser", "-u", settings.user, "--", "psql"])
     port = str(config.nodes[wanted.name].postgres_port)
     ours = join(["-U", SUPERUSER, "-h", wanted.socket_dir, "-p", port])
-    return f"""old={quote(old.unit_name)}
-cluster={quote(f"{old.major}/{old.name}")}
-start={quote(start_conf_path(old))}
-data={quote(wanted.data_dir)}
-log={quote(str(places.postgres_log))}
-theirs() {{ timeout "$1" {asks} --cluster "$cluster" {_ASKED} "$2" </dev/null; }}
-ours() {{ timeout 5 {asks} {ours} {_ASKED} "$1" </dev/null 2>/dev/null; }}
-as_postgres() {{ (cd / && runuser -u {quote(settings.user)} -- "$@"); }}
-is_ours() {{ ! {{ {_render_debian_may_start(wanted, old)}; }}; }}
-is_bound() {{ {_render_standby_may_lead(wanted)}; }}
-becomes_ours() {{
-    {_render_disable_autostart(old)}
-}}
-forget() {{ rm -f {" ".join(map(quote, _drop_in_paths(old)))}; }}
-{_SCRIPT}"""
-
-
-_SCRIPT = f"""
-now_s() {{ cut -d. -f1 /proc/uptime; }}
-fails() {{ echo "$1" > {_ROOM}/said; exit 1; }}
-serves() {{
-    [ "$(as_postgres head -n 1 "$data/{HBA}" 2>/dev/null)" = "{OPEN}" ] &&
-        [ "$(ours 'SELECT pg_catalog.pg_is_in_recovery()')" = f ]
-}}
-forth() {{
-    ! is_ours || return 0
-    systemctl is-active "$old" > {_ROOM}/was
-    stat -c %s "$log" > {_ROOM}/log 2>/dev/null
-    # What is written now need not be written while nobody serves.
-    for _ in 1 2; do
-        theirs {_WRITES_WITHIN_S} CHECKPOINT
-        [ $? != 124 ] || fails "its CHECKPOINT takes longer than {_WRITES_WITHIN_S} s"
-    done
-    touch {TRIAL}
-    timeout {_STOPS_WITHIN_S} systemctl stop "$old" ||
-        fails "$old did not stop within {_STOPS_WITHIN_S} s"
-    until_s=$(($(now_s) + {SERVES_WITHIN_S}))
-    # It would wait for etcd, however long that takes.
-    systemctl start --no-block {FENCE} {AGENT}
-    until serves; do
-        [ "$(now_s)" -lt $until_s ] || fails "Flightmode did not serve within {SERVES_WITHIN_S} s"
-        sleep 0.2
-    done
-    becomes_ours
-    is_ours || fails "$start can't be written"
-}}
-back() {{
-    if ! is_ours; then
-        systemctl stop {STAND_IN} {AGENT}
-        if is_bound; then
-            echo "a standby may take over by now, so Flightmode goes on" >> {_ROOM}/said
-            becomes_ours
-            systemctl start --no-block {FENCE} {AGENT}
-        else
-            systemctl stop {FENCE}
-            rm -f {TRIAL}
-            old_again
-        fi
-    fi
-    if is_ours; then
-        forget
-        systemctl daemon-reload
-        systemctl mask postgresql.service
-    fi
-    rm -f {TRIAL}
-}}
-old_again() {{
-    grep -qx active {_ROOM}/was || return
-    if [ "$(systemctl is-active "$old")" = deactivating ]; then
-        set -- "${{cluster%%/*}}" "${{cluster#*/}}"
-        pg_ctlcluster --skip-systemctl-redirect -m immediate "$@" stop
-    fi
-    until_s=$(($(now_s) + {_RETURNS_WITHIN_S}))
-    ended="$old serves again"
-    # Debian's unit ignores that its server did not start.
-    until systemctl start "$old"; [ "$(systemctl is-active "$old")" = active ]; do
-        if [ "$(now_s)" -ge $until_s ] || [ "$(systemctl is-system-running)" = stopping ]; then
-            ended="$old does not start: journalctl -u $old"
-            break
-        fi
-        systemctl reset-failed "$old"
-        sleep 2
-    done
-    as_postgres tail -c "+$(($(cat {_ROOM}/log 2>/dev/null || echo 0) + 1))" "$log" 2>/dev/null |
-        grep -E "FATAL|PANIC" | grep -v "the database system is" | tail -n 1 >> {_ROOM}/said
-    # Its own words, and not systemd's about it; of a traceback the last line.
-    journalctl -q _SYSTEMD_UNIT={AGENT} -n 1 -o cat |
-        sed 's/.*\\\\n//' | cut -c 1-400 >> {_ROOM}/said
-    echo "$ended" >> {_ROOM}/said
-}}
-"$1"
-"""
+    return render_program(
+        __file__,
+        "cutover.sh",
+        old_unit=quote(old.unit_name),
+        cluster=quote(f"{old.major}/{old.name}"),
+        start_conf=quote(start_conf_path(old)),
+        data_dir=quote(wanted.data_dir),
+        log=quote(str(places.postgres_log)),
+        psql=asks,
+        psql_options=_ASKED,
+        our_server=ours,
+        user=quote(settings.user),
+        debian_may_start=_render_debian_may_start(wanted, old),
+        standby_may_lead=_render_standby_may_lead(wanted),
+        disable_autostart=_render_disable_autostart(old),
+        drop_ins=" ".join(map(quote, _drop_in_paths(old))),
+        room=_ROOM,
+        hba=HBA,
+        open_line=OPEN,
+        writes_within_s=_WRITES_WITHIN_S,
+        trial=TRIAL,
+        stops_within_s=_STOPS_WITHIN_S,
+        serves_within_s=SERVES_WITHIN_S,
+        fence=FENCE,
+        agent=AGENT,
+        stand_in=STAND_IN,
+        returns_within_s=_RETURNS_WITHIN_S,
+    )

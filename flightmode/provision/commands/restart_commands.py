@@ -3,6 +3,7 @@
 from shlex import quote
 
 from flightmode.model.hosts.durable_shell import render_durable_write
+from flightmode.program_files import render_program
 from flightmode.provision.commands.symlink_safe_commands import render_as_user
 from flightmode.provision.desired.desired_state import AGENT, PROXY, STAND_IN, DesiredHost
 from flightmode.provision.desired.systemd_units import PROGRAM
@@ -37,30 +38,16 @@ def restart_agent_command() -> str:
     comes = f'until systemctl is-active --quiet {AGENT} && [ "$(systemctl show --property='
     comes += f'ActiveState --value {STAND_IN})" = inactive ]; do sleep 0.1; done'
     late = f"the new agent did not start; the stand-in keeps running: journalctl -u {AGENT}"
-    return f"""{_FUNCTIONS}
-if ! is LoadState loaded; then
-    systemctl restart "$agent"
-    exit
-fi
-systemctl start --no-block "$stand_in"
-tries=0
-while ! is ActiveState active; do
-    if is ActiveState failed; then
-        if is ExecMainStatus 2; then
-            systemctl reset-failed "$stand_in"
-            systemctl restart "$agent"
-            exit
-        fi
-        echo "the agent was not restarted, as nothing can stand in: journalctl -u $stand_in" >&2
-        exit 1
-    fi
-    tries=$((tries + 1))
-    [ $tries -lt {_ASKS_S * 5} ] || {{ told; exit {NOT_YET}; }}
-    sleep 0.2
-done
-systemctl restart "$agent"
-timeout {_COMES_WITHIN_S} sh -c {quote(comes)} || {{ echo {quote(late)} >&2; exit 1; }}
-"""
+    return render_program(
+        __file__,
+        "restart_agent.sh",
+        define_functions=_FUNCTIONS,
+        most_tries=_ASKS_S * 5,
+        not_yet=NOT_YET,
+        comes_within_s=_COMES_WITHIN_S,
+        wait_for_agent=quote(comes),
+        late_message=quote(late),
+    )
 
 
 def render_postgres_reload(wanted: DesiredHost) -> str:

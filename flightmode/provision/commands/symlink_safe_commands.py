@@ -5,6 +5,7 @@ from pathlib import PurePosixPath
 from shlex import join, quote
 from typing import Final
 
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import STATE, Ownership
 
 _OF_POSTGRES: Final = ("/var/lib/postgresql", STATE)
@@ -25,24 +26,7 @@ def render_probe_functions(user: str) -> str:
     """
     name = quote(user)
     theirs = f"-maxdepth 0 '(' -user {name} -o -group {name} -perm -020 ')'"
-    return f"""run_for() (
-    at=$1; shift; cd /
-    while [ "$at" != "${{at%/*}}" ]; do
-        [ -z "$(find -H "$at" {theirs} 2>/dev/null)" ] ||
-            exec setpriv --reuid {name} --regid {name} --init-groups -- "$@"
-        at=${{at%/*}}
-    done
-    exec "$@"
-)
-run_in() (
-    at=$1; shift; cd -P "$at" 2>/dev/null || exit 1
-    [ "$PWD" != "$at" ] || exec "$@"
-    run_for "$at" env -C "$at" "$@"
-)
-read_file() {{
-    if [ -L "$1" ]; then run_for "$1" dd if="$1" iflag=nonblock bs=64k status=none
-    else run_in "${{1%/*}}" dd if="${{1##*/}}" iflag=nofollow,nonblock bs=64k status=none; fi
-}}"""
+    return render_program(__file__, "probe_functions.sh", user_can_change=theirs, user=name)
 
 
 def render_enter_directory(path: str, user: str) -> str:
@@ -52,19 +36,7 @@ def render_enter_directory(path: str, user: str) -> str:
     they work only in directories of `user`.  What follows must use relative paths.
     """
     told = "$path leads through a link to a directory that $owner does not own: check that link"
-    return f"""path={quote(path)} owner={quote(user)}
-check_owner() {{
-    [ -z "$linked" ] || [ "$(stat -c %U .)" = "$owner" ] ||
-        {{ printf '%s\\n' "{told}" >&2; exit 1; }}
-}}
-umask 022; cd /; linked=; rest=$path/
-while rest=${{rest#*/}}; [ -n "$rest" ]; do
-    part=${{rest%%/*}} at=$(pwd -P) closed=$(find . -maxdepth 0 -user root ! -perm /022)
-    [ -e "./$part" ] || {{ check_owner; mkdir -p "./$part"; }}
-    cd -P "./$part" || exit 1
-    [ -n "$closed" ] || [ "$(pwd -P)" = "${{at%/}}/$part" ] || linked=yes
-done
-check_owner"""
+    return render_program(__file__, "enter_directory.sh", path=quote(path), user=quote(user), refusal=told)
 
 
 def render_in_data_parent(data_dir: str, user: str, script: str) -> str:

@@ -15,6 +15,7 @@ from flightmode.model.hosts.ability import Ability
 from flightmode.model.hosts.host_process_releases import AGAIN, CURRENT, release_from_path
 from flightmode.model.hosts.optional_part_host_facts import AppFacts, CacheFacts, EntryHostFacts
 from flightmode.process.landlock import CREATE_RULESET, LEAST_VERSION
+from flightmode.program_files import render_program
 from flightmode.provision.commands.symlink_safe_commands import render_probe_functions
 from flightmode.provision.desired import memory_requirements, referenced_files_plan
 from flightmode.provision.desired.desired_state import (
@@ -32,7 +33,7 @@ from flightmode.provision.desired.desired_state import (
     HostRole,
     list_unwanted_files,
 )
-from flightmode.provision.facts import probe_process_releases
+from flightmode.provision.facts import print_config_facts, probe_process_releases
 from flightmode.provision.facts.detect_missed_revocation import CERTIFICATE_ON_HOST, REVOKED_ON_HOST
 from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE
 from flightmode.provision.facts.probe_abilities import ABILITIES_PROBE, parse_lacking_abilities
@@ -43,6 +44,7 @@ from flightmode.provision.network import nat, ufw_and_firewalld
 from flightmode.provision.network.ufw_and_firewalld import HostFirewalls
 from flightmode.provision.packages.block_automatic_restarts import REBOOT_SCRIPT, REBOOTS
 from flightmode.provision.packages.install_postgres_packages import AptSimulation
+from flightmode.remote.system_python import module_source_argv
 
 COMPLETE = ".complete"
 """The file that marks a complete release.  It is written after all else is on the disk."""
@@ -211,82 +213,46 @@ _UNIVERSE = f"""[ "${{ID:-}}" != ubuntu ] ||
 
 # A container can't load the module, and may use only what its host allows.
 _HAS_BBR = "grep -qsw bbr /proc/sys/net/ipv4/tcp_allowed_congestion_control || modprobe -nq tcp_bbr 2>/dev/null"
-_DEBIAN_CLUSTERS = """for home in /etc/postgresql/*/*/; do
-    [ -f "$home/postgresql.conf" ] || continue
-    name=$(basename "$home") major=$(basename "$(dirname "$home")")
-    start=$(read_file "${home}start.conf" 2>/dev/null | sed 's/#.*//' |
-        grep -owEm1 'auto|manual|disabled')
-    active=$(systemctl is-active "postgresql@$major-$name.service" 2>/dev/null || true)
-    data=$(run_for "$home" pg_conftool -s "$major" "$name" show data_directory 2>/dev/null)
-    echo "cluster $major $name ${start:-auto} ${active:-unknown} $data"
-done"""
-
-_OF_TOML = """
-import os, pathlib, sys, tomllib
-toml, default, node = sys.argv[1:]
-told = tomllib.loads(pathlib.Path(toml).read_text())
-mine = told.get("nodes", {}).get(node, {})
-print("member", told["cluster"]["name"], mine.get("postgres_port", 5432))
-print("extensions", *told.get("postgres", {}).get("extensions", []))
-home = pathlib.Path(told.get("postgres", {}).get("data_dir", default).replace("{node}", node))
-version = os.read(os.open(home / "PG_VERSION", os.O_NOFOLLOW | os.O_NONBLOCK), 8).strip()
-print("serves", version.decode() if version.replace(b".", b"").isdigit() else "?", home)
-"""
+_DEBIAN_CLUSTERS = render_program(__file__, "probe_debian_clusters.sh")
 
 
 def render_core_script(wanted: DesiredHost, of_parts: str) -> str:
     """A shell script that prints a line for each fact.  It makes no lasting change."""
-    return f"""
-{render_probe_functions(wanted.postgres_user or "postgres")}
-. /etc/os-release
-echo "os ${{ID:-?}} ${{VERSION_ID:-?}}"
-echo "machine $(uname -m)"
-echo "clock $(date +%s.%N)"
-python3 -c 'import sys; print("python %d.%d" % sys.version_info[:2])' 2>/dev/null
-[ ! -e {CURRENT}/{COMPLETE} ] || echo "release $(readlink {CURRENT})"
-pid=$(systemctl show --property=MainPID --value flightmode-fence.service 2>/dev/null)
-echo "fence $(head -zn1 "/proc/${{pid:-0}}/cmdline" 2>/dev/null | tr -d '\\0')"
-{probe_process_releases.render_process_probe(wanted)}
-{_render_disk_probe(wanted)}
-! /usr/sbin/sshd -T -C "user=${{SUDO_USER:-root}},host=x,addr=127.0.0.1" 2>/dev/null |
-    grep -qixE 'allowtcpforwarding (no|remote)|disableforwarding yes' || echo "forwards no"
-dpkg-query -W -f '${{db:Status-Status}} ${{Package}}\\n' {_shell_join((*wanted.packages, *CLOCKS))} 2>/dev/null |
-    awk '$1 == "installed" {{ print "package " $2 }}'
-dpkg-query -W -f 'backrest ${{Version}}\\n' pgbackrest 2>/dev/null
-cut -d: -f1 /etc/passwd | sed 's/^/user /'
-{render_file_probe(_paths_to_probe(wanted))}
-[ ! -L {CURRENT} ] || echo "written $(stat -c %.Y {CURRENT}) {CURRENT}"
-[ ! -e {APP_EDITED} ] || echo "written $(stat -c %.Y {APP_EDITED}) {APP_EDITED}"
-{render_unit_probe([*wanted.units, *wanted.masked, nat.UNIT])}
-for port in {_shell_join(str(port) for port in wanted.ports)}; do
-    ss -Hltnp "sport = :$port" 2>/dev/null |
-        sed -n "s/.*users:((\\"\\([^\\"]*\\)\\".*/listener $port \\1/p" | head -n 1
-done
-for name in {_shell_join(wanted.kernel)}; do
-    [ "$name" != {CONGESTION} ] || {_HAS_BBR} || continue
-    [ ! -w "/proc/sys/$(echo "$name" | tr . /)" ] || echo "kernel $name $(sysctl -n "$name")"
-done
-{_DEBIAN_CLUSTERS}
-! systemctl is-active {ADOPTION} 2>/dev/null | grep -q activating || echo changing
-{_render_data_dir_probe(wanted)}
-{_render_config_probe(wanted)}
-{of_parts}
-{memory_requirements.SCRIPT}
-{nat.render_nat_probe(wanted)}
-{ufw_and_firewalld.render_firewall_probe(wanted)}
-{_UNIVERSE}
-{REBOOT_SCRIPT}
-{ABILITIES_PROBE}
-{_USERS}
-[ ! -e {GUARD_DIR} ] || echo etcdmarkers
-! nft list table inet flightmode_firewall >/dev/null 2>&1 || echo firewall
-[ ! -s {TOML} ] || echo "toml $(read_file {TOML} | base64 -w 0)"
-[ ! -s {AUTHORITY} ] || echo "authority $(read_file {AUTHORITY} | base64 -w 0)"
-[ ! -s {CERTIFICATE_ON_HOST} ] || echo "certificate $(read_file {CERTIFICATE_ON_HOST} | base64 -w 0)"
-[ ! -s {REVOKED_ON_HOST} ] || echo "revoked $(read_file {REVOKED_ON_HOST} | base64 -w 0)"
-echo "password $({LAST_CHANGE})"
-echo "end"
-"""
+    return render_program(
+        __file__,
+        "host_facts.sh",
+        define_probe_functions=render_probe_functions(wanted.postgres_user or "postgres"),
+        current=CURRENT,
+        complete=COMPLETE,
+        probe_processes=probe_process_releases.render_process_probe(wanted),
+        probe_disks=_render_disk_probe(wanted),
+        packages=_shell_join((*wanted.packages, *CLOCKS)),
+        probe_files=render_file_probe(_paths_to_probe(wanted)),
+        app_edited=APP_EDITED,
+        probe_units=render_unit_probe([*wanted.units, *wanted.masked, nat.UNIT]),
+        ports=_shell_join(str(port) for port in wanted.ports),
+        kernel_settings=_shell_join(wanted.kernel),
+        congestion=CONGESTION,
+        has_bbr=_HAS_BBR,
+        probe_debian_clusters=_DEBIAN_CLUSTERS,
+        adoption=ADOPTION,
+        probe_data_dir=_render_data_dir_probe(wanted),
+        probe_config=_render_config_probe(wanted),
+        probe_parts=of_parts,
+        probe_memory=memory_requirements.SCRIPT,
+        probe_nat=nat.render_nat_probe(wanted),
+        probe_firewalls=ufw_and_firewalld.render_firewall_probe(wanted),
+        probe_universe=_UNIVERSE,
+        probe_reboot=REBOOT_SCRIPT,
+        probe_abilities=ABILITIES_PROBE,
+        probe_users=_USERS,
+        guard_dir=GUARD_DIR,
+        toml=TOML,
+        authority=AUTHORITY,
+        certificate_on_host=CERTIFICATE_ON_HOST,
+        revoked_on_host=REVOKED_ON_HOST,
+        last_change=LAST_CHANGE,
+    )
 
 
 _USERS = f"""\
@@ -309,18 +275,7 @@ def _render_disk_probe(wanted: DesiredHost) -> str:
     The worse one counts.  Only a new machine is judged by its fsync time.
     """
     data = wanted.data_dir or "/var/lib"
-    return f"""set -- /var/lib
-above={shlex.quote(data)}
-while [ ! -d "$above" ]; do above=$(dirname "$above"); done
-[ "$(stat -c %d "$above")" = "$(stat -c %d "$1")" ] || set -- "$1" "$above"
-for at; do
-    echo "free $(df -PB1M "$at" | awk 'NR==2 {{ print $4 }}') $at"
-    [ -e {CURRENT}/{COMPLETE} ] || run_in "$at" sh -c 'began=$(date +%s%N); probe=.flightmode-fsync.$$.$began
-        dd if=/dev/zero of="$probe" bs=8k count=100 oflag=dsync conv=excl 2>/dev/null
-        ended=$(date +%s%N)
-        rm -f "$probe"
-        echo "fsync $(( (ended - began) / 100 ))"'
-done"""
+    return render_program(__file__, "probe_disks.sh", data=shlex.quote(data), current=CURRENT, complete=COMPLETE)
 
 
 def _render_data_dir_probe(wanted: DesiredHost) -> str:
@@ -342,7 +297,7 @@ def _render_config_probe(wanted: DesiredHost) -> str:
     if wanted.role is HostRole.APP:
         return ""
     default = Postgres.model_fields["data_dir"].default
-    look = shlex.join(["python3", "-c", _OF_TOML, TOML, str(default), wanted.name])
+    look = shlex.join([*module_source_argv(print_config_facts), TOML, str(default), wanted.name])
     return f"[ ! -e {TOML} ] || {look} 2>/dev/null"
 
 

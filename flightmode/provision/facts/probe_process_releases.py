@@ -13,6 +13,7 @@ from flightmode.model.hosts.host_process_releases import (
     identify_process,
     release_from_path,
 )
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import DesiredHost, HostRole
 
 PIDS_OF = """pids_of() {
@@ -54,19 +55,9 @@ class HostProcesses:
 def render_process_probe(wanted: DesiredHost) -> str:
     """A shell script that prints a line for each process of Flightmode."""
     units = " ".join(shlex.quote(name) for name in wanted.units if UNIT.match(f"/{name}"))
-    return f"""{PIDS_OF}
-echo "installed $(readlink {CURRENT})"
-for unit in {units}; do
-    pids_of "$unit" || {{ echo "unknown $unit"; continue; }}
-    for pid in $pids; do
-        # `read` starts no program, and PostgreSQL may have hundreds of processes.
-        words=
-        {{ read -r words < "/proc/$pid/cmdline"; }} 2>/dev/null
-        case $words in {RELEASES}/*)
-            echo "process $unit $((pid == main)) $(tr '\\0\\n' '  ' < "/proc/$pid/cmdline")"
-        esac
-    done
-done"""
+    return render_program(
+        __file__, "probe_process_releases.sh", define_pids_of=PIDS_OF, current=CURRENT, units=units, releases=RELEASES
+    )
 
 
 def parse_process_probe(answer: str) -> HostProcesses:

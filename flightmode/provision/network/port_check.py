@@ -164,6 +164,11 @@ def judge_all_probes(needs: Sequence[RequiredPort], seen: Mapping[str, PortProbe
         told += _check_source_address(need, numbers[source], seen[target])
         if samples_ms := seen[source].trips_ms.get(need.target.host):
             trips.append(PortRoundTrip(source, target, tuple(samples_ms)))
+    if bare := [name for name, each in seen.items() if each.lacks_python]:
+        cautions.append(
+            f"the ports to and from {', '.join(bare)} can't be tried before Python is installed there. "
+            "Flightmode installs it later. To try them first, run `sudo apt-get install python3` there"
+        )
     return PortCheckResult(tuple(refusals), tuple(cautions), _summarize_outcomes(outcomes), tuple(trips))
 
 

@@ -13,6 +13,7 @@ from typing import Final
 
 from flightmode.model.web.entry_controller_settings import HAPROXY
 from flightmode.model.web.entry_controller_settings import RULES as ENTRY_RULES
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import DesiredHost, HostRole
 from flightmode.provision.desired.nftables import parse_allow_rules
 from flightmode.provision.step import ProvisionStep
@@ -43,16 +44,7 @@ class HostFirewalls:
 def render_firewall_probe(wanted: DesiredHost) -> str:
     """A shell script that prints what `HostFirewalls` holds, and changes nothing."""
     names = dict.fromkeys(source for _, source, _, _ in _list_allowed_traffic(wanted) if _is_hostname(source))
-    return f"""if command -v ufw >/dev/null; then
-    echo "front installed"
-    ! LC_ALL=C ufw status 2>/dev/null | grep -qx 'Status: active' || echo "front on {UFW}"
-    LC_ALL=C ufw show added 2>/dev/null | sed -n 's/^ufw /front rule &/p'
-    grep -qisE '^IPV6="?yes' /etc/default/ufw || echo "front ipv4"
-    for name in {shlex.join(names)}; do
-        getent ahosts "$name" | awk -v name="$name" '{{ print "front address", name, $1 }}'
-    done
-fi
-! systemctl is-active --quiet firewalld.service 2>/dev/null || echo "front on {FIREWALLD}" """
+    return render_program(__file__, "probe_firewalls.sh", ufw=UFW, names=shlex.join(names), firewalld=FIREWALLD)
 
 
 def parse_firewall_probe(answer: str) -> HostFirewalls:

@@ -13,6 +13,7 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.machine.pending_update_queries import REFRESHING, REPLACED_FILE, STALE
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import (
     ETC,
     PUBLIC,
@@ -83,15 +84,12 @@ def render_post_apt_hook(host: DesiredHost) -> str:
     """
     services = shlex.join(each for each in host.units if each.endswith(".service"))
     rebuild = render_with_builder("install", host, 'echo "To try again: flightmode provision"')
-    return f"""#!/bin/sh
-# Made by `flightmode provision`.  apt runs this after it has changed packages.
-umask 022
-{rebuild}for unit in {services}; do
-    for pid in $(grep -lsE "/$unit(/|\\$)" /proc/[0-9]*/cgroup | cut -d/ -f3); do
-        ! grep -qsE {shlex.quote(REPLACED_FILE)} "/proc/$pid/maps" || echo "$unit $pid"
-    done
-done > {STALE}.new
-mv {STALE}.new {STALE}
-[ ! -s {STALE} ] ||
-    echo "Flightmode still runs replaced files. To restart it safely: flightmode upgrade --system"
-"""
+    script = render_program(
+        __file__,
+        "post_apt_hook.sh",
+        rebuild=rebuild,
+        services=services,
+        replaced_file=shlex.quote(REPLACED_FILE),
+        stale=STALE,
+    )
+    return f"{script}\n"

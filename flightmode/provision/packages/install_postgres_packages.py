@@ -13,6 +13,7 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.model.hosts.durable_shell import render_durable_move
 from flightmode.model.postgres.extension_catalog import extension_packages
+from flightmode.program_files import render_program
 from flightmode.provision.commands.apt_install import OPTIONS, UPDATE, render_update_retry, render_with_dpkg_lock
 from flightmode.provision.step import ProvisionStep
 from flightmode.remote.port import RemoteHost
@@ -111,31 +112,14 @@ async def simulate_install(remote: RemoteHost, needs: RequiredPackages) -> AptSi
 
 def simulate_install_command(needs: RequiredPackages) -> str:
     """Return a command that simulates the installation, on a copy of apt's sources and lists."""
-    return f"""set -e
-etc=$(mktemp -d /var/tmp/flightmode-apt.XXXXXX)
-trap 'rm -rf "$etc"' EXIT
-cd "$etc"
-chmod 755 .
-mkdir lists sources.list.d preferences.d
-cp -a /var/lib/apt/lists/. lists || true
-for each in sources.list.d preferences.d; do cp -RL /etc/apt/$each/. $each 2>/dev/null || true; done
-cat > apt.conf <<END
-Dir::State::Lists "$etc/lists";
-Dir::Cache "$etc";
-Dir::Etc::SourceParts "$etc/sources.list.d";
-Dir::Etc::PreferencesParts "$etc/preferences.d";
-#clear APT::Update;
-END
-get() {{ apt-get -c "$etc/apt.conf" "$@"; }}
-policy() {{ apt-cache -c "$etc/apt.conf" policy "$@"; }}
-update() {{ get {UPDATE}; }}
-fetch_key() {{
-    get download -q {_WITH_THE_KEY} 2>/dev/null
-    for each in ./*.deb; do dpkg-deb -x "$each" unpacked; done
-    keys=$etc/unpacked{KEYS}
-}}
-keys={KEYS} dry=--simulate
-{_render_shared_apt_script(needs)}"""
+    return render_program(
+        __file__,
+        "simulate_install.sh",
+        update=UPDATE,
+        package_with_key=_WITH_THE_KEY,
+        keys=KEYS,
+        install_packages=_render_shared_apt_script(needs),
+    )
 
 
 def _render_shared_apt_script(needs: RequiredPackages) -> str:
@@ -143,54 +127,17 @@ def _render_shared_apt_script(needs: RequiredPackages) -> str:
 
     A PGDG source that is there already is used as it is: apt refuses a second one with another key.
     """
-    return f"""export LC_ALL=C
-. /etc/os-release
-will_do() {{
-    least=0
-    [ "$1" != {PROGRAM} ] || least={needs.backrest}
-    [ -n "$2" ] && [ "$2" != "(none)" ] && dpkg --compare-versions "$2" ge "$least~"
-}}
-missing=
-for name in {shlex.join(needs.packages)}; do
-    has=$(dpkg-query -W -f '${{db:Status-Status}} ${{Version}}\\n' "$name" 2>/dev/null |
-        sed -n 's/^installed //p')
-    will_do "$name" "$has" || missing="$missing $name"
-done
-[ -n "$missing" ] || exit 0
-look() {{
-    said=$(update 2>&1 >/dev/null) || {{ echo "apt-get update failed: $said" >&2; exit 1; }}
-    lacking=
-    for name in $missing; do
-        offered=$(policy "$name" | sed -n "/^$name:/{{n;n;s/ *Candidate: //p;}}")
-        will_do "$name" "$offered" || lacking="$lacking $name${{offered:+ (it has $offered)}}"
-    done
-}}
-look
-suite=$VERSION_CODENAME-pgdg
-if [ -n "$lacking" ] && ! get indextargets --no-release-info | grep -qx "Release: $suite"; then
-    ls "$keys"/*.asc >/dev/null 2>&1 || fetch_key
-    key=$(ls "$keys"/*.asc | head -n 1)
-    [ -n "$key" ] || {{ echo "postgresql-common lacks the key of PGDG" >&2; exit 1; }}
-    write() {{
-        to=$etc/$1; shift
-        printf '%s\\n' '# Made by flightmode provision.' "$@" > "$to~"
-        chmod 644 "$to~"; {render_durable_move('"$to~"', '"$to"')}
-    }}
-    write {_PIN} 'Package: *' "Pin: release n=$suite" 'Pin-Priority: 100' '' \\
-        'Package: {_TAKEN}' "Pin: release n=$suite" 'Pin-Priority: 500'
-    write {_SOURCE} 'Types: deb' 'URIs: {ADDRESS}' "Suites: $suite" \\
-        'Components: main' "Signed-By: $key"
-    echo '{_ADDED}'
-    look
-fi
-if [ -n "$lacking" ]; then
-    echo "apt finds no suitable$lacking, not even in the PostgreSQL project's repository." >&2
-    if [ -n "$said" ]; then echo "Fix what apt-get update reports: $said"
-    else echo "Check cluster.postgres_major and postgres.extensions in flightmode.toml"; fi >&2
-    exit 1
-fi
-set -- -q -y --no-install-recommends
-gone=$(get install --simulate "$@" $missing 2>/dev/null | awk '$1 == "Remv" {{ print $2 }}')
-[ "$gone" = {_RENAMED} ] || set -- "$@" --no-remove
-get install $dry "$@" $missing
-"""
+    return render_program(
+        __file__,
+        "install_packages.sh",
+        backrest=PROGRAM,
+        least_backrest=needs.backrest,
+        packages=shlex.join(needs.packages),
+        move_draft_into_place=render_durable_move('"$to~"', '"$to"'),
+        pin=_PIN,
+        taken=_TAKEN,
+        source=_SOURCE,
+        address=ADDRESS,
+        added=_ADDED,
+        renamed=_RENAMED,
+    )

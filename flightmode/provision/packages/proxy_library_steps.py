@@ -19,6 +19,7 @@ from flightmode.model.hosts.host_process_releases import RELEASES
 from flightmode.postgres.proxy_library.cache_dir import ROOTS_CACHE
 from flightmode.postgres.proxy_library.installation import LIBRARY_NAME
 from flightmode.postgres.system.bin_dir import expected_bin_dir
+from flightmode.program_files import render_program
 from flightmode.provision.commands.apt_install import install_command
 from flightmode.provision.desired.desired_state import DesiredHost, HostBundle, HostRole
 from flightmode.provision.step import ProvisionStep
@@ -91,15 +92,15 @@ async def plan_library(wanted: DesiredHost, remote: RemoteHost, release: str | N
 
 def library_step(wanted: DesiredHost) -> ProvisionStep:
     """Give the node this release's builder, and run it."""
-    command = f"""set -e
-install -d -m 755 {RELEASES}
-draft=$(mktemp {RELEASES}/.coming.XXXXXX)
-cat > "$draft"
-[ "$(stat -c %s "$draft")" -eq {len(pack_builder())} ]
-chmod 644 "$draft"
-{_GET_COMPILER}
-{render_durable_move('"$draft"', BUILDER)}
-{_builder_command("install", wanted.library_bin_dir, wanted.postgres_user)}"""
+    command = render_program(
+        __file__,
+        "install_library_builder.sh",
+        releases=RELEASES,
+        size_bytes=len(pack_builder()),
+        get_compiler=_GET_COMPILER,
+        move_draft_into_place=render_durable_move('"$draft"', BUILDER),
+        run_builder=_builder_command("install", wanted.library_bin_dir, wanted.postgres_user),
+    )
     return ProvisionStep(BUILD_LIBRARY, command, pack_builder(), before_turns=True)
 
 

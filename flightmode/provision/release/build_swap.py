@@ -6,6 +6,7 @@ and the proxy, with their secrets.  So Flightmode's running services may not swa
 """
 
 from flightmode.model.hosts.durable_shell import render_durable_write
+from flightmode.program_files import render_program
 
 SWAP_FILE = "/var/cache/flightmode-build.swap"
 SWAP_MB = 512
@@ -30,22 +31,14 @@ def render_lend_swap() -> str:
     A file that can't be removed still serves an earlier build.  btrfs swaps only to a file with the attribute C.
     """
     print_rules = f"printf 'r! %s\\n' {SWAP_FILE} {_AT_BOOT}"
-    return f"""remove_swap_later() {{
-    systemd-run --quiet --collect --unit={_UNIT} --property=OOMPolicy=continue /bin/sh -c '{_REMOVE}'
-}}
-add_swap() {{
-    install -m 600 /dev/null {SWAP_FILE} || return
-    chattr +C {SWAP_FILE} 2>/dev/null || true
-    fallocate --length {SWAP_MB}M {SWAP_FILE} && mkswap --quiet {SWAP_FILE} && swapon {SWAP_FILE}
-}}
-trap remove_swap_later EXIT
-trap 'exit 1' HUP INT PIPE TERM
-systemctl stop {_UNIT} 2>/dev/null || true
-mkdir -p /etc/tmpfiles.d
-{render_durable_write(print_rules, _AT_BOOT)}
-grep -lsxZ max {_LIMITS} | grep -zv /flightmode-build- >> {_LOWERED} || true
-echo 0 | xargs -0 -a {_LOWERED} tee >/dev/null 2>&1 || true
-if rm -f {SWAP_FILE} 2>/dev/null && ! add_swap; then
-    echo "it has little free memory, and can't use a swap file. Install Flightmode from its wheels, or add memory" >&2
-    exit 1
-fi"""
+    return render_program(
+        __file__,
+        "lend_swap.sh",
+        unit=_UNIT,
+        remove=_REMOVE,
+        swap_file=SWAP_FILE,
+        swap_mb=SWAP_MB,
+        write_removal_at_boot=render_durable_write(print_rules, _AT_BOOT),
+        limits=_LIMITS,
+        lowered=_LOWERED,
+    )

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 
 from flightmode.errors import HostUnfit, StepFailed
 from flightmode.model.hosts.durable_shell import render_open_cache
+from flightmode.program_files import render_program
 from flightmode.provision.commands.apt_install import UPDATE, locked_apt_command
 from flightmode.provision.commands.throwaway_user import render_systemd_run
 from flightmode.provision.packages.supported_distros import NAMED, SYSTEMS
@@ -49,16 +50,7 @@ _ENDED = "cargo's status: "
 _SAVE_MEMORY = "export MALLOC_ARENA_MAX=1 MALLOC_MMAP_THRESHOLD_=131072 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16"
 """glibc then reuses or returns what is freed (mallopt(3)), and the optimizer holds only a part of a crate at a time."""
 
-LOOK = """. /etc/os-release
-echo "version $VERSION_ID"
-echo "machine $(uname -m)"
-python3 -c 'import sys; print("python %d.%d" % sys.version_info[:2])' 2>/dev/null
-echo "cores $(nproc)"
-awk '/^(MemAvailable|SwapFree):/ { print $1, int($2 / 1024) }' /proc/meminfo
-echo "disk $(df -PB1M /usr /var/cache | awk 'NR > 1 { print $4 }' | sort -n | head -n 1)"
-! grep -qas '^postgres: .*walsender' /proc/[0-9]*/cmdline || echo "primary yes"
-! systemctl is-active --quiet 'flightmode-build-*' || echo "compiles yes"
-"""
+LOOK = render_program(__file__, "build_host_facts.sh")
 """A shell script that prints what `BuildHost` holds, and changes nothing."""
 
 
@@ -186,19 +178,18 @@ def _start_build_command(builder: BuildHost, home: str, unit: str) -> str:
         f"BindPaths={home}:{_INSIDE}",
         f"WorkingDirectory={_INSIDE}",
     )
-    # The user of an earlier attempt may have had another number.
-    return f"""set -e
-if {_render_is_running(unit)}; then exec cat >/dev/null; fi
-umask 022
-install -d -m 700 {BUILDS}
-{render_open_cache(home)}
-mkdir -p {home}/target {home}/cargo
-cd {home}
-tar -x --warning=no-timestamp
-rm -rf log {" ".join(f"target/{name}" for name in OUTPUTS)}
-chmod -R a+rwX target cargo
-{render_lend_swap() if builder.lacks_swap else ""}
-{render_systemd_run(f"{home}/log", *properties)} --unit={unit} /bin/sh build.sh"""
+    return render_program(
+        __file__,
+        "start_build.sh",
+        is_running=_render_is_running(unit),
+        builds=BUILDS,
+        open_cache=render_open_cache(home),
+        home=home,
+        outputs=" ".join(f"target/{name}" for name in OUTPUTS),
+        lend_swap=render_lend_swap() if builder.lacks_swap else "",
+        systemd_run=render_systemd_run(f"{home}/log", *properties),
+        unit=unit,
+    )
 
 
 def _render_is_running(unit: str) -> str:

@@ -3,6 +3,8 @@
 systemd only knows that etcd runs, so its members are asked directly, elsewhere.
 """
 
+import inspect
+import json
 import shlex
 from dataclasses import replace
 
@@ -12,6 +14,7 @@ from flightmode.model.web.entry_controller_settings import HAPROXY
 from flightmode.provision.credentials.app_login_passwords import proxy_host
 from flightmode.provision.desired.desired_state import ETC, WAL_UNITS, DesiredHost
 from flightmode.provision.hooks import load_host_hooks
+from flightmode.provision.service_probes import try_proxy_login
 
 PYTHON = f"{RELEASES}/current/bin/python3"
 _QUERY = """
@@ -34,18 +37,6 @@ connection and stays silent.  Source: PostgreSQL's manual, 55.7 Message Formats.
 _FROM_HERE = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"
 """The header that a load balancer sends on its own connections.  Source: HAProxy, "The PROXY
 protocol", version 2, LOCAL."""
-ACCEPTED, REFUSED = "accepted", "refused"
-_LOGIN = """
-import psycopg, sys
-# With the name of a tool, a refusal does not count as a customer's error.
-where = dict({where!r}, application_name="psql", connect_timeout=30)
-try:
-    psycopg.connect(password=sys.stdin.read(), **where).execute("SELECT 1")
-    print({accepted!r})
-except psycopg.Error as wrong:
-    said = " ".join(str(wrong).split())
-    print({refused!r}) if "password authentication failed" in said else sys.exit(said)
-"""
 
 
 def render_service_check(config: Config, wanted: DesiredHost) -> str:
@@ -102,8 +93,7 @@ def login_test_command(config: Config, role: str) -> str:
     names = [name for name in owned if name in served or (config.proxy.hba and not served)]
     dbname = [*names, *served, "postgres"][0]
     where = {"host": proxy_host(config), "port": config.proxy.port, "dbname": dbname, "user": role}
-    program = _LOGIN.format(where=where, accepted=ACCEPTED, refused=REFUSED)
-    return shlex.join([PYTHON, "-c", program])
+    return shlex.join([PYTHON, "-c", inspect.getsource(try_proxy_login), json.dumps(where)])
 
 
 def parse_service_problems(answer: str) -> tuple[str, ...]:

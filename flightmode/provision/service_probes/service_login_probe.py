@@ -1,9 +1,10 @@
-"""A program that tries secrets at the nodes' ports, and what its answers mean.  Pure.
+"""The command that tries secrets at the nodes' ports, and what its answers mean.
 
 It runs on a database node, because the firewall closes most of these ports to the operator.  It
 needs only Python's own library, and gets the secrets on its input.
 """
 
+import inspect
 import json
 import shlex
 from collections.abc import Sequence
@@ -11,41 +12,10 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from typing import Final
 
+from flightmode.provision.service_probes import try_service_logins
 from flightmode.provision.service_probes.service_health_scripts import PYTHON
 
-PROGRAM: Final = """
-import json, os, socket, ssl, sys
-from concurrent.futures import ThreadPoolExecutor
-
-def ask(probe):
-    try:
-        link = socket.create_connection((probe["host"], probe["port"]), 10)
-    except OSError as wrong:
-        return f"no connection: {wrong}"
-    try:
-        if probe["trusted"]:
-            context = ssl.create_default_context(cadata=probe["trusted"])
-            context.check_hostname = False
-            if probe["identity"]:
-                with open(os.memfd_create("identity"), "w") as file:
-                    print(probe["identity"], file=file, flush=True)
-                    context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
-            link = context.wrap_socket(link)
-        link.sendall(probe["request"].encode())
-        link.settimeout(probe["within_s"])
-        return link.makefile("rb").readline(200).decode(errors="replace").strip() or "closed"
-    except ssl.SSLCertVerificationError as wrong:
-        return f"an unknown certificate: {wrong.verify_message}"
-    except TimeoutError:
-        return "silent"
-    except OSError:
-        return "closed"
-    finally:
-        link.close()
-
-with ThreadPoolExecutor(4) as threads:
-    print(json.dumps(list(threads.map(ask, json.load(sys.stdin)))))
-"""
+PROGRAM: Final = inspect.getsource(try_service_logins)
 COMMAND: Final = shlex.join([PYTHON, "-I", "-c", PROGRAM])
 
 

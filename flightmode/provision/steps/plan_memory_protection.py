@@ -7,6 +7,7 @@ refused the application threads while most of the memory was free.
 from typing import Final
 
 from flightmode.model.app.app_paths import PRODUCTION, STAGING
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import KERNEL
 from flightmode.provision.desired.memory_requirements import OVERCOMMIT
 from flightmode.provision.facts.host_facts import HostFacts
@@ -22,18 +23,14 @@ def _render_for_each_process(command: str, *units: str) -> str:
     return f"{pids} | xargs -r -n 1 {command} 2>/dev/null || true"
 
 
-# The last setting outside our file wins, as at the next boot (sysctl.d(5)).  In mode 2, the
-# application's processes got a limit on what they reserve.
-END_STRICT_MODE: Final = f"""set -e
-settings=$(/lib/systemd/systemd-sysctl --cat-config --no-pager)
-mode=$(echo "$settings" | awk -F = '/^# \\// {{ ours = $0 == "# {KERNEL}" }} {{ gsub(/[ \\t\\r]/, "") }}
-    !ours && $1 ~ /^-?vm.overcommit_memory$/ {{ mode = $2 }} END {{ print mode + 0 }}')
-if [ "$mode" = 2 ]; then
-    sed -n '/^vm.overcommit_ratio/p' {KERNEL} > {KEPT_RATIO}
-else
-    [ "$(sysctl -n {OVERCOMMIT})" != 2 ] || sysctl -q {OVERCOMMIT}="$mode"
-    {_render_for_each_process("prlimit --data=unlimited --pid", PRODUCTION.slice, STAGING.slice)}
-fi"""
+END_STRICT_MODE: Final = render_program(
+    __file__,
+    "end_strict_overcommit.sh",
+    our_sysctl_file=KERNEL,
+    kept_ratio=KEPT_RATIO,
+    overcommit=OVERCOMMIT,
+    lift_data_limits=_render_for_each_process("prlimit --data=unlimited --pid", PRODUCTION.slice, STAGING.slice),
+)
 
 
 def plan_memory_protection(facts: HostFacts) -> list[ProvisionStep]:

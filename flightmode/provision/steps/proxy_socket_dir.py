@@ -18,6 +18,7 @@ from shlex import quote
 
 from flightmode.config import Config, locations_of
 from flightmode.config.derived.proxy_socket import SOCKET_DIR, SOCKET_PATH_BYTES, unix_socket_path
+from flightmode.program_files import render_program
 from flightmode.provision.commands import directory_acl
 from flightmode.provision.commands.symlink_safe_commands import render_enter_directory
 from flightmode.provision.desired.desired_state import (
@@ -110,26 +111,20 @@ def render_socket_dir_script(socket: Path, user: str, private: Sequence[Path] = 
     too_long = 'refuse "that path is too long for a socket"\n' if is_long else ""
     group = f' -g "$user" -G {quote(former)}' if former else ""
     inherit = _render_access_grant(socket, former) if former else ""
-    return f"""# Made by `flightmode provision`: creates proxy.socket_dir.
-former={quote(former)}
-dir={quote(str(socket.parent))}
-user={quote(user)}
-refuse() {{
-    printf '%s\\n' "proxy.socket_dir is $dir, but $1." \\
-        "Name a new directory, such as {SOCKET_DIR}" >&2
-    exit 1
-}}
-as_user() {{ runuser -u "$user"{group} -- "$@" </dev/null; }}
-is_writable() {{ as_user test -w "$dir" -a -x "$dir"; }}
-{too_long}{parents}{inherit}is_writable && exit 0
-({render_enter_directory(str(socket.parent), former or user)}
-if [ ! -L "$dir" ] && ! ls -A | grep -qv '^\\.s\\.PGSQL\\.'; then
-    chown "$user:" . && chmod 0755 .
-elif [ "$(stat -c %U .)" = "$former" ]; then
-    chgrp "$former" . && chmod g+rwx .
-fi) || refuse "it can't be created"
-is_writable || refuse "the user $user can't write there"
-"""
+    script = render_program(
+        __file__,
+        "proxy_socket_dir.sh",
+        former=quote(former),
+        directory=quote(str(socket.parent)),
+        user=quote(user),
+        default_dir=SOCKET_DIR,
+        group=group,
+        too_long=too_long,
+        parents=parents,
+        inherit=inherit,
+        enter_directory=render_enter_directory(str(socket.parent), former or user),
+    )
+    return f"{script}\n"
 
 
 def _render_access_grant(socket: Path, former: str) -> str:
@@ -140,26 +135,15 @@ def _render_access_grant(socket: Path, former: str) -> str:
     owner and group, by which clients may reach the socket, and get an ACL.
     """
     name = quote(f"./{socket.name}")
-    # In a sticky directory, only a socket's owner can replace it.
-    return f"""as_former() {{ runuser -u "$former" -- "$@" </dev/null; }}
-allow() {{ /usr/bin/python3 -I -c {quote(inspect.getsource(directory_acl))} "$user" "$1"; }}
-is_ours() {{
-    [ ! -L "$dir" ] && [ "$(stat -c '%U:%G %a' .)" = "$former:$(id -gn "$former") 755" ] &&
-        ! ls -A | grep -qv '^\\.s\\.PGSQL\\.'
-}}
-loaded=$(systemctl show --property=User --value {PROXY} 2>/dev/null)
-[ "$loaded" = "$former" ] || (cd "$dir" 2>/dev/null &&
-    [ "$(stat -c "%F %U" {name} 2>/dev/null)" = "socket $former" ] && chown -h "$user" {name})
-if ! is_writable && as_former test -w "$dir" -a -x "$dir"; then
-    ({render_enter_directory(str(socket.parent), former)}
-    (while cd -P .. && [ "$PWD" != / ]; do
-        as_user test -x . || {{ as_former test -x . && allow 1; }} || exit 1
-    done) || exit 1
-    if is_ours; then [ "$loaded" = "$former" ] || chown "$user:" .
-    else as_user test -w . -a -x . || {{ as_former test -w . -a -x . && allow 7; }}; fi) &&
-        {{ [ "$loaded" = "$former" ] || is_writable; }} && exit 0
-fi
-"""
+    script = render_program(
+        __file__,
+        "grant_socket_dir.sh",
+        acl_program=quote(inspect.getsource(directory_acl)),
+        proxy=PROXY,
+        socket=name,
+        enter_directory=render_enter_directory(str(socket.parent), former),
+    )
+    return f"{script}\n"
 
 
 def render_tmpfiles_config(directory: Path, user: str, private: Sequence[Path] = ()) -> str:

@@ -18,6 +18,7 @@ from flightmode.model.node_users import CLOSED, NODE_GROUP, POSTGRES_TLS, PROXY_
 from flightmode.pki.passwords import BOTH
 from flightmode.pki.private_files import APPS, CLIENTS
 from flightmode.postgres.settings import SUPERUSER
+from flightmode.program_files import render_program
 from flightmode.provision.commands.restart_commands import proxy_takeover_command
 from flightmode.provision.commands.symlink_safe_commands import render_as_user
 from flightmode.provision.desired.desired_state import (
@@ -174,18 +175,18 @@ def plan_secrets_lockdown(config: Config, wanted: DesiredHost, facts: HostFacts)
     reload = join((PROGRAM, "reload", wanted.name))
     backup = quote(str(locations_of(config, wanted.name).backup_dir))
     forget = f"rm -f {backup}/pgbackrest.conf {backup}.refill/pgbackrest.conf"
-    command = f"""gid=$(getent group {NODE_GROUP} | cut -d: -f3)
-for unit in {" ".join(needy)}; do
-    pid=$(systemctl show --property=MainPID --value "$unit")
-    [ "$pid" = 0 ] || grep -qE "^Groups:.*[[:space:]]$gid( |$)" "/proc/$pid/status" ||
-        {{ echo "$unit still runs without the group {NODE_GROUP}" >&2; exit 1; }}
-done
-{render_own_proxy_check(wanted.postgres_user)}
-! {uses_old} || {reload} >&2
-timeout 60 sh -c {quote(waits)} ||
-    {{ echo "PostgreSQL still uses the node's own certificate, or does not say" >&2; exit 1; }}
-{render_as_user(wanted.postgres_user, forget)}
-install -d -m 0750 -o root -g {NODE_GROUP} {" ".join(paths)}"""
+    command = render_program(
+        __file__,
+        "lock_down_secrets.sh",
+        node_group=NODE_GROUP,
+        units=" ".join(needy),
+        check_own_proxy=render_own_proxy_check(wanted.postgres_user),
+        uses_old_paths=uses_old,
+        reload=reload,
+        wait_for_new_paths=quote(waits),
+        remove_backup_confs=render_as_user(wanted.postgres_user, forget),
+        paths=" ".join(paths),
+    )
     return [ProvisionStep(CLOSING, command, in_turn=True)]
 
 

@@ -233,7 +233,7 @@ class Machine:
             return RemoteCommandResult(0, "3.4.23+dfsg-1\n", "")
         if command.startswith(f"cat {AUTHORITY}"):
             return RemoteCommandResult(0, self.world.authority.decode(), "")
-        if "perl -e" in command and "fsync" not in command:
+        if "probes of a port check" in command:
             return RemoteCommandResult(0, self.world.port_check, "")
         if "fsync" in command:
             version = self.world.debian.get(self.host.host, "12")

@@ -100,17 +100,18 @@ def test_only_units_that_the_common_answers_lack_are_asked_about_singly() -> Non
     ]
 
 
-@pytest.mark.parametrize("has_perl", [True, False])
-def test_only_files_without_a_link_are_hashed_together(tmp_path: Path, has_perl: bool) -> None:
+@pytest.mark.parametrize("has_python", [True, False])
+def test_only_files_without_a_link_are_hashed_together(tmp_path: Path, has_python: bool) -> None:
     for name in ("a b", "c"):
         (tmp_path / name).write_text(name)
     (tmp_path / "link").symlink_to("c")
     (tmp_path / "above").symlink_to(".")
     os.mkfifo(tmp_path / "pipe")
     probe = render_file_probe(str(tmp_path / each) for each in ("pipe", "a b", "gone", "link", "above/c", "c"))
-    script = f"read_file() {{ printf singly; }}\n{'' if has_perl else 'perl() { false; }'}\n{probe}\necho end"
+    probe = probe if has_python else probe.replace("/usr/bin/python3", "/nowhere/python3")
+    script = f"read_file() {{ printf singly; }}\n{probe}\necho end"
     facts = parse_facts(subprocess.check_output(["sh", "-c", script], text=True))
     assert facts is not None
-    read = {"link": "singly", "above/c": "singly"} | {name: name if has_perl else "singly" for name in ("a b", "c")}
+    read = {"link": "singly", "above/c": "singly"} | {name: name if has_python else "singly" for name in ("a b", "c")}
     digests = {"pipe": ""} | {name: hashlib.sha256(text.encode()).hexdigest() for name, text in read.items()}
     assert {path.removeprefix(f"{tmp_path}/"): each.digest for path, each in facts.held.items()} == digests

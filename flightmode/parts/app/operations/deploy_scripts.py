@@ -33,6 +33,7 @@ from flightmode.parts.app.project.build_plan import BuildPlan
 from flightmode.parts.app.provision.unit_change_commands import list_units_command
 from flightmode.parts.app.provision.units import render_sandbox
 from flightmode.parts.app.release_probe.facts import ANSWER_BYTES, ReleaseProbeRequest
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.remote.system_python import module_source_argv
 
@@ -61,15 +62,7 @@ def inspect_machine(config: Config) -> str:
     at = config.app.instance
     units = [f"{UNITS}/{each}" for each in list_app_units(config)]
     needed = [at.run_script, *units] if config.app.command else []
-    return f"""echo "now $(date +%s)"
-for each in {join(needed)}; do [ -e "$each" ] || echo "missing $each"; done
-[ ! -e {at.current_link} ] || echo "current $(basename "$(readlink {at.current_link})")"
-for each in {at.built_markers_dir}/*; do
-    [ ! -f "$each" ] || [ ! -d "{at.releases_dir}/${{each##*/}}" ] || echo "built ${{each##*/}}"
-done
-for each in {at.passed_marker} {at.migrated_marker} {at.deploy_record_file}; do
-    [ ! -e "$each" ] || printf '%s %s\\n' "${{each##*/}}" "$(cat "$each")"
-done"""
+    return render_program(__file__, "inspect_machine.sh", needed=join(needed), at=at)
 
 
 def hash_archives(at: AppInstance) -> str:
@@ -93,22 +86,13 @@ def prune_releases(at: AppInstance, keep: Iterable[str]) -> str:
 
     The release before the last switch stays too: a job may be starting from it at this moment.
     """
-    return f"""mkdir -p {at.releases_dir} {at.archives_dir} {at.built_markers_dir}
-find {at.archives_dir} -name '.coming.*' -mmin +120 -delete
-used=$({{
-    printf '{at.releases_dir}/%s\\n' {join(keep)}
-    readlink {at.current_link} {at.previous_link} /proc/[0-9]*/cwd || :
-    cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ | tr '\\0' '\\n'
-}} 2>/dev/null | grep -aoE '{at.releases_dir}/[0-9a-f-]+' | sort -u)
-for each in {at.releases_dir}/* {at.archives_dir}/*; do
-    name=${{each##*/}}
-    [ -e "$each" ] || continue
-    if ! echo "$used" | grep -qxF "{at.releases_dir}/$name"; then
-        rm -f "{at.built_markers_dir}/$name" "{at.archives_dir}/$name"
-        rm -rf "{at.releases_dir}/$name"
-    fi
-done
-{prune_pythons(at.root, at.built_markers_dir)}"""
+    return render_program(
+        __file__,
+        "prune_releases.sh",
+        at=at,
+        keep=join(keep),
+        prune_pythons=prune_pythons(at.root, at.built_markers_dir),
+    )
 
 
 def free_disk_space(at: AppInstance, keep: Iterable[str], archive_bytes: int) -> str:
@@ -116,17 +100,15 @@ def free_disk_space(at: AppInstance, keep: Iterable[str], archive_bytes: int) ->
 
     uv keeps each version that it has ever installed, so the cache starts over when it has outgrown the release.
     """
-    return f"""{prune_releases(at, keep)}
-size=$(du -sm {at.current_link}/ 2>/dev/null | cut -f 1)
-needed=$((2 * ${{size:-0}} + {4 * archive_bytes // 2**20 + SPARE_MB}))
-cached=$(du -sm {at.cache_dir} 2>/dev/null | cut -f 1)
-[ "${{cached:-0}}" -le $((3 * ${{size:-0}} + {_CACHE_MB})) ] || rm -rf {at.cache_dir}
-[ {_measure_free_mb(at)} -ge $needed ] || rm -rf {at.cache_dir}
-free=$(({_measure_free_mb(at)}))
-if [ $free -lt $needed ]; then
-    echo "the disk of {at.root} has $free MB free, and a new release needs $needed MB"
-    exit 1
-fi"""
+    return render_program(
+        __file__,
+        "free_disk_space.sh",
+        prune_releases=prune_releases(at, keep),
+        at=at,
+        extra_mb=4 * archive_bytes // 2**20 + SPARE_MB,
+        cache_mb=_CACHE_MB,
+        free_mb=_measure_free_mb(at),
+    )
 
 
 def receive_archive(at: AppInstance, release: str, sha256: str) -> str:
@@ -149,18 +131,22 @@ def build_release(config: Config, release: str, plan: BuildPlan | None = None) -
     script = _render_build(config, release, plan)
     # If the application's own code has failed, the probe can say what it lacks.  The next deploy prunes the folder.
     clean_up = f'if [ "$free" -lt {SPARE_MB} ] || ! grep -q ^Traceback {at.log_file}; then rm -rf {home}; fi'
-    return f"""{_refuse_old_run_script(at) if plan and plan.directory != "." else ""}
-{install_tools(at, plan, config.app.python_mirror)}
-echo "$python" > {at.last_python_file}
-rm -rf {at.built_markers_dir}/{release} {home}
-{render_open_cache(at.cache_dir)}
-install -d -m 750 -o {at.user} -g {at.user} {home} {at.cache_dir}
-{_run_in_sandbox(config, at.build_unit, release, script, lines, clean_up)}
-chown -hR root:{at.user} {home}
-chmod -R u=rwX,g=rX,o= {home}
-{render_flush(home)}
-{render_close_cache(at.cache_dir)}
-{render_durable_write(f"cat {at.last_python_file}", f"{at.built_markers_dir}/{release}", f"{at.root}/draft")}"""
+    return render_program(
+        __file__,
+        "build_release.sh",
+        refuse_old_run_script=_refuse_old_run_script(at) if plan and plan.directory != "." else "",
+        install_tools=install_tools(at, plan, config.app.python_mirror),
+        at=at,
+        release=release,
+        home=home,
+        open_cache=render_open_cache(at.cache_dir),
+        build_in_sandbox=_run_in_sandbox(config, at.build_unit, release, script, lines, clean_up),
+        flush_home=render_flush(home),
+        close_cache=render_close_cache(at.cache_dir),
+        mark_as_built=render_durable_write(
+            f"cat {at.last_python_file}", f"{at.built_markers_dir}/{release}", f"{at.root}/draft"
+        ),
+    )
 
 
 def survey_wheels(config: Config, release: str, plan: BuildPlan) -> str:
@@ -230,15 +216,18 @@ def _run_in_sandbox(config: Config, unit: str, release: str, script: str, lines:
     words = ["systemd-run", "--quiet", "--collect", f"--unit={unit}"]
     words += [f"--property={each}" for each in given]
     words += [at.run_script, f"{at.releases_dir}/{release}", f"sh {file}"]
-    return f"""printf '%s\\n' {quote(script)} > {file}
-install -m 600 /dev/null {log}
-if ! said=$({join(words)} 2>&1); then
-    free={_measure_free_mb(at)}
-    {clean_up}
-    if [ -s {log} ]; then {render_log_excerpt(log)}; else echo "$said"; fi
-    [ $free -ge 50 ] || echo "the disk of {at.root} is full"
-    exit 1
-fi"""
+    return render_program(
+        __file__,
+        "run_in_sandbox.sh",
+        script=quote(script),
+        file=file,
+        log=log,
+        systemd_run=join(words),
+        free_mb=_measure_free_mb(at),
+        clean_up=clean_up,
+        print_log_excerpt=render_log_excerpt(log),
+        at=at,
+    )
 
 
 def switch_release(config: Config, release: str) -> str:
@@ -247,18 +236,17 @@ def switch_release(config: Config, release: str) -> str:
     A worker that this flightmode.toml does not name restarts too, or it would keep its old code.
     """
     at = config.app.instance
-    return f"""rm -f {at.passed_marker}
-[ ! -L {at.current_link} ] || ln -sfn "$(readlink {at.current_link})" {at.previous_link}
-ln -sfn {at.releases_dir}/{release} {at.current_link}.new
-{render_durable_move(f"{at.current_link}.new", at.current_link)}
-{static_scripts.publish_current_release(at.root)}
-since=$(date +%s)
-units=$({list_units_command(at)})
-systemctl reset-failed $units 2>/dev/null || :
-# The check says more about a unit that does not start.
-systemctl restart $units || :
-{check_health(config, within_s=config.app.start_s, is_steady=True, since="$since")}
-{_write_atomically(at, at.passed_marker, release)}"""
+    return render_program(
+        __file__,
+        "switch_release.sh",
+        at=at,
+        release=release,
+        replace_current_link=render_durable_move(f"{at.current_link}.new", at.current_link),
+        publish_static_files=static_scripts.publish_current_release(at.root),
+        list_units=list_units_command(at),
+        check_health=check_health(config, within_s=config.app.start_s, is_steady=True, since="$since"),
+        mark_as_passed=_write_atomically(at, at.passed_marker, release),
+    )
 
 
 def stop_app(config: Config) -> str:

@@ -19,6 +19,7 @@ from flightmode.parts.app.project.build_plan import BuildPlan, PackageInstaller
 from flightmode.parts.app.project.lock_files import LOCK_FILES
 from flightmode.parts.app.project.python_ranking import SURVEYED
 from flightmode.parts.app.project.python_version import PythonRange
+from flightmode.program_files import render_program
 from flightmode.provision.commands.apt_install import install_command
 from flightmode.provision.commands.throwaway_user import render_systemd_run
 from flightmode.provision.release.package_lock import LockedPackage, read_own_lock
@@ -69,17 +70,17 @@ def _install_uv(root: str) -> str:
     """
     uv, locked = f"{root}/uv", get_locked_uv()
     described = f'"{locked.version} $(sha256sum 2>/dev/null < {uv})"'
-    return f"""if [ "$(cat {uv}.installed 2>/dev/null)" != {described} ]; then
-    rm -rf {uv}.new
-    nice {SYSTEM_PYTHON} -m venv {uv}.new
-    echo {quote(locked.render_requirement())} > {uv}.new/wanted
-    nice {uv}.new/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \\
-        --only-binary :all: --no-deps --require-hashes --requirement {uv}.new/wanted ||
-        {{ rm -rf {uv}.new; echo {quote(f"{build_failures.NO_UV} {locked.version}")}; exit 1; }}
-    {render_durable_move(f"{uv}.new/bin/uv", uv)}
-    rm -rf {uv}.new
-    {render_durable_write(f"echo {described}", f"{uv}.installed")}
-fi"""
+    return render_program(
+        __file__,
+        "install_uv.sh",
+        uv=uv,
+        version_and_checksum=described,
+        system_python=SYSTEM_PYTHON,
+        requirement=quote(locked.render_requirement()),
+        failure_message=quote(f"{build_failures.NO_UV} {locked.version}"),
+        move_into_place=render_durable_move(f"{uv}.new/bin/uv", uv),
+        mark_as_installed=render_durable_write(f"echo {described}", f"{uv}.installed"),
+    )
 
 
 def _install_python(at: AppInstance, python: PythonRange, mirror: str | None) -> str:
@@ -105,28 +106,17 @@ python=$({managed})
 "$python" -I -m compileall -qq -x /tests?/ "${{python%/bin/*}}"/lib/python3.*/ || :"""
     failed = f"{build_failures.NO_PYTHON} {python.specifier} ({python.source or 'its packages'})"
     fail = f"{{ rm -rf {draft}; cat {at.log_file}; echo {quote(failed)}; exit 1; }}"
-    return f"""find_python() {{
-    {_run_unprivileged(at, look)} && python=$(tail -n 1 {at.log_file})
-}}
-mkdir -p {home}
-for each in {home}/*; do [ -e "$each/.complete" ] || rm -rf "$each"; done
-if ! find_python; then
-    rm -rf {draft}
-    mkdir -m 700 {draft}
-    mkdir -m 777 {draft}/open
-    {_run_unprivileged(at, download, f"BindPaths={draft}/open:{home}")} || {fail}
-    chown -hR "$(id -u):$(id -g)" {draft}
-    chmod -R u=rwX,go=rX {draft}/open
-    for each in {draft}/open/*; do
-        [ -d "$each" ] && [ ! -L "$each" ] && [ ! -e "{home}/${{each##*/}}" ] || continue
-        rm -rf "$each/.complete"
-        touch "$each/.complete"
-        to={home}/${{each##*/}}
-        {render_durable_move('"$each"', '"$to"', is_tree=True)}
-    done
-    rm -rf {draft}
-    find_python || {fail}
-fi"""
+    return render_program(
+        __file__,
+        "install_python.sh",
+        look_unprivileged=_run_unprivileged(at, look),
+        at=at,
+        home=home,
+        draft=draft,
+        download_unprivileged=_run_unprivileged(at, download, f"BindPaths={draft}/open:{home}"),
+        fail=fail,
+        move_each_into_place=render_durable_move('"$each"', '"$to"', is_tree=True),
+    )
 
 
 def _run_unprivileged(at: AppInstance, script: str, *properties: str) -> str:
@@ -197,17 +187,7 @@ def _render_installer_shell(root: str, plan: BuildPlan | None, steps: str) -> st
         steps = f"""echo 'setuptools<81' > "$scratch/old.txt"
 export UV_BUILD_CONSTRAINT="$scratch/old.txt" PIP_BUILD_CONSTRAINT="$scratch/old.txt"
 {steps}"""
-    return f"""(
-cache={root}/cache
-case $python in {root}/pythons/*) cache=$cache/$(basename "${{python%/bin/*}}") ;; esac
-export UV_CACHE_DIR="$cache" UV_LINK_MODE=copy UV_COMPILE_BYTECODE=0 UV_NO_PROGRESS=1
-export UV_PYTHON_DOWNLOADS=never XDG_CONFIG_HOME=/nonexistent GIT_CONFIG_GLOBAL=/dev/null
-export VIRTUAL_ENV="$PWD/.venv" UV_PROJECT_ENVIRONMENT="$PWD/.venv" GIT_TERMINAL_PROMPT=0
-unset PYTHONPATH
-scratch=$(mktemp -d)
-trap 'rm -rf "$scratch"' EXIT
-{steps}
-)"""
+    return render_program(__file__, "installer_shell.sh", root=root, steps=steps)
 
 
 def _install_without_plan(uv: str) -> str:
@@ -247,15 +227,17 @@ def _install_by_plan(own_uv: str, plan: BuildPlan) -> str:
         )
     if plan.additions:
         freeze = f'{uv} pip freeze --quiet --python "$VIRTUAL_ENV/bin/python"'
-        lines.append(f"""{freeze} > "$scratch/before"
-printf '%s\\n' {join(plan.locked)} > "$scratch/pins"
-sed -n '/^[A-Za-z0-9._-]*==/p' "$scratch/before" >> "$scratch/pins"
-{pip} --constraints "$scratch/pins" -- {join(plan.additions)}
-{freeze} > "$scratch/after"
-if changed=$(grep -vxFf "$scratch/after" "$scratch/before"); then
-    echo {build_failures.CHANGES_LOCK} "$changed"
-    exit 1
-fi""")
+        lines.append(
+            render_program(
+                __file__,
+                "install_additions.sh",
+                freeze=freeze,
+                locked=join(plan.locked),
+                pip=pip,
+                additions=join(plan.additions),
+                changes_lock=build_failures.CHANGES_LOCK,
+            )
+        )
     return "\n".join(lines)
 
 

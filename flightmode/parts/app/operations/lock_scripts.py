@@ -8,6 +8,7 @@ from shlex import quote
 from typing import Final
 
 from flightmode.model.app.app_paths import AppInstance
+from flightmode.program_files import render_program
 
 BUSY: Final = 75
 LEASE_S: Final = 45
@@ -15,21 +16,9 @@ LEASE_S: Final = 45
 
 def acquire_lock(at: AppInstance, token: str, who: str) -> str:
     """Take the lock, or print who has it and exit with `BUSY`."""
-    return f"""set -e
-install -d -m 755 {at.deploy_dir}
-exec 8>{at.deploy_dir}/taking
-flock 8
-if [ -s {at.lock_owner_file} ] && read -r token pid who < {at.lock_owner_file} && [ -d "/proc/$pid" ] &&
-    [ $(($(date +%s) - $(stat -c %Y {at.lock_owner_file}))) -lt {LEASE_S} ]; then
-    printf '%s\\n' "$who"
-    exit {BUSY}
-fi
-pid=$$
-while [ "$pid" -gt 1 ] && ! grep -q ^sshd "/proc/$pid/comm"; do
-    pid=$(sed -n 's/^PPid:[[:space:]]*//p' "/proc/$pid/status")
-done
-[ "$pid" -gt 1 ] || pid=1
-printf '%s %s %s\\n' {token} "$pid" {quote(" ".join(who.split()))} > {at.lock_owner_file}"""
+    return render_program(
+        __file__, "acquire_lock.sh", at=at, lease_s=LEASE_S, busy=BUSY, token=token, who=quote(" ".join(who.split()))
+    )
 
 
 def renew_lock(at: AppInstance, token: str) -> str:

@@ -17,6 +17,7 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.model.app.app_paths import AppInstance
 from flightmode.parts.app.provision.units import render_sandbox
+from flightmode.program_files import render_program
 
 LEASE_S: Final = 30
 READY: Final = b"ready\n"
@@ -67,26 +68,17 @@ def hold_lease(run: OneOffRun) -> str:
     if not run.is_current:
         attempt = quote(f'"{run.release}.')
         is_kept = f"{{ [ -d {quote(run.release_dir)} ] && grep -qF {attempt} {run.instance.deploy_record_file}; }}"
-    script = f"""set -e
-if ! {is_kept}; then
-    echo "a deploy has just changed the release"
-    exit 1
-fi
-cd {run.directory}
-install -m 400 -o {run.instance.user} /dev/null command
-install -m 600 -o {run.instance.user} /dev/null status
-read -r -t {LEASE_S} encoded
-printf %s "$encoded" | base64 -d > command
-echo {READY.decode().strip()}
-while read -r -t {LEASE_S} order; do
-    case $order in
-        {INTERRUPT.decode().strip()}) systemctl kill --signal=INT {run.unit} ;;
-        {REPORT.decode().strip()})
-            systemctl stop {run.unit} 2>/dev/null || :
-            echo "{OUTCOME}$(head -c 20 status)"
-            exit ;;
-    esac
-done"""
+    script = render_program(
+        __file__,
+        "hold_lease.sh",
+        is_kept=is_kept,
+        run=run,
+        lease_s=LEASE_S,
+        ready=READY.decode().strip(),
+        interrupt=INTERRUPT.decode().strip(),
+        report=REPORT.decode().strip(),
+        outcome=OUTCOME,
+    )
     words = _systemd_run_args(f"{run.lease}.service", "the connection of", "--pipe")
     words += [f"--property=RuntimeDirectory={run.lease}", "/bin/bash", "--norc", "-c"]
     return f"exec {join([*words, script.replace('$', '$$')])}"

@@ -7,6 +7,7 @@ from typing import Final
 
 from flightmode.model.app import app_paths
 from flightmode.model.hosts.durable_shell import render_durable_move
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS
 
 NEXT: Final = f"{app_paths.DIRECTORY}/next"
@@ -45,19 +46,16 @@ def install_files_command(directory: str) -> str:
 
     It stops the workers that are not among them, and restarts nothing.
     """
-    return f"""set -e
-cd {directory}
-for unit in $({INSTALLED}); do
-    [ -e "$unit" ] || {{ {_remove_units_command('"$unit"')}; }}
-done
-for file in *; do
-    case $file in *.service) to={UNITS}/$file ;; *) to={app_paths.ENVIRONMENT} ;; esac
-    cp -p "$file" "$to.flightmode-draft"
-    {render_durable_move('"$to.flightmode-draft"', '"$to"')}
-done
-systemctl enable --quiet *.service --no-reload
-systemctl daemon-reload
-"""
+    return render_program(
+        __file__,
+        "install_files.sh",
+        directory=directory,
+        list_installed=INSTALLED,
+        remove_unit=_remove_units_command('"$unit"'),
+        units_dir=UNITS,
+        environment=app_paths.ENVIRONMENT,
+        move_draft_into_place=render_durable_move('"$to.flightmode-draft"', '"$to"'),
+    )
 
 
 def _remove_units_command(units: str) -> str:

@@ -10,6 +10,7 @@ from flightmode.model.app.app_report import SCRIPT as WORKER_SCRIPT
 from flightmode.model.cluster.member import NodeKind
 from flightmode.parts.app.provision.staging_site_isolation import render_isolation
 from flightmode.parts.app.provision.worker_exit_lease_script import render_lease_lines
+from flightmode.program_files import render_program
 from flightmode.provision.desired.systemd_units import escape_specifiers, quote_argument
 
 SLICE: Final = app_paths.PRODUCTION.slice
@@ -20,20 +21,10 @@ MEMORY_PERCENT: Final = 40
 
 def render_run_script(memory_percent: int) -> str:
     """Render the script that runs a command in a release."""
-    return f"""#!/bin/sh
-# Made by `flightmode provision`.  Usage: run RELEASE_DIRECTORY COMMAND
-set -e
-# Behind the link, a running process never imports the modules of a later release.
-cd -P -- "$1"
-export VIRTUAL_ENV="$PWD/.venv" PATH="$PWD/.venv/bin:$PATH"
-[ ! -L {app_paths.PROJECT_LINK} ] || cd -P ./{app_paths.PROJECT_LINK}
-# In this mode, memory that is reserved and never used is lost to PostgreSQL too.
-if grep -qsx 2 /proc/sys/vm/overcommit_memory; then
-    ulimit -d "$(awk '/^MemTotal:/ {{ print int($2 * {memory_percent} / 100) }}' /proc/meminfo)"
-fi
-# Unlike Debian's sh, bash replaces itself with the last command, which then gets the signals.
-exec /bin/bash --norc -c -- "$2"
-"""
+    script = render_program(
+        __file__, "run_in_release.sh", project_link=app_paths.PROJECT_LINK, memory_percent=memory_percent
+    )
+    return f"{script}\n"
 
 
 RUN_SCRIPT: Final = render_run_script(MEMORY_PERCENT)

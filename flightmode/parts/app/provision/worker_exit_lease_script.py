@@ -9,67 +9,21 @@ from flightmode.model.app import app_paths
 from flightmode.model.app.app_report import EXITS, LEASES, RUNNING, RUNTIME, SCRIPT
 from flightmode.model.app.worker_lease import STOP_S, WATCHDOG_S
 from flightmode.parts.app.rules.worker_lease import WorkerLeaseHolder
+from flightmode.program_files import render_program
 
-WORKER_SCRIPT: Final = f"""#!/bin/sh
-# Made by `flightmode provision`.  Usage: worker stopping | ended | once NAME COMMAND
-# It sets no variable for the worker, and trusts no PATH: the environment is the application's.
-
-record_exit() {{
-    cd "$RUNTIME_DIRECTORY" || return
-    if [ -e intended ]; then
-        /bin/rm -f intended {EXITS} {RUNNING}
-        return
-    fi
-    read -r now _ < /proc/uptime
-    {{
-        /usr/bin/tail -n 99 {EXITS} 2>/dev/null
-        echo "$now $SERVICE_RESULT ${{EXIT_STATUS:--}}"
-    }} > draft && /bin/mv -f draft {EXITS}
-    /bin/rm -f {RUNNING}
-}}
-
-# Prints `here` while this machine has the lease.  Otherwise it prints who has it.
-find_holder() {{
-    {{ read -r ends holder < "{LEASES}/$1"; }} 2>/dev/null || ends=0 holder={WorkerLeaseHolder.NOBODY}
-    read -r now _ < /proc/uptime
-    if [ "${{now%.*}}" -lt "$ends" ]; then echo here; else echo "$holder"; fi
-}}
-
-tell_systemd() {{
-    /usr/bin/systemd-notify WATCHDOG=1 "STATUS=lease: $1"
-}}
-
-wait_for_lease() (
-    until holder=$(find_holder "$1"); tell_systemd "$holder"; [ "$holder" = here ]; do
-        # With this old schedule, celery beat would repeat what another machine has sent since.
-        /bin/rm -f "$RUNTIME_DIRECTORY"/celerybeat-schedule*
-        /bin/sleep 2
-    done
-    : > "$RUNTIME_DIRECTORY/{RUNNING}"
+WORKER_SCRIPT: Final = (
+    render_program(
+        __file__,
+        "worker_exit_lease.sh",
+        exits=EXITS,
+        running=RUNNING,
+        leases=LEASES,
+        nobody=WorkerLeaseHolder.NOBODY,
+        run=app_paths.RUN,
+        current=app_paths.CURRENT,
+    )
+    + "\n"
 )
-
-# When the guard ends or hangs, systemd's watchdog kills all processes of the unit.
-guard_lease() {{
-    while [ "$(find_holder "$1")" = here ]; do
-        tell_systemd here
-        /bin/sleep 2
-    done
-    echo "flightmode: this machine's lease has ended, so the worker $1 stops here"
-    : > "$RUNTIME_DIRECTORY/intended"
-    kill $$
-}}
-
-case $1 in
-stopping) [ -z "$MAINPID" ] || : > "$RUNTIME_DIRECTORY/intended" ;;
-ended) record_exit ;;
-once)
-    wait_for_lease "$2" || exit
-    (guard_lease "$2" &)
-    unset NOTIFY_SOCKET WATCHDOG_PID WATCHDOG_USEC
-    exec {app_paths.RUN} {app_paths.CURRENT} "$3"
-    ;;
-esac
-"""
 
 
 def render_exit_hooks(stop_line: str) -> str:

@@ -5,6 +5,7 @@ from flightmode.model.app.cache import DIRECTORY, STATE_DIR
 from flightmode.model.hosts.optional_part_host_facts import CacheFacts, PortHolder
 from flightmode.parts.cache.provision.units import TABLE
 from flightmode.parts.entry.provision.host_facts import port_holders_script
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 
 
@@ -15,15 +16,18 @@ for unit in {" ".join(cache.UNITS)}; do [ ! -e {UNITS}/$unit ] || echo "cache un
 """
     if not wanted.cache_ports:
         return of_all
-    return f"""{of_all}nft list table {TABLE} >/dev/null 2>&1 || echo "cache open"
-awk '$1 == "MemTotal:" {{ print "cache memory", int($2 / 1024) }}' /proc/meminfo
-sed -n 's|.*/usr/bin/\\([a-z]*\\)-server.*|cache program \\1\\n|p' \
-{DIRECTORY}/{cache.SETTINGS} 2>/dev/null
-sed -n 's|.*"server_port": *\\([0-9]*\\).*|cache port \\1\\n|p' {DIRECTORY}/{cache.SETTINGS} 2>/dev/null
-awk '$2 ~ /^known-/ {{ print "cache peer", $4 }}' {STATE_DIR}/{cache.SENTINEL_CONF} 2>/dev/null
-{_render_last_reload(cache.SERVER, cache.RUN_DIR)}
-{_render_last_reload(cache.PROXY, cache.PROXY_RUN_DIR)}
-{port_holders_script("cache", wanted.cache_ports)}"""
+    return of_all + render_program(
+        __file__,
+        "facts.sh",
+        table=TABLE,
+        directory=DIRECTORY,
+        settings=cache.SETTINGS,
+        state_dir=STATE_DIR,
+        sentinel_conf=cache.SENTINEL_CONF,
+        print_server_reload=_render_last_reload(cache.SERVER, cache.RUN_DIR),
+        print_proxy_reload=_render_last_reload(cache.PROXY, cache.PROXY_RUN_DIR),
+        list_port_holders=port_holders_script("cache", wanted.cache_ports),
+    )
 
 
 def _render_last_reload(unit: str, run_dir: str) -> str:

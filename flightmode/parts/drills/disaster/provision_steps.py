@@ -24,6 +24,7 @@ from flightmode.model.node_users import NODE_GROUP
 from flightmode.parts.drills.disaster.copy_config import SECOND_STORAGE_CA, SILENCED, STORAGE_CA, render_restore_toml
 from flightmode.parts.drills.disaster.spare_checks import MARK
 from flightmode.postgres.settings import quote_conf_value
+from flightmode.program_files import render_program
 from flightmode.provision.commands.symlink_safe_commands import render_as_user, render_in_data_parent
 from flightmode.provision.desired.desired_state import ETC, FENCE, STATE, UNITS, DesiredHost
 from flightmode.provision.desired.referenced_files_plan import locate_on_host
@@ -167,24 +168,19 @@ export FLIGHTMODE_CONFIG={ROOM}/flightmode.toml
         **{f"secrets/{key}": f"{value}\n" for key, value in secrets.items()},
     }
     files |= {name: f"{each.content.decode()}\n" for name, each in trusted.items() if each.content is not None}
-    command = f"""set -e
-printf %s {shlex.quote(_RESTORE_UNIT)} > {_UNIT_FILE}
-systemctl daemon-reload
-trap 'rm -rf {ROOM} {_LOG}' EXIT
-install -d -m 0755 {ROOM}
-install -d -m 0700 {ROOM}/secrets
-install -m 0600 /dev/null {_LOG}
-tar -xmf - -C {ROOM}
-date +%s.%N
-systemctl start --quiet {_UNIT} 2>/dev/null || {{
-    if [ -s {_LOG} ]; then cat {_LOG}; else journalctl --no-pager -n 4 -u {_UNIT}; fi >&2
-    [ "$(systemctl show --value -p ExecMainStatus {_UNIT})" != {os.EX_USAGE} ] || exit {os.EX_USAGE}
-    exit 1
-}}
-{render_as_user(copy.postgres.user, shlex.join(["cat", str(data_dir / stanza_ancestry_file.NAME)]))}
-echo
-cat {_LOG}
-"""
+    command = render_program(
+        __file__,
+        "run_restore.sh",
+        unit_text=shlex.quote(_RESTORE_UNIT),
+        unit_file=_UNIT_FILE,
+        room=ROOM,
+        log=_LOG,
+        unit=_UNIT,
+        ex_usage=os.EX_USAGE,
+        print_ancestry=render_as_user(
+            copy.postgres.user, shlex.join(["cat", str(data_dir / stanza_ancestry_file.NAME)])
+        ),
+    )
     return ProvisionStep(RESTORE, command, _pack_files(files), tells=True, lasts=True, case=ErrorCase.RESTORE)
 
 

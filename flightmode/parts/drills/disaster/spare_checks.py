@@ -13,6 +13,7 @@ from flightmode.model.app import app_paths, cache
 from flightmode.model.hosts.api_and_ssh_address import canonical_host
 from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.model.web import entry_controller_settings
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import ETC, STATE, UNITS
 
 MARK = f"{ETC}/drill"
@@ -68,22 +69,19 @@ def find_address_conflicts(production: Config, copy: Config) -> list[str]:
 def build_facts_script(copy: Config, node: str, names: Iterable[str] = ()) -> str:
     """Return a shell script that prints the facts of `SpareFacts`.  It resolves `names`."""
     data = shlex.quote(str(locations_of(copy, node).data_dir))
-    return f"""set -e
-echo "boot $(cat {BOOT_ID})"
-addresses=$(ip -o address show)
-echo "$addresses" | awk '{{ sub("/.*", "", $4); print "address " $4 }}'
-cat /etc/ssh/ssh_host_*_key.pub 2>/dev/null | awk '{{ print "key " $2 }}'
-for name in {shlex.join(names)}; do
-    getent ahosts "$name" | awk -v name="$name" '{{ print "resolved " name " " $1 }}'
-done
-for path in {ETC} {STATE} {STATE}-* {" ".join(_OF_PARTS)} {UNITS}/flightmode* {data} {data}.* \\
-    /var/lib/postgresql/*/*/PG_VERSION; do
-    [ ! -e "$path" ] || echo "trace $path"
-done
-cat /proc/[0-9]*/comm 2>/dev/null | grep -xE '{_SERVERS}' | sort -u | sed 's/^/server /'
-[ ! -e {MARK} ] || echo "mark $(cat {MARK})"
-echo end
-"""
+    return render_program(
+        __file__,
+        "spare_facts.sh",
+        boot_id=BOOT_ID,
+        names=shlex.join(names),
+        etc=ETC,
+        state=STATE,
+        paths_of_parts=" ".join(_OF_PARTS),
+        units_dir=UNITS,
+        data=data,
+        servers=_SERVERS,
+        mark=MARK,
+    )
 
 
 def parse_spare_facts(answer: str) -> SpareFacts | None:

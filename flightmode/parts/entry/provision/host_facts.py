@@ -6,6 +6,7 @@ from flightmode.model.hosts.optional_part_host_facts import EntryHostFacts, Port
 from flightmode.model.web import nginx_paths
 from flightmode.model.web.entry_controller_settings import DIRECTORY, HAPROXY
 from flightmode.parts.entry.provision.units import DEBIAN_HAPROXY, TABLE
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 
 
@@ -18,15 +19,16 @@ def build_facts_script(wanted: DesiredHost) -> str:
 """
     if not wanted.entry_ports:
         return of_all
-    return f"""{of_all}nft list table {TABLE} >/dev/null 2>&1 || echo "entry open"
-enabled=$(systemctl is-enabled {DEBIAN_HAPROXY} 2>/dev/null)
-if [ "$enabled" = masked ]; then echo "entry debian masked"
-elif [ "$enabled" = enabled ] || systemctl is-active --quiet {DEBIAN_HAPROXY}; then
-    echo "entry debian used"
-fi
-! systemctl is-active --quiet {nginx_paths.DEBIAN_UNIT} || echo "entry nginx"
-[ ! -e {nginx_paths.PROGRAM} ] || dpkg -S {nginx_paths.PROGRAM} >/dev/null 2>&1 || echo "entry nginx"
-{_list_clients_script(wanted.closed_port)}{port_holders_script("entry", wanted.entry_ports)}"""
+    return of_all + render_program(
+        __file__,
+        "host_facts.sh",
+        table=TABLE,
+        debian_haproxy=DEBIAN_HAPROXY,
+        debian_nginx=nginx_paths.DEBIAN_UNIT,
+        nginx=nginx_paths.PROGRAM,
+        list_clients=_list_clients_script(wanted.closed_port),
+        list_port_holders=port_holders_script("entry", wanted.entry_ports),
+    )
 
 
 def _list_clients_script(port: int) -> str:

@@ -8,6 +8,7 @@ from flightmode.model.web import nginx_paths
 from flightmode.model.web.entry_controller_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, USER
 from flightmode.parts.entry.provision import nginx_unit
 from flightmode.parts.entry.provision.units import CONTROL, DEBIAN_HAPROXY, RUN_DIR, STATE_DIR, TABLE
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import PROXY, PROXY_SOCKET, UNITS, DesiredHost
 from flightmode.provision.desired.systemd_units import PROXY_HOME
 from flightmode.provision.facts.host_facts import HostFacts
@@ -20,17 +21,23 @@ SERVICE_CHECK = f"""said=$(cd / && timeout 40 runuser -u {USER} -- {CONTROL} --c
     echo "its HAProxy does not have the entry's settings:" $(echo "$said" | tail -n 3)
 nft list table {TABLE} >/dev/null 2>&1 || echo "the rules for the entry's peer port are not loaded"
 """.rstrip()
-_ENTRY_GONE = f"""set -e
-unit={UNITS}/{CONTROLLER}
-floating=$(sed -n 's/.*ip address replace \\(.*\\) dev lo$/\\1/p' "$unit" 2>/dev/null) || floating=
-[ -z "$floating" ] || [ -z "$(ip address show dev lo to "$floating")" ] ||
-    ip address del "$floating" dev lo
-! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}
-{ufw_and_firewalld.remove_ufw_rules_command(ufw_and_firewalld.OF_ENTRY)}
-rm -rf {RULES} {STATE_DIR} {RUN_DIR}
-rm -rf {nginx_unit.CONFIG} {nginx_paths.BODIES_DIR}
-! getent passwd {USER} >/dev/null || userdel {USER}
-"""
+_ENTRY_GONE = (
+    render_program(
+        __file__,
+        "remove_entry.sh",
+        units_dir=UNITS,
+        controller=CONTROLLER,
+        table=TABLE,
+        remove_ufw_rules=ufw_and_firewalld.remove_ufw_rules_command(ufw_and_firewalld.OF_ENTRY),
+        rules=RULES,
+        state_dir=STATE_DIR,
+        run_dir=RUN_DIR,
+        nginx_config=nginx_unit.CONFIG,
+        bodies_dir=nginx_paths.BODIES_DIR,
+        user=USER,
+    )
+    + "\n"
+)
 
 
 def list_units_to_mask(_config: Config, wanted: DesiredHost, facts: HostFacts) -> list[str]:

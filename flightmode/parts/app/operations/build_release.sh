@@ -1,0 +1,13 @@
+## Builds a release as the application's user, and then makes it read-only.
+@refuse_old_run_script@
+@install_tools@
+echo "$python" > @at.last_python_file@
+rm -rf @at.built_markers_dir@/@release@ @home@
+@open_cache@
+install -d -m 750 -o @at.user@ -g @at.user@ @home@ @at.cache_dir@
+@build_in_sandbox@
+chown -hR root:@at.user@ @home@
+chmod -R u=rwX,g=rX,o= @home@
+@flush_home@
+@close_cache@
+@mark_as_built@

@@ -1,0 +1,21 @@
+## For bash.  Stores the command of `flightmode run`, and follows orders until they stop coming.
+set -e
+if ! @is_kept@; then
+    echo "a deploy has just changed the release"
+    exit 1
+fi
+cd @run.directory@
+install -m 400 -o @run.instance.user@ /dev/null command
+install -m 600 -o @run.instance.user@ /dev/null status
+read -r -t @lease_s@ encoded
+printf %s "$encoded" | base64 -d > command
+echo @ready@
+while read -r -t @lease_s@ order; do
+    case $order in
+        @interrupt@) systemctl kill --signal=INT @run.unit@ ;;
+        @report@)
+            systemctl stop @run.unit@ 2>/dev/null || :
+            echo "@outcome@$(head -c 20 status)"
+            exit ;;
+    esac
+done

@@ -1,0 +1,17 @@
+## Deletes the releases that are neither kept nor in use.
+mkdir -p @at.releases_dir@ @at.archives_dir@ @at.built_markers_dir@
+find @at.archives_dir@ -name '.coming.*' -mmin +120 -delete
+used=$({
+    printf '@at.releases_dir@/%s\n' @keep@
+    readlink @at.current_link@ @at.previous_link@ /proc/[0-9]*/cwd || :
+    cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ | tr '\0' '\n'
+} 2>/dev/null | grep -aoE '@at.releases_dir@/[0-9a-f-]+' | sort -u)
+for each in @at.releases_dir@/* @at.archives_dir@/*; do
+    name=${each##*/}
+    [ -e "$each" ] || continue
+    if ! echo "$used" | grep -qxF "@at.releases_dir@/$name"; then
+        rm -f "@at.built_markers_dir@/$name" "@at.archives_dir@/$name"
+        rm -rf "@at.releases_dir@/$name"
+    fi
+done
+@prune_pythons@

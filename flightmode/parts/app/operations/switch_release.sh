@@ -1,0 +1,13 @@
+## Makes a release the current one, restarts the units, and checks them.
+rm -f @at.passed_marker@
+[ ! -L @at.current_link@ ] || ln -sfn "$(readlink @at.current_link@)" @at.previous_link@
+ln -sfn @at.releases_dir@/@release@ @at.current_link@.new
+@replace_current_link@
+@publish_static_files@
+since=$(date +%s)
+units=$(@list_units@)
+systemctl reset-failed $units 2>/dev/null || :
+# The check says more about a unit that does not start.
+systemctl restart $units || :
+@check_health@
+@mark_as_passed@

@@ -1,0 +1,14 @@
+#!/bin/sh
+## Hosts keep this file.  Each command of the application starts through it.
+# Made by `flightmode provision`.  Usage: run RELEASE_DIRECTORY COMMAND
+set -e
+# Behind the link, a running process never imports the modules of a later release.
+cd -P -- "$1"
+export VIRTUAL_ENV="$PWD/.venv" PATH="$PWD/.venv/bin:$PATH"
+[ ! -L @project_link@ ] || cd -P ./@project_link@
+# In this mode, memory that is reserved and never used is lost to PostgreSQL too.
+if grep -qsx 2 /proc/sys/vm/overcommit_memory; then
+    ulimit -d "$(awk '/^MemTotal:/ { print int($2 * @memory_percent@ / 100) }' /proc/meminfo)"
+fi
+# Unlike Debian's sh, bash replaces itself with the last command, which then gets the signals.
+exec /bin/bash --norc -c -- "$2"

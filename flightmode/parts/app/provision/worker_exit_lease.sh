@@ -1,0 +1,60 @@
+#!/bin/sh
+## Hosts keep this file.  It records a worker's exits, and runs a worker only while it has the lease.
+# Made by `flightmode provision`.  Usage: worker stopping | ended | once NAME COMMAND
+# It sets no variable for the worker, and trusts no PATH: the environment is the application's.
+
+record_exit() {
+    cd "$RUNTIME_DIRECTORY" || return
+    if [ -e intended ]; then
+        /bin/rm -f intended @exits@ @running@
+        return
+    fi
+    read -r now _ < /proc/uptime
+    {
+        /usr/bin/tail -n 99 @exits@ 2>/dev/null
+        echo "$now $SERVICE_RESULT ${EXIT_STATUS:--}"
+    } > draft && /bin/mv -f draft @exits@
+    /bin/rm -f @running@
+}
+
+# Prints `here` while this machine has the lease.  Otherwise it prints who has it.
+find_holder() {
+    { read -r ends holder < "@leases@/$1"; } 2>/dev/null || ends=0 holder=@nobody@
+    read -r now _ < /proc/uptime
+    if [ "${now%.*}" -lt "$ends" ]; then echo here; else echo "$holder"; fi
+}
+
+tell_systemd() {
+    /usr/bin/systemd-notify WATCHDOG=1 "STATUS=lease: $1"
+}
+
+wait_for_lease() (
+    until holder=$(find_holder "$1"); tell_systemd "$holder"; [ "$holder" = here ]; do
+        # With this old schedule, celery beat would repeat what another machine has sent since.
+        /bin/rm -f "$RUNTIME_DIRECTORY"/celerybeat-schedule*
+        /bin/sleep 2
+    done
+    : > "$RUNTIME_DIRECTORY/@running@"
+)
+
+# When the guard ends or hangs, systemd's watchdog kills all processes of the unit.
+guard_lease() {
+    while [ "$(find_holder "$1")" = here ]; do
+        tell_systemd here
+        /bin/sleep 2
+    done
+    echo "flightmode: this machine's lease has ended, so the worker $1 stops here"
+    : > "$RUNTIME_DIRECTORY/intended"
+    kill $$
+}
+
+case $1 in
+stopping) [ -z "$MAINPID" ] || : > "$RUNTIME_DIRECTORY/intended" ;;
+ended) record_exit ;;
+once)
+    wait_for_lease "$2" || exit
+    (guard_lease "$2" &)
+    unset NOTIFY_SOCKET WATCHDOG_PID WATCHDOG_USEC
+    exec @run@ @current@ "$3"
+    ;;
+esac

@@ -1,0 +1,10 @@
+## Installs the builder of the proxy's library from its input, and runs it.
+set -e
+install -d -m 755 @releases@
+draft=$(mktemp @releases@/.coming.XXXXXX)
+cat > "$draft"
+[ "$(stat -c %s "$draft")" -eq @size_bytes@ ]
+chmod 644 "$draft"
+@get_compiler@
+@move_draft_into_place@
+@run_builder@

@@ -1,0 +1,33 @@
+## Installs the wheels in the directory $0 as the current release, and removes unused releases.
+set -e
+whole() {
+    [ -e "$1/@complete@" ] && "$1/bin/python3" -I -c "import flightmode" 2>/dev/null
+}
+home=@releases@/@release@
+now=$(readlink @current@ || true)
+if [ "$now" = "$home" ] || [ "$now" = "$home@again@" ]; then
+    ! whole "$now" || exit 0
+    [ "$now" != "$home" ] || home="$home@again@"
+fi
+if ! whole "$home"; then
+    rm -rf "$home"
+    python3 -m venv "$home"
+    PIP_CONFIG_FILE=/dev/null "$home/bin/pip" install --isolated --quiet --no-index \
+        --no-cache-dir --disable-pip-version-check --pre --find-links "$0" flightmode
+    "$home/bin/python3" -I -c "import flightmode._native"
+    "$home/bin/flightmode-fence" --version >/dev/null
+    "$home/bin/flightmode-wal" --help >/dev/null
+    @flush_home@
+    @mark_as_complete@
+fi
+# The switch comes last: nothing repeats this script after it.
+ln -sfn @current@/bin/flightmode /usr/local/bin/flightmode
+@flush_command_link@
+ln -sfn "$home" @releases@/.next
+@make_next_current@
+used=$(cat /proc/[0-9]*/cmdline /proc/[0-9]*/maps 2>/dev/null | tr '\0' '\n' |
+    grep -aoE '@releases@/[^/ ]+' | sort -u)
+for each in @releases@/*; do
+    [ -L "$each" ] || [ "$each" = "$home" ] || [ "$each" = "$now" ] ||
+        [ ! -e "$each/bin/python3" ] || echo "$used" | grep -qxF "$each" || rm -rf "$each" || :
+done

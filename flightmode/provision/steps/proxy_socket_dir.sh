@@ -1,0 +1,20 @@
+## Hosts keep this file.  It makes the socket's directory writable for the proxy, or says why not.
+# Made by `flightmode provision`: creates proxy.socket_dir.
+former=@former@
+dir=@directory@
+user=@user@
+refuse() {
+    printf '%s\n' "proxy.socket_dir is $dir, but $1." \
+        "Name a new directory, such as @default_dir@" >&2
+    exit 1
+}
+as_user() { runuser -u "$user"@group@ -- "$@" </dev/null; }
+is_writable() { as_user test -w "$dir" -a -x "$dir"; }
+@too_long@@parents@@inherit@is_writable && exit 0
+(@enter_directory@
+if [ ! -L "$dir" ] && ! ls -A | grep -qv '^\.s\.PGSQL\.'; then
+    chown "$user:" . && chmod 0755 .
+elif [ "$(stat -c %U .)" = "$former" ]; then
+    chgrp "$former" . && chmod g+rwx .
+fi) || refuse "it can't be created"
+is_writable || refuse "the user $user can't write there"
