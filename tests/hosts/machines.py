@@ -34,6 +34,7 @@ from hosts.installation import installation
 from hosts.lab import Hosts
 from hosts.logs import keep_logs
 from hosts.machine import Disk
+from hosts.prebuilt import copy_library
 from hosts.release_layer import release_layer
 from tests.wait import until, until_blocking
 
@@ -266,6 +267,17 @@ def founder(
     }
     with booted(disks) as hosts:
         yield Founder(hosts, hosts.scratch_dir / "cluster", installed.environment())
+
+
+@contextmanager
+def running_cluster(more: tuple[str, ...] = ()) -> Iterator[Founder]:
+    """Yield the operator of a new cluster that has the default settings and the database `ledger`."""
+    with founder(more=more) as me:
+        copy_library(me.hosts)
+        me.begins()
+        me.does("provision")
+        me.make_database()
+        yield me
 
 
 @contextmanager

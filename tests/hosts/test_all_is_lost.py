@@ -6,6 +6,7 @@ import pytest
 
 from flightmode.demo.load.lost_commit_check import check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
+from hosts.prebuilt import copy_library
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.machines import MACHINES, acknowledged, founder, missing, told, writing
 from tests.integration.object_storage import ObjectStorage
@@ -20,6 +21,7 @@ pytestmark = [
 
 async def test_a_new_cluster_has_every_row_that_was_stored() -> None:
     with founder() as me, ObjectStorage(me.hosts.entrance, STORAGE) as storage:
+        copy_library(me.hosts)
         me.begins()
         backs_up(me, storage)
         knows_storage(me, storage)

@@ -8,6 +8,7 @@ import pytest
 
 from flightmode.model.cluster.member import OPERATOR
 from flightmode.pki import CertificateAuthority, app_certificates
+from hosts.prebuilt import copy_library
 from tests.hosts.cut_off_setup import begun
 from tests.hosts.machines import APP, NODES, Founder, founder, missing
 from tests.wait import until_blocking
@@ -43,6 +44,7 @@ def short_lived(me: Founder) -> float:
 
 def test_certificates_that_are_over_are_renewed_by_typing_one_command_until_it_is_done() -> None:
     with founder() as me:
+        copy_library(me.hosts)
         me.begins()
         ends_wall_s = short_lived(me)
         me.does("provision")

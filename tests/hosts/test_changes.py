@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
+from tests.hosts.machines import APP, NODES, Founder, acknowledged, missing, running_cluster, told, writing
 
 pytestmark = [
     pytest.mark.hosts,
@@ -171,10 +171,7 @@ CHANGES = (
 
 
 async def test_a_cluster_is_changed_while_it_serves() -> None:
-    with founder() as me:
-        me.begins()
-        me.does("provision")
-        me.make_database()
+    with running_cluster() as me:
         with me.tunnel() as conninfo:
             async with writing(conninfo) as application:
                 await acknowledged(application, 50)

@@ -12,6 +12,7 @@ import pytest
 
 from chaos.storage import BUCKET
 from flightmode.repository.pgbackrest_settings import KEY, KEY_ID, PASSPHRASE
+from hosts.prebuilt import copy_library
 from tests.hosts.all_is_lost_setup import AUTHORITY, STORAGE, backs_up, stored
 from tests.hosts.machines import APP, NODES, Founder, founder, missing
 from tests.integration.object_storage import SECRETS, ObjectStorage
@@ -67,6 +68,7 @@ def state_of(me: Founder) -> list[str]:
 
 def makes_production(me: Founder, storage: ObjectStorage) -> None:
     """Set up a cluster whose data would archive and subscribe wherever it runs."""
+    copy_library(me.hosts)
     me.begins()
     backs_up(me, storage)
     trust = f"cat > {AUTHORITY} <<'END'\n{(storage.home / 'ca.crt').read_text()}END"

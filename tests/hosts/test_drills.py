@@ -14,6 +14,7 @@ import pytest
 
 from flightmode.model.drills.drill_fault import NODE_RUNNER, fault_runner_socket
 from hosts.commands import HostsFailed
+from hosts.prebuilt import copy_library
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage
 from tests.hosts.machines import NODES, Founder, missing
 from tests.hosts.web_lab import ENTRIES, GENEROUS_S, Shop, new_shop
@@ -60,6 +61,7 @@ def a_site_runs(site: Shop, storage: ObjectStorage) -> None:
     site.describes()
     (me.home / "secrets" / "dns").touch(0o600)
     (me.home / "secrets" / "dns").write_text(site.knot.secret)
+    copy_library(me.hosts)
     me.does("provision")
     site.deploys()
     me.does("entry", "--wait")

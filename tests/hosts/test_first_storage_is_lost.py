@@ -9,6 +9,7 @@ from flightmode.demo.load.lost_commit_check import check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.errors import ClusterUnclear, StepFailed
 from flightmode.repository.pgbackrest_settings import SECOND_FILES
+from hosts.prebuilt import copy_library
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage
 from tests.hosts.machines import MACHINES, Founder, acknowledged, founder, missing, writing
 from tests.integration.object_storage import SECRETS, ObjectStorage
@@ -44,6 +45,7 @@ def stored_in_second(me: Founder, since_s: float) -> None:
 async def test_a_new_cluster_has_every_row_that_the_second_storage_got() -> None:
     with founder() as me, ObjectStorage(me.hosts.entrance, STORAGE) as second:
         with ObjectStorage(me.hosts.entrance, STORAGE) as first:
+            copy_library(me.hosts)
             me.begins()
             backs_up(me, first)
             add_second_storage(me, second)

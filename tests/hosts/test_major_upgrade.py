@@ -10,6 +10,7 @@ import pytest
 
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from hosts.pgdg import pgdg
+from hosts.prebuilt import copy_library
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage
 from tests.hosts.machines import Founder, Ran, acknowledged, commits, founder, missing, told, writing
 from tests.hosts.major_upgrade_setup import MAJOR, noting, restores
@@ -105,6 +106,7 @@ def everything_names_18(me: Founder) -> None:
 
 async def test_an_upgrade_survives_two_power_cuts_and_the_time_before_it_is_restorable() -> None:
     with founder() as me, pgdg(me.hosts), ObjectStorage(me.hosts.entrance, STORAGE) as storage:
+        copy_library(me.hosts)
         me.begins()
         backs_up(me, storage)
         knows_storage(me, storage)

@@ -9,7 +9,7 @@ from flightmode.config.schema import NodeSettings
 from flightmode.config.text.edit import replace_node
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.model.cluster.member import NodeKind
-from tests.hosts.machines import FLIGHTMODE, Founder, acknowledged, founder, missing, told, writing
+from tests.hosts.machines import FLIGHTMODE, Founder, acknowledged, missing, running_cluster, told, writing
 from tests.wait import until
 
 pytestmark = [
@@ -90,10 +90,7 @@ async def the_incoming_node_is_lost(me: Founder, application: ProxiedWorkload) -
 
 
 async def test_a_cluster_moves_while_its_clients_stay() -> None:
-    with founder(more=ELSEWHERE) as me:
-        me.begins()
-        me.does("provision")
-        me.make_database()
+    with running_cluster(more=ELSEWHERE) as me:
         with me.tunnel() as conninfo:
             async with writing(conninfo) as application:
                 await acknowledged(application, 50)

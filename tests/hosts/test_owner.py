@@ -12,7 +12,7 @@ import pytest
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.pki import extract_public_keys
-from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
+from tests.hosts.machines import APP, NODES, Founder, acknowledged, missing, running_cluster, told, writing
 from tests.unit.statuses import status_of
 
 pytestmark = [
@@ -73,10 +73,7 @@ async def who_lost_the_directory_comes_back_in(me: Founder, application: Proxied
 
 
 async def test_a_cluster_belongs_to_its_owner() -> None:
-    with founder() as me:
-        me.begins()
-        me.does("provision")
-        me.make_database()
+    with running_cluster() as me:
         with me.tunnel() as conninfo:
             async with writing(conninfo) as application:
                 await acknowledged(application, 50)
@@ -91,10 +88,7 @@ async def test_a_cluster_belongs_to_its_owner() -> None:
 async def test_the_directory_is_lost_with_a_node(lost: str, comes: str) -> None:
     """Follows docs/how-to/lost-directory.md: the primary's machine is reinstalled at its address,
     and another machine replaces the witness."""
-    with founder(more=() if comes == lost else (comes,)) as me:
-        me.begins()
-        me.does("provision")
-        me.make_database()
+    with running_cluster(more=() if comes == lost else (comes,)) as me:
         before = trusted(me, "fra")
         with me.tunnel() as conninfo:
             async with writing(conninfo, writers=2) as application:
@@ -144,10 +138,7 @@ def replaces(me: Founder, lost: str, comes: str) -> str:
 
 async def test_a_node_that_was_left_out_comes_back_after_all() -> None:
     """The node trusts only the lost CA, and the operator's certificate is from the new CA."""
-    with founder() as me:
-        me.begins()
-        me.does("provision")
-        me.make_database()
+    with running_cluster() as me:
         before = trusted(me, "ams")
         with me.tunnel() as conninfo:
             async with writing(conninfo, writers=2) as application:

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from tests.hosts.machines import NODES, Founder, acknowledged, founder, missing, told, writing
+from tests.hosts.machines import NODES, Founder, acknowledged, missing, running_cluster, told, writing
 from tests.hosts.tutorial import blocks
 
 pytestmark = [
@@ -57,10 +57,7 @@ async def two_are_lost(me: Founder, lost: str, application: ProxiedWorkload) -> 
 
 async def test_two_machines_are_replaced_after_etcd_has_gone_on_without_them() -> None:
     """The witness is lost first with the primary, then with the standby. No commit is lost."""
-    with founder() as me:
-        me.begins()
-        me.does("provision")
-        me.make_database()
+    with running_cluster() as me:
         with me.tunnel() as conninfo:
             async with writing(conninfo) as application:
                 await acknowledged(application, 50)

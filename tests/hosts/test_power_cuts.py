@@ -114,7 +114,7 @@ def cut_config_apply(site: Shop) -> None:
 
 
 def cut_upgrade(site: Shop) -> None:
-    """Upgrade to the same code under another version.  It comes last, because the other cases have the old one."""
+    """Upgrade to the same code under another version.  It is the last command, because the others have the old one."""
     installed, newer = installation(), f"{VERSION}{time.time_ns()}"
     copy = shutil.copytree(installed.home / "site", site.me.hosts.scratch_dir / newer)
     (copy / "flightmode" / version.STAMP).write_text(f"{newer}\n")
@@ -171,6 +171,29 @@ def test_a_new_cluster_survives_cuts_in_its_first_provision_and_deploy() -> None
         cut_first_deploy(site)
 
 
+def cut_by_seed(site: Shop, customers: Customers, seed: int) -> tuple[float, float]:
+    """Cut one, two or three machines.  Return the seconds from power on to orders, and to full health."""
+    dice = random.Random(seed)
+    names, off_s = dice.sample(NODES, 1 + seed % 3), dice.uniform(0, 12)
+    time.sleep(dice.uniform(0, 4))
+    primary = site.me.primary
+    site.me.hosts.cut_power(*names)
+    time.sleep(off_s)
+    on_s = time.monotonic()
+    site.me.hosts.boot(*names)
+    until_recovered(site)
+    whole_s = time.monotonic() - on_s
+
+    def find_first_orders() -> dict[int, float]:
+        orders = (each for each in reversed(customers.since(on_s)) if each.method == "POST" and not each.failure)
+        return {each.customer: each.ended_s - on_s for each in orders}
+
+    first = until_blocking(find_first_orders, "all order", RECOVERS_S, holds=lambda seen: len(seen) == customers.count)
+    back_s = max(first.values())
+    print(f"cut {seed}: {names} off {off_s:.0f} s, primary {primary}: orders {back_s:.1f} s, whole {whole_s:.1f} s")
+    return back_s, whole_s
+
+
 class TestOpenShop:
     """The cases share one shop, because a new one takes minutes.  Each can also run alone."""
 
@@ -206,33 +229,10 @@ class TestOpenShop:
         with buying(site):
             cut(site)
 
-
-def cut_by_seed(site: Shop, customers: Customers, seed: int) -> tuple[float, float]:
-    """Cut one, two or three machines.  Return the seconds from power on to orders, and to full health."""
-    dice = random.Random(seed)
-    names, off_s = dice.sample(NODES, 1 + seed % 3), dice.uniform(0, 12)
-    time.sleep(dice.uniform(0, 4))
-    primary = site.me.primary
-    site.me.hosts.cut_power(*names)
-    time.sleep(off_s)
-    on_s = time.monotonic()
-    site.me.hosts.boot(*names)
-    until_recovered(site)
-    whole_s = time.monotonic() - on_s
-
-    def find_first_orders() -> dict[int, float]:
-        orders = (each for each in reversed(customers.since(on_s)) if each.method == "POST" and not each.failure)
-        return {each.customer: each.ended_s - on_s for each in orders}
-
-    first = until_blocking(find_first_orders, "all order", RECOVERS_S, holds=lambda seen: len(seen) == customers.count)
-    back_s = max(first.values())
-    print(f"cut {seed}: {names} off {off_s:.0f} s, primary {primary}: orders {back_s:.1f} s, whole {whole_s:.1f} s")
-    return back_s, whole_s
-
-
-@pytest.mark.long
-def test_the_shop_returns_by_itself_after_each_cut_and_loses_no_order() -> None:
-    with open_shop() as site, buying(site) as customers:
-        times = [cut_by_seed(site, customers, seed) for seed in range(CUTS)]
-    for what, seconds in zip(("orders", "whole"), zip(*times, strict=True), strict=True):
-        print(f"{what}: median {statistics.median(seconds):.1f} s, longest {max(seconds):.1f} s")
+    @pytest.mark.long
+    def test_the_shop_returns_by_itself_after_each_cut_and_loses_no_order(self, site: Shop) -> None:
+        until_recovered(site)
+        with buying(site) as customers:
+            times = [cut_by_seed(site, customers, seed) for seed in range(CUTS)]
+        for what, seconds in zip(("orders", "whole"), zip(*times, strict=True), strict=True):
+            print(f"{what}: median {statistics.median(seconds):.1f} s, longest {max(seconds):.1f} s")

@@ -2,6 +2,7 @@
 
 Both have backups, an application with a job and an entry on the database nodes, the cache, and a
 deputy.  Clients write through the proxy of a node.  The new cluster also renews its secrets.
+A third cluster is upgraded with a worker, scheduled drills and a staging site as well.
 """
 
 import asyncio
@@ -9,7 +10,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import psycopg
@@ -19,7 +20,10 @@ import tomlkit
 from bench.harness.ports import free_port
 from bench.web import web_site
 from bench.web.web_site import DOMAIN
+from flightmode.model.app.app_paths import worker_unit
+from flightmode.model.web.staging_site import SECRET, authorization_header
 from flightmode.pki import write_private
+from hosts.prebuilt import copy_new_release, reuse_old_release
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.cache_load import use_cache
 from tests.hosts.machines import MACHINES, Founder, missing
@@ -55,8 +59,7 @@ SETTINGS = {
     "jobs": {"tick": {"schedule": "* * * * *", "command": "python job.py"}},
     "cache": {"memory_mb": 64},
 }
-
-
+STAGING_DOMAIN = DOMAIN.replace("shop", "staging")
 ALERTS_PORT = free_port()
 
 
@@ -158,6 +161,7 @@ async def test_in_a_new_cluster() -> None:
 
 async def upgrade_under_load(me: Founder) -> None:
     """Afterwards a table is restored from a moment before."""
+    copy_new_release(me.hosts)
     with me.tunnel("ams") as conninfo:
         with psycopg.connect(conninfo, autocommit=True) as client:
             client.execute("CREATE TABLE orders AS SELECT generate_series(1, 100) AS id")
@@ -177,7 +181,47 @@ async def test_after_an_upgrade() -> None:
     with boot_lab() as (site, storage):
         then = replace(site.me, environment=environment_of("e7cd0cbe"))
         password = describe_cluster(site, then, storage)
-        open_shop(then)
+        with reuse_old_release(then.hosts, "e7cd0cbe"):
+            open_shop(then)
         await upgrade_under_load(site.me)
         check_parts(site)
         check_principals(site.me, password, is_status_public=True)
+
+
+def describe_other_parts(me: Founder) -> None:
+    """The drills are due only after the story."""
+    me.edits("\n[drills]\n", f'\n[drills]\nschedule = "0 4 * * {datetime.now(UTC) + timedelta(days=3):%w}"\n')
+    tables = {"app": {"workers": {"mail": "sleep infinity"}, "staging": {"domain": STAGING_DOMAIN}}}
+    me.toml.write_text(f"{me.toml.read_text()}\n{tomlkit.dumps(tables)}")
+
+
+def open_staging_site(me: Founder) -> None:
+    (scrub := me.home / "scrub.sql").write_text("CREATE TABLE scrubbed ();\n")
+    me.does("staging", "up", "--on", "fra", "--scrub", str(scrub), "--database", "ledger")
+    me.does("deploy", "--staging", str(me.home.parent / "project"))
+
+
+def check_other_parts(site: Shop) -> None:
+    me = site.me
+    password = (me.home / "secrets" / SECRET).read_text().strip()
+    login = {"Host": STAGING_DOMAIN, "Authorization": authorization_header(password)}
+    for name in ENTRIES:
+        me.hosts.ssh(name, f"systemctl is-active {worker_unit('mail')}")
+        until_blocking(lambda n=name: site.get(n, "/health", **login)[::2], "the staging site", equals=(200, "well"))
+    assert "fra" in me.does("staging", "list").out
+
+
+async def test_an_upgrade_with_all_parts_on() -> None:
+    with boot_lab() as (site, storage):
+        then = replace(site.me, environment=environment_of("49d32193"))
+        describe_cluster(site, then, storage)
+        describe_other_parts(then)
+        with reuse_old_release(then.hosts, "49d32193"):
+            open_shop(then)
+        open_staging_site(then)
+        await upgrade_under_load(site.me)
+        check_parts(site)
+        check_other_parts(site)
+        commit(project := site.me.home.parent / "project", {"news": "upgraded"})
+        site.me.does("deploy", str(project))
+        assert {site.get(name, "/news")[2] for name in ENTRIES} == {"upgraded"}

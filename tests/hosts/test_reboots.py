@@ -8,7 +8,7 @@ import psycopg
 import pytest
 
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
+from tests.hosts.machines import APP, NODES, Founder, acknowledged, missing, running_cluster, told, writing
 
 pytestmark = [
     pytest.mark.hosts,
@@ -48,10 +48,7 @@ async def the_applications_machine_reboots(me: Founder) -> str:
 
 
 async def test_any_two_nodes_and_the_applications_machine_reboot_and_nothing_is_lost() -> None:
-    with founder() as me:
-        me.begins()
-        me.does("provision")
-        me.make_database()
+    with running_cluster() as me:
         steps = [await the_applications_machine_reboots(me)]
         with me.tunnel() as conninfo:
             async with writing(conninfo) as application:

@@ -18,6 +18,7 @@ from hosts.installation import installation
 from hosts.lab import Hosts
 from hosts.logs import keep_logs
 from hosts.machine import Disk
+from hosts.prebuilt import copy_library
 from hosts.providers import Gateway, Memory
 from hosts.release_layer import release_layer
 from tests.hosts.all_is_lost_setup import backs_up, knows_storage, stored
@@ -232,6 +233,7 @@ async def test_machines_with_only_ipv6_fail_over() -> None:
         install = "systemctl mask redis-server haproxy; apt-get -q update && apt-get -qy install "
         install += "--no-install-recommends redis-server haproxy"
         await asyncio.gather(*(asyncio.to_thread(me.hosts.ssh, n, install) for n in MACHINES))
+        copy_library(me.hosts)
         providers.add_entrance_for_ipv6(me.hosts.entrance)
         for machine in me.hosts.machines.values():
             providers.ipv6_only(machine)

@@ -6,6 +6,7 @@ import time
 import psycopg
 import pytest
 
+from hosts.prebuilt import copy_library
 from tests.hosts.all_is_lost_setup import backs_up, knows_storage, stored
 from tests.hosts.machines import Founder, founder, missing
 from tests.hosts.staging_setup import lets_in
@@ -62,6 +63,7 @@ def is_apart(me: Founder, node: str) -> None:
 
 def test_a_copy_is_made_used_and_deleted_from_another_machine() -> None:
     with founder() as me, ObjectStorage(me.hosts.entrance, "backups.example") as storage:
+        copy_library(me.hosts)
         me.begins()
         backs_up(me, storage)
         lets_in(me)

@@ -16,6 +16,7 @@ from flightmode.model.web.staging_site import SECRET, authorization_header
 from flightmode.parts.app.provision.staging_site_isolation import FIREWALL_UNIT
 from flightmode.pki.private_files import write_private
 from hosts.installation import CHECKOUT
+from hosts.prebuilt import copy_library
 from tests.hosts import staging_project
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.machines import NODES, missing
@@ -92,6 +93,7 @@ def set_up(site: Shop, storage: ObjectStorage) -> None:
         write_private(me.home / "secrets" / name, text)
     (me.home / "scrub.sql").write_text("UPDATE versions SET name = 'scrubbed';\n")
     commit_version(site, "one")
+    copy_library(me.hosts)
     me.does("provision")
     me.does("deploy")
     site.until(lambda seen: NAME in seen.certificate.domains, "the certificate", GENEROUS_S)

@@ -24,6 +24,7 @@ from flightmode.pki import app_certificates, expiry_wall_s, write_private
 from flightmode.postgres.proxy_library.cache_dir import ROOTS_CACHE
 from flightmode.provision.packages.proxy_library_steps import BUILD_LIBRARY
 from flightmode.provision.release.install import LOCK
+from hosts.prebuilt import copy_new_release, reuse_old_release
 from tests.hosts.all_is_lost_setup import STORAGE, knows_storage, stored
 from tests.hosts.machines import APP, MACHINES, Founder, acknowledged, founder, missing, told, writing
 from tests.hosts.released import RELEASED, environment_of
@@ -41,6 +42,7 @@ FIRST, SECOND = "eba9a44", "67b7881a"
 """The `upgrade` of SECOND leaves the proxy of FIRST running."""
 WITHOUT_LIBRARY = "49d32193"
 """The last release whose proxy loads no library into PostgreSQL."""
+WITH_SHORT_CERTIFICATES = (FIRST, SECOND, "e7cd0cbe", "bbedf61a", WITHOUT_LIBRARY)
 LATE = "web2"
 LIBRARY = "/usr/lib/postgresql/15/lib/plugins/flightmode_1.so"
 NODE = {"agent", "api", "steward"}
@@ -121,7 +123,8 @@ def cluster_of(commit: str, *more_apps: str) -> Iterator[Founder]:
         for name in more_apps:
             table = f'[provision.apps.{name}]\nhost = "{me.hosts.machines[name].address}"'
             me.toml.write_text(f"{me.toml.read_text()}\n{table}\n")
-        then.does("provision")
+        with reuse_old_release(me.hosts, commit):
+            then.does("provision")
         me.make_database()
         secrets = me.hosts.ssh("wit", "ls /etc/flightmode/secrets")
         assert ("replication" in secrets) == (commit in (FIRST, SECOND))
@@ -162,7 +165,7 @@ def a_new_proxy_that_dies_takes_nobody_along(me: Founder, conninfo: str) -> None
         client.execute("SELECT 1")
 
 
-def upgrades(me: Founder) -> None:
+def upgrades(me: Founder, commit: str) -> None:
     """Check the plan, upgrade, and check that every process runs the new release."""
     old, primary = installed_on(me, APP), me.primary
     standby = "fra" if primary == "ams" else "ams"
@@ -171,8 +174,9 @@ def upgrades(me: Founder) -> None:
     del plan[:2]
     assert list(dict.fromkeys(name for name, _ in plan)) == ["wit", standby, primary, APP]
     assert next(step for name, step in plan if name == primary) == "switch over to a standby"
-    assert {each.partition(":")[0] for each in list_short_certificates(me)} == {"operator", *MACHINES}
-    assert {name for name, step in plan if step.startswith("get certificates")} == {*MACHINES}
+    short = {"operator", *MACHINES} if commit in WITH_SHORT_CERTIFICATES else set()
+    assert {each.partition(":")[0] for each in list_short_certificates(me)} == short
+    assert {name for name, step in plan if step.startswith("get certificates")} == short - {"operator"}
     assert "all machines have" in me.does("upgrade", within_s=900.0).out
     assert me.primary == standby
     everything_runs_the_new_release(me, old)
@@ -218,9 +222,12 @@ async def test_an_upgrade_disconnects_nobody(commit: str) -> None:
         me.tunnel() as conninfo,
         ObjectStorage(me.hosts.entrance, STORAGE) as storage,
     ):
+        # pip does the same beside every old release, so only one case lets it work under load.
+        if commit != WITHOUT_LIBRARY:
+            copy_new_release(me.hosts)
 
         def change() -> None:
-            upgrades(me)
+            upgrades(me, commit)
             a_plan_for_the_application_has_no_switchover(me)
             begins_backups(me, storage)
 
@@ -268,6 +275,7 @@ def apt_and_provision_repair_the_library(me: Founder) -> None:
 async def test_a_failover_in_an_upgrade_loses_nothing_of_old_and_new_proxies() -> None:
     with cluster_of(WITHOUT_LIBRARY, LATE) as me, me.tunnel() as early, me.tunnel(LATE, "late") as late:
         me.make_database("late")
+        copy_new_release(me.hosts)
         old = installed_on(me, APP)
 
         def upgrade_with_a_failover(*loads: ProxiedWorkload) -> None:
@@ -316,6 +324,7 @@ async def test_an_upgrade_replaces_a_stranded_proxy() -> None:
     with cluster_of(FIRST) as me, me.tunnel() as conninfo:
         old = installed_on(me, APP)
         strands_the_proxy(me)
+        copy_new_release(me.hosts)
         assert releases_on(me, APP) == {("proxy", old)}
         assert installed_on(me, APP) != old
 

@@ -19,6 +19,7 @@ from bench.web.web_customers import Customers, Orders, failures, summary
 from bench.web.web_site import DOMAIN
 from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.parts.entry.rules.address_health import health_by_address
+from hosts.prebuilt import copy_library
 from tests.hosts.machines import NODES, missing
 from tests.hosts.web_lab import (
     ENTRIES,
@@ -230,6 +231,7 @@ def the_shop_closes_for_maintenance(site: Shop) -> None:
 
 def test_customers_are_served_through_a_move_a_power_loss_and_reboots() -> None:
     with shop() as site:
+        copy_library(site.me.hosts)
         a_cluster_runs(site)
         the_site_moves_in(site)
         django_knows_the_customer(site)

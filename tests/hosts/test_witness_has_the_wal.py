@@ -9,6 +9,7 @@ import pytest
 from flightmode.demo.load.lost_commit_check import LedgerRow, check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.provision.desired.systemd_units import PROGRAM
+from hosts.prebuilt import copy_library
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.machines import Founder, acknowledged, founder, missing, writing
 from tests.integration.object_storage import ObjectStorage
@@ -75,6 +76,7 @@ async def lose_standby_and_then_primary(me: Founder, application: ProxiedWorkloa
 
 async def test_two_failures_lose_nothing_or_a_moment() -> None:
     with founder() as me, ObjectStorage(me.hosts.entrance, STORAGE) as storage:
+        copy_library(me.hosts)
         me.begins()
         backs_up(me, storage)
         knows_storage(me, storage)

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from flightmode.model.app.app_paths import HOME, USER
+from hosts.prebuilt import copy_library
 from tests.hosts.machines import Founder, founder, missing
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.wait import until_blocking
@@ -85,6 +86,7 @@ def test_a_crash_is_no_go_and_a_worker_that_runs_once_moves() -> None:
     with founder() as me:
         for name in MACHINES:
             shutil.copytree(make_wheels_layer(), me.hosts.machines[name].root, dirs_exist_ok=True)
+        copy_library(me.hosts)
         me.begins()
         me.toml.write_text(me.toml.read_text() + APP)
         me.does("provision")
