@@ -11,7 +11,6 @@ import trustme
 from flightmode.model.app.cache import RUN_DIR, SERVER
 from flightmode.parts.cache.provision.plan import STEP_DOWN
 from flightmode.pki import write_private
-from hosts.prebuilt import copy_library
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, stored
 from tests.hosts.machines import APP, NODES, Founder, founder, missing
 from tests.integration.object_storage import ObjectStorage
@@ -54,7 +53,6 @@ def test_the_files_reach_each_machine_that_needs_them_and_a_queue_stays() -> Non
     with founder(more=("osl", *SPARES)) as me, ObjectStorage(me.hosts.entrance, STORAGE) as storage:
         for name in me.hosts.machines:
             me.hosts.ssh(name, f"echo {me.hosts.entrance} {STORAGE} >> /etc/hosts")
-        copy_library(me.hosts)
         me.begins()
         backs_up(me, storage)
         users = me.hosts.scratch_dir / "users"

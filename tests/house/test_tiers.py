@@ -37,6 +37,8 @@ def test_folder_and_marks_decide_the_tier(file: str, marks: set[str], tier: str)
         ("tests/integration/test_postgres_server.py", {"slow"}, {"machine"}, True),
         ("tests/integration/test_postgres_server.py", {"timing"}, {"machine"}, False),
         ("tests/integration/test_restore.py", {"slow"}, {"here"}, False),
+        ("tests/integration/test_restore.py", {"slow"}, {"scene"}, True),
+        ("tests/integration/proxy/replay/test_gap.py", {"slow"}, {"rig"}, True),
     ],
 )
 def test_clusters_and_limits_of_time_never_run_beside_other_tests(

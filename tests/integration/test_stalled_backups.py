@@ -19,7 +19,7 @@ from tests.wait import until
 
 __all__ = ["leader"]
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timing, pytest.mark.timeout(600)]
 
 STALL_S = 6.0
 

@@ -22,6 +22,8 @@ _NOT_IN_CORE = frozenset(
     {"chromium", "debootstrap", "go", "java", "node", "pgbouncer", "php", "ruby"} | {"sshd", "strace", "systemd-nspawn"}
 )
 """`./dev test` does not install these programs."""
+_OF_SINGLE_SERVERS = frozenset({"machine", "bench", "leader", "pair", "scene", "shop", "steward", "storages"})
+"""These fixtures start no agent, so nothing takes a starved server for a dead one."""
 
 
 def tier_of(file: str, marks: Set[str]) -> str:
@@ -39,7 +41,8 @@ def may_have_core_tests(file: str, source: str) -> bool:
 
 def is_parallel(file: str, marks: Set[str], fixtures: Set[str]) -> bool:
     """Whether an extended test may run beside others: it only computes, or uses single servers."""
-    is_small = file.startswith((SIMULATION, "tests/unit/")) or "machine" in fixtures
+    folders = (SIMULATION, "tests/unit/", "tests/integration/proxy/replay/")
+    is_small = file.startswith(folders) or bool(fixtures & _OF_SINGLE_SERVERS)
     return is_small and not marks & {"timing", "hosts"}
 
 
