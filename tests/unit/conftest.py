@@ -14,10 +14,12 @@ _parse_toml = lru_cache(maxsize=64)(tomllib.loads)
 
 
 @pytest.fixture(autouse=True)
-def _parse_each_text_once() -> Iterator[None]:
+def _parse_each_text_once(request: pytest.FixtureRequest) -> Iterator[None]:
     """Tests of commands would spend an eighth of their time on the comments of the same flightmode.toml."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(tomllib, "loads", lambda text, **options: deepcopy(_parse_toml(text, **options)))
+        # The tests of parsing need the plain parser: `deepcopy` fails on their deepest tables.
+        if request.node.nodeid.startswith(("tests/unit/operations/", "tests/unit/provision/", "tests/unit/cli/")):
+            patch.setattr(tomllib, "loads", lambda text, **options: deepcopy(_parse_toml(text, **options)))
         yield
 
 
