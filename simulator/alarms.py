@@ -22,7 +22,7 @@ from flightmode.alert.apply_cluster_observation import apply_observation, observ
 from flightmode.alert.due_messages import AlertMessage, AlertMessageKind, EscalationPlan, list_due_messages
 from flightmode.alert.merge_offline_alerts import OfflineBook, merge_offline_book, merge_peer_messages
 from flightmode.alert.status_signals import FAILOVER_S, PERHAPS
-from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status, encode_status
 from flightmode.health.finding_codes import Unseen
 from flightmode.model.cluster.cluster_state import RequestKind
 from flightmode.model.cluster.old_sentences import says_customers_are_fine
@@ -145,7 +145,7 @@ class Watch:
             return
         if not reachable and not self._is_first(name):
             return
-        status = codec.from_data(Status, self._status(name).model_dump(mode="json"))
+        status = codec.from_data(Status, encode_status(self._status(name)))
         look = observation_from_status(status, has_reports=reachable)
         if not reachable:
             own = merge_peer_messages(
@@ -172,7 +172,7 @@ class Watch:
             if other != name and world.nodes[other].agent_runs and world.network.talk(name, other)
         ]
 
-    def _status(self, name: str) -> ClusterStatus:
+    def _status(self, name: str) -> Status:
         """Its own agent's picture, or a fresher one that it can reach (`ApiStatusClient`)."""
         shown = []
         for each in sorted(NODES, key=lambda other: other != name):

@@ -42,7 +42,7 @@ def _thaw(kind: Any) -> None:
     assigning = make_dataclass(kind.__name__, own)
     del kind.__setattr__, kind.__delattr__
     kind.__init__ = vars(assigning)["__init__"]
-    if len(own) > 1:
+    if len(own) > 1 and not any(each.kw_only for each in fields(kind)):
         _values[kind] = attrgetter(*(name for name, _, _ in own))
 
 

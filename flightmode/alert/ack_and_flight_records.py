@@ -60,7 +60,7 @@ class ReachTest:
 
 @dataclass(frozen=True, slots=True)
 class OwnerFlight:
-    """The owner is out of reach between these two moments."""
+    """A period during which the owner can't be reached."""
 
     began_wall_s: float
     until_wall_s: float

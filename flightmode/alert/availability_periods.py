@@ -35,11 +35,12 @@ _RANK: Final = {each: rank for rank, each in enumerate(ServiceLevel)}
 
 @dataclass(frozen=True, slots=True)
 class ServiceLevelPeriod:
-    """A time in which each look had the same result."""
+    """A time in which customers got the same."""
 
     began_wall_s: float
     ended_wall_s: float
     got: ServiceLevel
+    """`served`, `hurt`, `stopped`, `probably stopped`, `unmeasured` or `unknown`."""
 
 
 def append_observation(

@@ -25,6 +25,12 @@ ETCD_SILENT: Final = "etcd does not answer."
 T = TypeVar("T")
 
 
+class ApiAnswer(BaseModel):
+    """An answer for which no dataclass exists."""
+
+    model_config = ConfigDict(frozen=True)
+
+
 class RecordBody(RootModel[T], Generic[T]):
     """A body that is one of the model's dataclasses.
 
@@ -44,7 +50,8 @@ class Endpoint:
     name: str
     summary: str
     answers: dict[int, str]
-    answer: type[BaseModel] | None = None
+    answer: type | None = None
+    """A pydantic model, or a dataclass that `answer_schemas.py` names."""
     body: type[BaseModel] | None = None
     queries: tuple[tuple[str, str], ...] = ()
     verdict: bool = False

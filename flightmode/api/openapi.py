@@ -7,6 +7,7 @@ from typing import Any
 from pydantic import BaseModel
 from pydantic.json_schema import models_json_schema
 
+from flightmode.api.answer_schemas import describe_answer
 from flightmode.api.endpoint import Endpoint
 from flightmode.api.routes.bodies import ErrorAnswer
 from flightmode.api.server.auth import CallerKind
@@ -19,7 +20,7 @@ def build_openapi_document(endpoints: Iterable[Endpoint], version: str) -> dict[
     table = tuple(endpoints)
     models: dict[str, type[BaseModel]] = {ErrorAnswer.__name__: ErrorAnswer}
     for one in table:
-        models.update({each.__name__: each for each in (one.answer, one.body) if each is not None})
+        models.update({each.__name__: each for each in map(describe_answer, filter(None, (one.answer, one.body)))})
     ordered = [models[name] for name in sorted(models)]
     _, schemas = models_json_schema([(each, "validation") for each in ordered], ref_template=_REF)
     paths: dict[str, dict[str, Any]] = {}
@@ -62,7 +63,7 @@ def _describe_operation(one: Endpoint) -> dict[str, Any]:
 def _describe_response(one: Endpoint, code: int) -> dict[str, Any]:
     response: dict[str, Any] = {"description": one.responses[code]}
     if one.answer is not None and (code < 300 or one.verdict):
-        response["content"] = _json_content_schema(one.answer)
+        response["content"] = _json_content_schema(describe_answer(one.answer))
     elif code >= 400:
         response["content"] = _json_content_schema(ErrorAnswer)
     return response

@@ -25,12 +25,12 @@ class WalPositionSample:
 
 @dataclass(frozen=True, slots=True)
 class RestorableSpan:
-    """Every moment from `from_wall_s` to `to_wall_s` can be restored."""
+    """A period in which every point in time can be restored."""
 
     from_wall_s: float
     to_wall_s: float
     abandoned: bool = False
-    """The cluster has left this history since, by a forced failover or a restore in place."""
+    """true: the cluster has left this history since, by a forced failover or a restore in place."""
 
 
 def newest_restorable_time(samples: Iterable[WalPositionSample], until: Lsn, before_s: float | None) -> float | None:

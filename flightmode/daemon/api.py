@@ -25,7 +25,7 @@ from flightmode.api.app import list_all_routes, make_app
 from flightmode.api.fetch_missing_proxy_reports import poll_proxy_reports
 from flightmode.api.hooks import ApiHooks, ApiNode
 from flightmode.api.routes.alerts import AlertSources
-from flightmode.api.routes.build_status_response import ClusterStatus
+from flightmode.api.routes.build_status_response import encode_status
 from flightmode.api.routes.context import ApiContext
 from flightmode.api.routes.process_releases import ProcessRoutes
 from flightmode.api.server.auth import AccessControl
@@ -54,6 +54,7 @@ from flightmode.model.cluster.member import OPERATOR
 from flightmode.model.hosts.api_and_ssh_address import canonical_host
 from flightmode.model.hosts.deputy_certificate_names import deputy_common_name
 from flightmode.model.monitoring.finding import Finding
+from flightmode.model.monitoring.status import Status
 from flightmode.model.web.entry import entry_common_name, is_covered_by_certificate
 from flightmode.pki import read_secret
 from flightmode.pki.deputy_certificate_allowlist import DeputyAdmission, read_admissions
@@ -141,14 +142,14 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
             writer.close()
 
 
-async def ask_nodes(config: Config, tls: ssl.SSLContext, status: ClusterStatus) -> list[Finding]:
+async def ask_nodes(config: Config, tls: ssl.SSLContext, status: Status) -> list[Finding]:
     """Ask each node with the code of `flightmode status`, so that the metrics agree with it."""
     # Imported here, because only a node whose metrics are read needs them.
     from flightmode.operations.clients.api import ClusterClient
     from flightmode.operations.status import fetch_node_concerns
 
     async with ClusterClient(contacts_of(config), tls) as cluster:
-        return await fetch_node_concerns(cluster, status.model_dump(mode="json"), calls_people=bool(config.people))
+        return await fetch_node_concerns(cluster, encode_status(status), calls_people=bool(config.people))
 
 
 def start_parts(api: ApiContext, node: ApiNode) -> None:

@@ -1,7 +1,7 @@
 """How busy a machine was, hour by hour for a week, and when its disk will be full.  Pure."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import KW_ONLY, dataclass, replace
 from itertools import pairwise
 from typing import Final
 
@@ -15,20 +15,20 @@ TREND_HOURS: Final = 6
 
 @dataclass(frozen=True, slots=True)
 class HourlyPeak:
-    """The most that was used within one hour."""
+    """Peak usage within one hour."""
 
     began_wall_s: float
+    # Processors that were busy at the same time.
     busy_cores: float
-    """Processors that were busy at the same time."""
     memory_used: int
     disk_used: int
     connections: int = 0
-    """Clients of its PostgreSQL."""
+    """The number of PostgreSQL clients."""
 
 
 @dataclass(frozen=True, slots=True)
 class MachineReadings:
-    """What one node's steward has measured: one record in etcd."""
+    """What one machine's steward has measured."""
 
     node: str
     wall_s: float
@@ -36,18 +36,21 @@ class MachineReadings:
     memory_size: int
     disk_size: int
     reboot: str = ""
-    """Why a reboot is needed.  Empty if none is."""
+    """Why a reboot is needed; empty: no reboot is needed."""
+    # Without those that only wait for the machine's day.
     updates: int = 0
-    """Security updates that are not installed, except those that only wait for the machine's day."""
-    hours: tuple[HourlyPeak, ...] = ()
+    """The number of pending security updates."""
+    _: KW_ONLY
     unseen: str = ""
-    """Why the check for updates failed.  Empty if it succeeded."""
-    connections_max: int = 0
-    """How many clients its PostgreSQL accepts.  0 without PostgreSQL, or if not yet reported."""
+    """Why the check for updates failed; empty: it succeeded."""
     stale: tuple[str, ...] = ()
-    """The units that still run files which an update has replaced."""
+    """The units that need a restart after an update."""
+    connections_max: int = 0
+    """How many clients PostgreSQL accepts; 0: unknown."""
     lacks_landlock: bool = False
-    """Whether its kernel can't keep a restored server from the node's secrets."""
+    """Whether the kernel has no Landlock."""
+    hours: tuple[HourlyPeak, ...] = ()
+    """The hours of the last week, oldest first."""
 
     @property
     def peak_cores(self) -> float:

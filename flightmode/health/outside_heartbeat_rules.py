@@ -20,14 +20,15 @@ _AWAY_S: Final = 600.0
 
 @dataclass(frozen=True, slots=True)
 class HeartbeatPing:
-    """The last report of the duty `heartbeat`."""
+    """The last heartbeat to the outside service."""
 
     wall_s: float
     every_s: float
+    """The time between two heartbeats."""
     problem: str = ""
-    """Why it did not arrive."""
+    """Why it did not arrive; empty: nothing went wrong."""
     withheld: str = ""
-    """Why it reported no success."""
+    """Why no success was reported; empty: it was."""
 
 
 def check_heartbeat(ping: HeartbeatPing | None, wall_s: float, *, is_expected: bool = False) -> Iterator[Finding]:

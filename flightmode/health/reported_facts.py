@@ -21,21 +21,22 @@ SILENT_S: Final = 1800.0
 
 @dataclass(frozen=True, slots=True)
 class DependencyState:
-    """A third-party service, or the owner's own website."""
+    """A service that the business needs."""
 
     name: str
     answers: bool
+    # Empty if nobody has checked it recently.
     evidence: str
-    """Empty if nobody has checked it recently."""
     certificate_ends_wall_s: float | None = None
     domain: str = ""
-    """Empty if its URL has no domain that can expire."""
+    """The service's domain; empty: its URL has no domain that can expire."""
     domain_ends_wall_s: float | None = None
     domain_problem: str = "it has not been looked up yet"
-    """Why the domain's expiry is unknown.  Empty if it is known, or there is no domain."""
+    """Why the domain's expiry date is unknown."""
     is_own: bool = False
-    """Whether it is in [websites]."""
+    """Whether it is one of your own websites."""
     certificate_life_s: float = 90 * DAY_S
+    """For how long its certificate was issued."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,13 +76,16 @@ class DatesReport:
 
 @dataclass(frozen=True, slots=True)
 class ReportedReadings:
-    """The answer of GET /readings.  An older node lacks some keys."""
+    """The answer of GET /readings."""
 
     nodes: tuple[MachineReadings, ...] = ()
     dependencies: tuple[DependencyState, ...] = ()
     dependencies_wall_s: float | None = None
+    """When the dependencies were last checked; null: never."""
     heartbeat: HeartbeatPing | None = None
+    """The last outside heartbeat; null: none."""
     dates: DatesReport | None = None
+    """When the `tokens` and the web entry's `domains` expire; null: not looked up."""
 
 
 @dataclass(frozen=True, slots=True)

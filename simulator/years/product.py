@@ -216,13 +216,24 @@ class ShippedReports:
             member = MemberRecord(*who, None, None, free / size, "", (), certificate_ends_wall_s=ends_s)
             members.append(ObservedMember(member, 1, 0.0))
             has_room = has_room_for_copy(int(world.data.now), free, size)
-            nodes.append(StatusNode(name, "database", True, ends_s, has_room_for_copy=has_room))
+            nodes.append(
+                StatusNode(name, "database", heard=True, certificate_ends_wall_s=ends_s, has_room_for_copy=has_room)
+            )
         store = StoreView(True, 0.0, None, 1, 0.0, None, tuple(members))
         evidence = CustomerEvidence(entry=SiteFacts(self._read_entry()))
         facts = HealthFacts("a", 0.0, world.wall_s, _POLICY, store, "a", "", evidence=evidence)
         found = tuple(each for check in _AGENT_CHECKS for each in check(facts))
         customers = "hurt" if any(each.hurts for each in found) else "served"
-        return Status("a", 0.0, True, 0.0, writes="a", nodes=tuple(nodes), customers=customers, findings=found)
+        return Status(
+            "a",
+            age_s=0.0,
+            store_reachable=True,
+            store_age_s=0.0,
+            writes="a",
+            nodes=tuple(nodes),
+            customers=customers,
+            findings=found,
+        )
 
 
 class ShippedRules(ShippedReports):

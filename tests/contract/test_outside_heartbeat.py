@@ -24,7 +24,7 @@ from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.contract.outside_heartbeat_setup import Service
 
 LED = ClusterState("7", 3, "ams", CommitMode.SYNC, ("fra",), 1, "bootstrap", 0.0)
-SERVED = Status("ams", 0.1, True, writes="ams", customers="served", findings=())
+SERVED = Status("ams", age_s=0.1, store_reachable=True, writes="ams", customers="served", findings=())
 HURT = replace(SERVED, customers="hurt")
 UNKNOWN = replace(SERVED, customers="unknown")
 
@@ -143,7 +143,7 @@ async def test_preflight_and_an_alert_say_if_pings_do_not_arrive(service: Servic
         steward = Steward("ams", "main", store, (duty,), StewardClocks(lambda: 0.0, lambda: 1000.0))
         await steward.run_round()
         await steward._work[duty.name].task
-    readings = (await build_readings_answer(store, "main")).model_dump(mode="json")
+    readings = codec.to_data(await build_readings_answer(store, "main"))
     assert "s3cret" not in str(readings)
 
     def lines(wall_s: float, *, has_address: bool = True) -> list[tuple[bool, str]]:

@@ -5,6 +5,7 @@ from typing import Any, get_args, get_origin
 
 from pydantic import BaseModel
 
+from flightmode.api.answer_schemas import describe_answer
 from flightmode.api.endpoint import Endpoint
 from flightmode.api.routes.bodies import ErrorAnswer
 from tests.unit.api.apps import ENDPOINTS
@@ -59,7 +60,7 @@ def _endpoint(one: Endpoint) -> str:
         if (code, text) in known and not one.verdict:
             continue
         whole = one.answer is not None and (code < 300 or one.verdict)
-        shape = f" `{one.answer.__name__}`" if one.answer is not None and whole else ""
+        shape = f" `{describe_answer(one.answer).__name__}`" if one.answer is not None and whole else ""
         lines.append(f"- {code}: {text}{shape}")
     also = [str(code) for code, text in one.responses.items() if (code, text) in known]
     if also and not one.verdict:
@@ -80,7 +81,7 @@ def _models() -> list[type[BaseModel]]:
                 take(inner)
 
     for one in ENDPOINTS:
-        take(one.answer)
+        take(one.answer and describe_answer(one.answer))
         take(one.body)
     take(ErrorAnswer)
     return [found[name] for name in sorted(found)]

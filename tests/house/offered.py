@@ -11,6 +11,7 @@ from typing import Any, get_args, get_origin
 import typer
 from pydantic import BaseModel
 
+from flightmode.api.answer_schemas import describe_answer
 from flightmode.cli.main import app
 from flightmode.config.schema import Config
 from flightmode.config.text.describe_fields import unwrap_annotation
@@ -70,7 +71,7 @@ def _routes() -> Iterator[str]:
         yield from (f"{route} ?{name}" for name, _ in one.queries)
         for what, model in (("answer", one.answer), ("body", one.body)):
             if model is not None:
-                yield from _fields(model, f"{route} {what} .")
+                yield from _fields(describe_answer(model), f"{route} {what} .")
 
 
 def _fields(model: type[BaseModel], prefix: str) -> Iterator[str]:

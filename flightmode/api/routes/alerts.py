@@ -2,7 +2,7 @@
 
 import uuid
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -17,11 +17,12 @@ from flightmode.alert.ack_and_flight_records import (
 )
 from flightmode.alert.acknowledgements import build_ack_audit_entry
 from flightmode.alert.alert_book import Alert, AlertBook
+from flightmode.alert.availability_periods import ServiceLevelPeriod
 from flightmode.alert.message_texts import describe_past_outage, problem_start_s
 from flightmode.alert.reachability_test_alarm import last_test_result
 from flightmode.alert.unreachable_people import unreached_people
+from flightmode.api.endpoint import ApiAnswer
 from flightmode.api.routes.audit_log import append_audit_entry
-from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.errors import RequestOpen, RequestUnknown, StoreError
 from flightmode.health.machine_load_history import MachineReadings
@@ -30,6 +31,7 @@ from flightmode.health.reported_facts import (
     DATES_DUTY,
     DatesReport,
     DependenciesReport,
+    ReportedReadings,
 )
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store, StoreSnapshot
@@ -90,14 +92,6 @@ class AlertStatus(ApiAnswer):
     held: bool = Field(description="Whether it is part of another alert, and sends no message itself.")
 
 
-class StretchStatus(ApiAnswer):
-    """A time in which customers got the same."""
-
-    began_wall_s: float
-    ended_wall_s: float
-    got: str = Field(description="`served`, `hurt`, `stopped`, `probably stopped`, `unmeasured` or `unknown`.")
-
-
 class PersonStatus(ApiAnswer):
     """Whether a person can be reached."""
 
@@ -109,15 +103,6 @@ class PersonStatus(ApiAnswer):
     )
 
 
-class FlightStatus(ApiAnswer):
-    """A period during which the owner can't be reached."""
-
-    began_wall_s: float
-    until_wall_s: float
-    by: str
-    landed_wall_s: float | None
-
-
 class Alerts(ApiAnswer):
     """The answer of GET /alerts."""
 
@@ -127,72 +112,10 @@ class Alerts(ApiAnswer):
     )
     alerts: tuple[AlertStatus, ...] = Field(description="Oldest first.")
     people: tuple[PersonStatus, ...] = Field(description="In the order in which they are called.")
-    flight: FlightStatus | None = Field(description="The latest flight; null: there has been none.")
+    flight: OwnerFlight | None = Field(description="The latest flight; null: there has been none.")
     flight_known: bool = Field(description="false: etcd does not answer, so it is unknown whether there is a flight.")
-    stretches: tuple[StretchStatus, ...] = Field(
+    stretches: tuple[ServiceLevelPeriod, ...] = Field(
         description="What customers got, oldest first. In a gap, no steward looked."
-    )
-
-
-class HourStatus(ApiAnswer):
-    """Peak usage within one hour."""
-
-    began_wall_s: float
-    busy_cores: float
-    memory_used: int
-    disk_used: int
-    connections: int = Field(description="The number of PostgreSQL clients.")
-
-
-class ReadingStatus(ApiAnswer):
-    """What one machine's steward has measured."""
-
-    node: str
-    wall_s: float
-    cores: int
-    memory_size: int
-    disk_size: int
-    reboot: str = Field(description="Why a reboot is needed; empty: no reboot is needed.")
-    updates: int = Field(description="The number of pending security updates.")
-    unseen: str = Field(description="Why the check for updates failed; empty: it succeeded.")
-    stale: tuple[str, ...] = Field(description="The units that need a restart after an update.")
-    connections_max: int = Field(description="How many clients PostgreSQL accepts; 0: unknown.")
-    lacks_landlock: bool = Field(default=False, description="Whether the kernel has no Landlock.")
-    hours: tuple[HourStatus, ...] = Field(description="The hours of the last week, oldest first.")
-
-
-class DependencyStatus(ApiAnswer):
-    """A service that the business needs."""
-
-    name: str
-    answers: bool
-    evidence: str
-    certificate_ends_wall_s: float | None
-    domain: str = Field(description="The service's domain; empty: its URL has no domain that can expire.")
-    domain_ends_wall_s: float | None
-    domain_problem: str = Field(description="Why the domain's expiry date is unknown.")
-    is_own: bool = Field(description="Whether it is one of your own websites.")
-    certificate_life_s: float = Field(description="For how long its certificate was issued.")
-
-
-class PingStatus(ApiAnswer):
-    """The last heartbeat to the outside service."""
-
-    wall_s: float
-    every_s: float = Field(description="The time between two heartbeats.")
-    problem: str = Field(description="Why it did not arrive; empty: nothing went wrong.")
-    withheld: str = Field(description="Why no success was reported; empty: it was.")
-
-
-class ReadingsAnswer(ApiAnswer):
-    """The answer of GET /readings."""
-
-    nodes: tuple[ReadingStatus, ...]
-    dependencies: tuple[DependencyStatus, ...]
-    dependencies_wall_s: float | None = Field(description="When the dependencies were last checked; null: never.")
-    heartbeat: PingStatus | None = Field(description="The last outside heartbeat; null: none.")
-    dates: dict[str, Any] | None = Field(
-        default=None, description="When the `tokens` and the web entry's `domains` expire; null: not looked up."
     )
 
 
@@ -250,9 +173,9 @@ async def build_alerts_answer(sources: AlertSources, people: tuple[str, ...], wa
             )
             for each in proofs
         ),
-        flight=None if flight is None else FlightStatus.model_validate(codec.to_data(flight)),
+        flight=flight,
         flight_known=taken.flight_known,
-        stretches=tuple(StretchStatus.model_validate(codec.to_data(each)) for each in (book or AlertBook()).stretches),
+        stretches=(book or AlertBook()).stretches,
     )
 
 
@@ -261,7 +184,7 @@ def _is_book_recent(book: AlertBook, wall_s: float) -> bool:
     return not book.stretches or wall_s - book.stretches[-1].ended_wall_s < _UNWATCHED_S
 
 
-async def build_readings_answer(store: Store, cluster: str) -> ReadingsAnswer:
+async def build_readings_answer(store: Store, cluster: str) -> ReportedReadings:
     """Build the answer of GET /readings.  Raises StoreUnknown."""
     taken = await store.read(keys.steward_prefix(cluster))
     below = keys.readings_prefix(cluster)
@@ -269,14 +192,12 @@ async def build_readings_answer(store: Store, cluster: str) -> ReadingsAnswer:
     services = _decode_entry(DependenciesReport, taken, keys.duty_report(cluster, SERVICES))
     ping = _decode_entry(HeartbeatPing, taken, keys.duty_report(cluster, HEARTBEAT_DUTY))
     dates = _decode_entry(DatesReport, taken, keys.duty_report(cluster, DATES_DUTY))
-    return ReadingsAnswer(
-        dates=None if dates is None else codec.to_data(dates),
-        nodes=tuple(ReadingStatus.model_validate(codec.to_data(each)) for each in found if each is not None),
-        dependencies=()
-        if services is None
-        else tuple(DependencyStatus.model_validate(codec.to_data(each)) for each in services.services),
+    return ReportedReadings(
+        dates=dates,
+        nodes=tuple(each for each in found if each is not None),
+        dependencies=() if services is None else services.services,
         dependencies_wall_s=None if services is None else services.wall_s,
-        heartbeat=None if ping is None else PingStatus.model_validate(codec.to_data(ping)),
+        heartbeat=ping,
     )
 
 
@@ -321,24 +242,24 @@ async def request_test_alarm(store: Store, cluster: str, wall_s: float) -> Writt
     return Written(id=test.id)
 
 
-async def start_flight(store: Store, cluster: str, body: FlyBody, caller: str, wall_s: float) -> FlightStatus:
+async def start_flight(store: Store, cluster: str, body: FlyBody, caller: str, wall_s: float) -> OwnerFlight:
     """Start or extend a flight.  Raises StoreUnknown."""
     before = await read_latest_flight(store, cluster)
     # Keep the first take-off, so that the landing report covers the whole flight.
     began_s = before.began_wall_s if before is not None and before.is_flying(wall_s) else wall_s
     flight = OwnerFlight(began_s, body.until_wall_s, caller)
     await _write_duty_request(store, cluster, FLIGHT, flight)
-    return FlightStatus.model_validate(codec.to_data(flight))
+    return flight
 
 
-async def end_flight(store: Store, cluster: str, wall_s: float) -> FlightStatus:
+async def end_flight(store: Store, cluster: str, wall_s: float) -> OwnerFlight:
     """End the flight.  Raises RequestUnknown if nobody is flying, or StoreUnknown."""
     flight = await read_latest_flight(store, cluster)
     if flight is None or flight.landed_wall_s is not None:
         raise RequestUnknown("nobody is flying", hint="flightmode fly --help")
     landed = OwnerFlight(flight.began_wall_s, flight.until_wall_s, flight.by, wall_s)
     await _write_duty_request(store, cluster, FLIGHT, landed)
-    return FlightStatus.model_validate(codec.to_data(landed))
+    return landed
 
 
 async def read_latest_flight(store: Store, cluster: str) -> OwnerFlight | None:

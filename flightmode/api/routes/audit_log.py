@@ -4,12 +4,10 @@ from datetime import UTC, datetime
 from typing import Final
 
 import structlog
-from pydantic import Field
 
 from flightmode.alert.ack_and_flight_records import DUTY
 from flightmode.alert.acknowledgements import list_ack_audit_entries
 from flightmode.alert.alert_book import AlertBook
-from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.errors import NotAllowed, StoreError
 from flightmode.model.cluster.audit_log import AuditEntry, AuditLogRecord
 from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
@@ -25,17 +23,6 @@ _PAUSE_S: Final = 3600.0
 _BETWEEN_S: Final = 6 * 3600.0
 """The time from the start of one deputy's pause to the next,
 so at most one hour in six is paused."""
-
-
-class AuditEntryAnswer(ApiAnswer):
-    """Something that a person did."""
-
-    who: str = Field(
-        description="The name on the certificate, the address from which the token was used, or "
-        "the person who pressed a message's button."
-    )
-    what: str
-    wall_s: float
 
 
 def build_audit_entry(request: ClusterRequest, wall_s: float) -> AuditEntry:
@@ -54,7 +41,7 @@ async def append_audit_entry(store: Store, cluster: str, audit_entry: AuditEntry
         )
 
 
-async def read_audit_entries(store: Store, cluster: str) -> tuple[AuditEntryAnswer, ...]:
+async def read_audit_entries(store: Store, cluster: str) -> tuple[AuditEntry, ...]:
     """Return the log, oldest first.  Raises StoreUnknown.
 
     It includes the acknowledgements that no steward has copied from the alert book yet.
@@ -62,7 +49,7 @@ async def read_audit_entries(store: Store, cluster: str) -> tuple[AuditEntryAnsw
     key = keys.duty_report(cluster, DUTY)
     book = codec.load_from_snapshot(AlertBook, await store.read(key), key) or AlertBook()
     found = (await read_audit_log(store, cluster)).deeds.add_missing_entries(list_ack_audit_entries(book))
-    return tuple(AuditEntryAnswer(who=e.who, what=e.what, wall_s=e.wall_s) for e in found.deeds)
+    return found.deeds
 
 
 def check_deputy_may_pause(log: AuditLogRecord, for_s: float, wall_s: float, owner: str) -> None:

@@ -4,8 +4,9 @@ import uuid
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from flightmode.api.routes.build_status_response import ApiAnswer
+from flightmode.api.endpoint import ApiAnswer
 from flightmode.backup.deletion_protection_verdict import judge_protection_report
+from flightmode.backup.restorable_periods import RestorableSpan
 from flightmode.backup.summarize_reports import summarize_backups
 from flightmode.model.backups.backup_archive import (
     ARCHIVE_DUTY,
@@ -54,16 +55,6 @@ class BackupStatus(ApiAnswer):
     ended_wall_s: float
     database_bytes: int
     stored_bytes: int = Field(description="The backup's size in the storage.")
-
-
-class SpanStatus(ApiAnswer):
-    """A period in which every point in time can be restored."""
-
-    from_wall_s: float
-    to_wall_s: float
-    abandoned: bool = Field(
-        description="true: the cluster has left this history since, by a forced failover or a restore in place."
-    )
 
 
 class BirthStatus(ApiAnswer):
@@ -116,7 +107,7 @@ class Backups(ApiAnswer):
 
     wall_s: float = Field(description="The time of this answer.")
     newest_wall_s: float | None = Field(description="The newest point in time that can be restored; null: none.")
-    spans: tuple[SpanStatus, ...] = Field(description="Oldest first. There is a gap between any two spans.")
+    spans: tuple[RestorableSpan, ...] = Field(description="Oldest first. There is a gap between any two spans.")
     backups: tuple[BackupStatus, ...] = Field(
         description="Those that lead to the present and whose WAL is stored, oldest first."
     )

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, RootModel, ValidationError
 
-from flightmode.api.routes.build_status_response import ApiAnswer
+from flightmode.api.endpoint import ApiAnswer
 from flightmode.api.routes.record_operator_request import RequestProgress
 from flightmode.errors import FlightmodeError, RequestWrong
 from flightmode.model.cluster.cluster_state import StandbyCompletion

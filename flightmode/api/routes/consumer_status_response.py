@@ -4,7 +4,7 @@ from typing import Final
 
 from pydantic import Field
 
-from flightmode.api.routes.build_status_response import ApiAnswer
+from flightmode.api.endpoint import ApiAnswer
 from flightmode.model.postgres.logical_slots import ConsumersReport
 from flightmode.store import codec, keys
 from flightmode.store.port import Store

@@ -8,15 +8,15 @@ from prometheus_client.core import Metric
 from flightmode.api.endpoint import Route
 from flightmode.api.routes import process_releases
 from flightmode.api.routes.alerts import AlertSources
-from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
+from flightmode.api.routes.build_status_response import StatusSections, build_cluster_status
 from flightmode.api.routes.first_aid import FirstAidRoutes
-from flightmode.api.routes.optional_status_models import StatusSections
 from flightmode.api.state.agent_state_interface import AgentStateReader, DecisionSummary
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.facts import CustomerEvidence
 from flightmode.health.finding import Finding
 from flightmode.health.reported_facts import BackupPace
 from flightmode.model.cluster.view import View
+from flightmode.model.monitoring.status import Status
 from flightmode.store.stored_reports import ReportReader
 
 
@@ -54,10 +54,10 @@ class ApiContext:
         self.first_aid = FirstAidRoutes(agent, alert_sources)
         self.parts: list[ApiPart] = []
         self.pace: BackupPace | None = None
-        self.ask_nodes: Callable[[ClusterStatus], Awaitable[list[Finding]]] | None = None
+        self.ask_nodes: Callable[[Status], Awaitable[list[Finding]]] | None = None
         """Returns what `flightmode status` learns by asking each node, for the metrics."""
 
-    def build_status(self, view: View) -> ClusterStatus:
+    def build_status(self, view: View) -> Status:
         """Return the answer of /status, with the parts' sections."""
         evidence, sections = self.inbox.current_evidence(), StatusSections()
         for part in self.parts:

@@ -13,7 +13,6 @@ from starlette.responses import JSONResponse, Response
 from flightmode.api.endpoint import GET, POST, REPORT_ANSWERS, Route
 from flightmode.api.routes import audit_log, bodies
 from flightmode.api.routes.alerts import AlertSources, Written
-from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS, caller_of
 from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.errors import RequestUnknown
@@ -26,6 +25,7 @@ from flightmode.model.monitoring.first_aid import (
     REPORT_PATH,
     AppliedRemedy,
     FirstAidReport,
+    FirstAidState,
     Remedy,
     RemedyRequest,
     merge_applied_remedies,
@@ -57,23 +57,12 @@ class ReportBody(BaseModel):
     report: FirstAidReport = Field(description="What it would do, and what it has done lately.")
 
 
-class AidAnswer(ApiAnswer):
-    """What this node knows of first aid.  The values in all statements are masked."""
-
-    looked_ago_s: float | None = Field(
-        description="When the primary was last looked at; null: this node knows of no recent look."
-    )
-    plan: tuple[Remedy, ...] = Field(description="What would help now.")
-    acts: tuple[AppliedRemedy, ...] = Field(description="What was done, oldest first.")
-    wishes: tuple[RemedyRequest, ...] = Field(description="The recent requests that this node has taken.")
-
-
 _GET_REMEDIES: Final = GET(
     PATH,
     "first_aid",
     "The remedies that would help now, and those that were applied.",
     {200: "What this node knows. It does not need etcd."},
-    AidAnswer,
+    FirstAidState,
     queries=(("acts", "With `no`, the answer leaves out `acts`."),),
     live=True,
     admits=OWNER_OR_DEPUTY | WITNESS,
@@ -120,14 +109,14 @@ class FirstAidRoutes:
 
     async def get_remedies(self, request: Request) -> Response:
         acts = () if request.query_params.get("acts") == "no" else self._list_applied_remedies()
-        answer = AidAnswer(
+        answer = FirstAidState(
             # Commands send their request to the node with the newest look.
             looked_ago_s=None if self._is_witness() else self._last_check_age_s(),
             plan=self.current_remedies(),
             acts=acts,
             wishes=tuple(pending for _, pending in self._pending_requests()),
         )
-        return JSONResponse(answer.model_dump(mode="json"))
+        return JSONResponse(codec.to_data(answer))
 
     async def request_remedies(self, request: Request) -> Response:
         if self._is_witness():

@@ -12,14 +12,16 @@ from starlette.responses import JSONResponse, Response
 from flightmode.api.endpoint import GET, NOT_OBSERVED, POST, REQUEST_ANSWERS, Route
 from flightmode.api.routes import audit_log, bodies
 from flightmode.api.routes.alerts import read_latest_flight
-from flightmode.api.routes.build_status_response import MajorStatus, major_status
+from flightmode.api.routes.build_status_response import major_status
 from flightmode.api.routes.context import ApiPart
 from flightmode.api.routes.record_operator_request import PATIENCE_S, store_request
 from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS, caller_of
 from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.errors import AgentUnavailable, RequestOpen
 from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.monitoring.status import StatusUpgrade
 from flightmode.model.postgres.major_upgrade import PATH
+from flightmode.store import codec
 from flightmode.store.port import Store
 
 
@@ -35,7 +37,7 @@ _GET_UPGRADE: Final = GET(
     "major_upgrade",
     "The cluster's PostgreSQL major, and how far its last upgrade has come.",
     {200: "The major and the upgrade.", 503: NOT_OBSERVED},
-    MajorStatus,
+    StatusUpgrade,
     admits=OWNER_OR_DEPUTY | WITNESS,
 )
 _REQUEST_UPGRADE: Final = POST(
@@ -69,7 +71,7 @@ class MajorUpgradeRoutes:
         view = self.agent.view
         if view is None or view.store.read_s < 0:
             raise AgentUnavailable("the agent has not read the cluster's state yet")
-        return JSONResponse(major_status(view, self.agent.wall_s()).model_dump(mode="json"))
+        return JSONResponse(codec.to_data(major_status(view, self.agent.wall_s())))
 
     async def request_upgrade(self, request: HttpRequest) -> Response:
         caller, kind = caller_of(request).name, RequestKind.MAJOR_UPGRADE

@@ -9,8 +9,7 @@ from pydantic import Field
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from flightmode.api.endpoint import GET, Route
-from flightmode.api.routes.build_status_response import ApiAnswer
+from flightmode.api.endpoint import GET, ApiAnswer, Route
 from flightmode.api.server.auth import OWNER_OR_PROXY, WITNESS
 from flightmode.config.rules.database_owner_rules import OWNER_SECRET
 from flightmode.pki.password_change_log import read_password_changes

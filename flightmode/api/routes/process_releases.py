@@ -9,8 +9,7 @@ from pydantic import Field
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from flightmode.api.endpoint import GET, Route
-from flightmode.api.routes.build_status_response import ApiAnswer
+from flightmode.api.endpoint import GET, ApiAnswer, Route
 from flightmode.api.server.auth import OWNER_OR_PROXY, WITNESS, caller_of
 from flightmode.machine.processes import Installation, inspect_installation
 from flightmode.model.hosts.host_process_releases import USER_AGENT

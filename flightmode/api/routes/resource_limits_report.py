@@ -4,7 +4,7 @@ from typing import Any
 
 from pydantic import Field
 
-from flightmode.api.routes.build_status_response import ApiAnswer
+from flightmode.api.endpoint import ApiAnswer
 from flightmode.model.monitoring.resource_limits import LIMITS_DUTY, LimitsReport, files_report_name
 from flightmode.store import codec, keys
 from flightmode.store.port import Store

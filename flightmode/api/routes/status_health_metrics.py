@@ -9,7 +9,7 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 
 from flightmode.api.endpoint import ETCD_SILENT, GET, NOT_OBSERVED, Route
 from flightmode.api.routes import bodies
-from flightmode.api.routes.build_status_response import ClusterStatus, redact_status
+from flightmode.api.routes.build_status_response import encode_status, redact_status
 from flightmode.api.routes.context import ApiContext
 from flightmode.api.routes.metrics import render_metrics
 from flightmode.api.routes.record_operator_request import read_leader_history, read_request_progress
@@ -20,6 +20,7 @@ from flightmode.api.state.health_findings import STALL_S, advance_view, findings
 from flightmode.decide.client_routing import is_streaming_standby, is_writable_primary, unhealthy_reason
 from flightmode.errors import AgentUnavailable, RequestWrong
 from flightmode.model.cluster.view import View
+from flightmode.model.monitoring.status import Status
 from flightmode.store import codec
 
 _YES_NO: Final = {200: "Yes.", 503: "No. If the body is an error, the agent does not know."}
@@ -28,7 +29,7 @@ _GET_STATUS: Final = GET(
     "status",
     "The whole cluster, as this node sees it.",
     {200: "The cluster's status.", 503: NOT_OBSERVED},
-    ClusterStatus,
+    Status,
     admits=ANYBODY,
 )
 _CHECK_PRIMARY: Final = GET(
@@ -118,7 +119,7 @@ class ClusterStateRoutes:
         answer = self.api.build_status(require_view(self.agent))
         if not is_authenticated(request):
             answer = redact_status(answer)
-        return JSONResponse(answer.model_dump(mode="json"))
+        return JSONResponse(encode_status(answer))
 
     async def check_primary(self, _: Request) -> Response:
         view = self._require_fresh_view()

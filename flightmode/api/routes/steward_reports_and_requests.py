@@ -6,6 +6,7 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from flightmode.alert.ack_and_flight_records import OwnerFlight
 from flightmode.api.endpoint import BAD_REQUEST, ETCD_SILENT, GET, POST, Route
 from flightmode.api.routes import alerts, audit_log, bodies
 from flightmode.api.routes.ack_page import AckLinkRoutes
@@ -23,6 +24,7 @@ from flightmode.api.routes.resource_limits_report import LimitsAnswer, build_lim
 from flightmode.api.server.auth import ANYBODY, KNOWN, OWNER, OWNER_OR_DEPUTY, OWNER_OR_PROXY, WITNESS, caller_of
 from flightmode.api.state.agent_state_interface import AgentStateReader, require_view
 from flightmode.errors import RequestUnknown
+from flightmode.health.reported_facts import ReportedReadings
 from flightmode.store import codec
 from flightmode.store.port import Store
 
@@ -79,7 +81,7 @@ _GET_READINGS: Final = GET(
     "readings",
     "How busy the machines were, and whether other services answer.",
     {200: "The stewards' latest report.", 503: ETCD_SILENT},
-    alerts.ReadingsAnswer,
+    ReportedReadings,
     admits=OWNER_OR_PROXY | WITNESS,
 )
 _GET_LIMITS: Final = GET(
@@ -120,7 +122,7 @@ _START_FLIGHT: Final = POST(
     "fly",
     "Start a flight: the owner can't be reached from now on.",
     {202: "Accepted.", **BAD_REQUEST},
-    alerts.FlightStatus,
+    OwnerFlight,
     alerts.FlyBody,
     admits=OWNER,
 )
@@ -129,7 +131,7 @@ _END_FLIGHT: Final = POST(
     "land",
     "End the flight: the owner is back.",
     {202: "Accepted.", 404: "Nobody is flying.", **BAD_REQUEST},
-    alerts.FlightStatus,
+    OwnerFlight,
     admits=OWNER,
 )
 
@@ -193,11 +195,11 @@ class StewardRoutes:
 
     async def get_audit_log(self, _: Request) -> Response:
         found = await audit_log.read_audit_entries(self.store, self.cluster)
-        return JSONResponse([each.model_dump() for each in found])
+        return JSONResponse([codec.to_data(each) for each in found])
 
     async def get_readings(self, _: Request) -> Response:
         answer = await alerts.build_readings_answer(self.store, self.cluster)
-        return JSONResponse(answer.model_dump(mode="json"))
+        return JSONResponse(codec.to_data(answer))
 
     async def get_limits(self, _: Request) -> Response:
         running_s = self.agent.now_s() - self.began_s
@@ -225,8 +227,8 @@ class StewardRoutes:
         caller = caller_of(request).name
         body, wall_s = await bodies.parse_body(request, alerts.FlyBody), self.agent.wall_s()
         flight = await alerts.start_flight(self.store, self.cluster, body, caller, wall_s)
-        return JSONResponse(flight.model_dump(), 202)
+        return JSONResponse(codec.to_data(flight), 202)
 
     async def end_flight(self, _: Request) -> Response:
         flight = await alerts.end_flight(self.store, self.cluster, self.agent.wall_s())
-        return JSONResponse(flight.model_dump(), 202)
+        return JSONResponse(codec.to_data(flight), 202)

@@ -7,9 +7,8 @@ from pydantic import BaseModel, ConfigDict, Field
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from flightmode.api.endpoint import GET, POST, REPORT_ANSWERS, Route
+from flightmode.api.endpoint import GET, POST, REPORT_ANSWERS, ApiAnswer, Route
 from flightmode.api.routes import bodies
-from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import OWNER, OWNER_OR_PROXY, PROXIES, WITNESS, caller_of
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.health.facts import Heard

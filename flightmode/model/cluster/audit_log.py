@@ -13,11 +13,13 @@ KEPT: Final = 50
 
 @dataclass(frozen=True, slots=True)
 class AuditEntry:
-    """One action."""
+    """Something that a person did."""
 
     who: str
+    """The name on the certificate, the address from which the token was used, or the person who pressed a message's
+    button."""
+    # Its first word is the kind of action, like `restart` in "restart fra".
     what: str
-    """Its first word is the kind of action, like `restart` in "restart fra"."""
     wall_s: float
 
 

@@ -91,13 +91,16 @@ class FirstAidReport:
 
 @dataclass(frozen=True, slots=True)
 class FirstAidState:
-    """What one node knows of first aid."""
+    """What this node knows of first aid.  The values in all statements are masked."""
 
     looked_ago_s: float | None = None
-    """None if this node knows of no recent look at the primary."""
+    """When the primary was last looked at; null: this node knows of no recent look."""
     plan: tuple[Remedy, ...] = ()
+    """What would help now."""
     acts: tuple[AppliedRemedy, ...] = ()
+    """What was done, oldest first."""
     wishes: tuple[RemedyRequest, ...] = ()
+    """The recent requests that this node has taken."""
 
 
 def merge_applied_remedies(acts: Iterable[AppliedRemedy]) -> tuple[AppliedRemedy, ...]:

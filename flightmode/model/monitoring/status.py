@@ -1,11 +1,11 @@
-"""A node's answer to GET /status, as its readers see it.  api/routes/build_status_response.py describes each key.
+"""A node's answer to GET /status, for the node and its readers.  The docstrings appear in the API's reference.
 
 The node may run an older or a newer version, so unknown keys are ignored.  The alert rules accept any part of
 an answer.  A command must not act on a default, so it accepts only an answer with all but the `OPTIONAL_KEYS`.
 """
 
 import math
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Final
 
 from flightmode.model.cluster.old_sentences import resolve_term_cause
@@ -23,53 +23,78 @@ OPTIONAL_KEYS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class StatusNode:
-    """One node of the cluster."""
+    """A node's latest report about itself."""
 
     name: str
     kind: str = "database"
-    heard: bool = False
-    certificate_ends_wall_s: float | None = None
+    _: KW_ONLY
     host: str = ""
     role: str = "unknown"
+    """leader | primary (of an older term!) | standby | witness | stopped | … | silent: the node has stopped reporting,
+    and `run` is from its last report"""
     run: str | None = None
+    """The state of its PostgreSQL; null: the node has never reported."""
     term: int | None = None
     timeline: int | None = None
     position: str | None = None
+    """Its WAL position, as PostgreSQL prints it."""
     lag_bytes: int | None = None
+    """How far the node is behind the leader, according to the latest reports."""
     following: str | None = None
     streaming: bool = False
     sync: bool = False
+    """Whether the node has every acknowledged commit."""
     admits_clients: bool = False
     fence_level: str | None = None
     disk_free: float | None = None
+    """The free fraction of its disk, from 0 to 1."""
     job: str | None = None
     problem: str | None = None
     pending_restart: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
-    silent_s: float | None = None
-    version: str | None = None
-    round_trips_ms: dict[str, int] = field(default_factory=dict)
     only_here: str | None = None
+    """The WAL of its data directory that the primary lacks. Empty: none; null: unknown."""
     kept_ahead: tuple[str, ...] = ()
+    """Its old directories with such WAL (FM633)."""
     old_data: tuple[ReplacedDir, ...] = ()
+    """Its ten oldest replaced data directories, while its PostgreSQL runs. Only with credentials."""
     has_room_for_copy: bool | None = None
+    """Whether its disk can hold the data twice."""
+    heard: bool = False
+    """Whether the node reported within `member_fresh_s`."""
+    silent_s: float | None = None
+    """Seconds since the node last reported; null: unknown."""
+    version: str | None = None
+    certificate_ends_wall_s: float | None = None
+    """When the node's certificate expires. After that it can't open new connections."""
+    round_trips_ms: dict[str, int] = field(default_factory=dict)
+    """The shortest round trip to each other node in the last five minutes. Only database nodes measure it."""
 
 
 @dataclass(frozen=True, slots=True)
 class StatusTerm:
-    """The current term, and why it began."""
+    """What the cluster has agreed on."""
 
     term: int = 0
+    """Increases by one with each leader change."""
     leader: str = ""
     previous: str | None = None
-    reason: str = ""
+    """The previous leader."""
+    _: KW_ONLY
     mode: str = ""
+    """`sync`: commits wait for a standby in the sync set. `solo`: commits wait for no standby, so none takes over by
+    itself. They may wait for the witness: see `witness_wal`."""
     sync: tuple[str, ...] = ()
+    """The standbys that hold every acknowledged commit."""
     since_wall_s: float = 0.0
+    """When this term began, in Unix time."""
+    reason: str = ""
+    """Why this term began: the last leader change and its cause."""
+    cause: TermCause | None = None
+    """The same as `reason`, for programs."""
     handover_to: str | None = None
     paused_until_wall_s: float | None = None
     paused_by: str | None = None
-    cause: TermCause | None = None
 
     @property
     def term_cause(self) -> TermCause:
@@ -92,23 +117,36 @@ class StatusRequest:
 class StatusUpgrade:
     """The cluster's PostgreSQL major, and its last upgrade."""
 
-    says: str = ""
-    planned_wait: bool = False
-    just_failed: bool = False
+    _: KW_ONLY
     major: int = 0
+    """The cluster's major. flightmode.toml may be behind."""
+    # Not decoded, because a newer release may have a phase that this one does not know.
     upgrade: dict[str, Any] | None = None
-    """Not decoded, because a newer release may have a phase that this one does not know."""
+    """The record of the last upgrade: its `id`, `phase`, `why`, majors and times. It has ended when `phase` is `done`
+    or `failed`."""
+    says: str = ""
+    """The same in one sentence."""
+    planned_wait: bool = False
+    """Whether clients wait for it as planned, or just did."""
+    just_failed: bool = False
+    """Whether it failed lately, after clients had to wait."""
 
 
 @dataclass(frozen=True, slots=True)
 class StatusWitnessWal:
-    """The witness's copy of the WAL."""
+    """The witness's copy of the WAL, as the leader reports it."""
 
     witness: str
     lag_bytes: int | None
+    """The primary's WAL that the witness has not flushed yet; null: unknown, because the witness is not connected, or
+    the primary is silent or down."""
     is_awaited: bool | None
+    """Whether commits are proven to wait for the witness, and it keeps them; null: the primary or etcd is silent or
+    down."""
     wait_in_solo: bool
+    """The setting of `[witness]`, as this node has it."""
     older_logs: int | None
+    """How many logs the witness keeps beside the newest; null: unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,17 +155,21 @@ class StatusEntryMachine:
 
     name: str
     state: str
+    """`serving`; `drained`; `down`: two nodes can't get through; `no application`: its own fails the health check;
+    `unknown`: a report or a probe is missing."""
     in_dns: bool | None
+    """Whether DNS has one of its addresses; null: unknown, or not managed."""
 
 
 @dataclass(frozen=True, slots=True)
 class StatusEntry:
-    """The web entries."""
+    """The web entries at a glance.  `GET /entry` has the details."""
 
     domains: tuple[str, ...]
     machines: tuple[StatusEntryMachine, ...]
     maintenance: bool
     certificate_ends_wall_s: float | None
+    """When the first of the certificates that the entries serve expires."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +178,10 @@ class StatusWorker:
 
     name: str
     state: str
+    """`running`; `starting`; `waiting`: it runs once, and not here; `crashing`; `stopped`; `missing`: the machine has
+    no such unit; `unknown`."""
     runs_once: bool | None
+    """null: unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,43 +190,65 @@ class StatusAppMachine:
 
     name: str
     known: bool
+    """Whether the machine has just reported its application."""
     release: str | None
+    """The current release; null: none, or unknown."""
     workers: tuple[StatusWorker, ...]
+    """Empty before the first deploy."""
     local_files: int | None
+    """How many files in the application's home look like data; null: unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """The cluster as one node sees it."""
+    """The answer of /status."""
 
     node: str = ""
     """The node that answers."""
-    age_s: float = math.inf
-    store_reachable: bool = False
-    store_age_s: float | None = None
-    state: StatusTerm | None = None
-    writes: str | None = None
-    nodes: tuple[StatusNode, ...] = ()
-    headline: str = ""
-    """Empty if the node's version reports no findings."""
-    customers: str | None = None
-    """A `CustomerVerdict`.  None if the node's version does not measure what customers get."""
-    findings: tuple[Finding, ...] | None = None
-    """None if the node's version reports no findings. That does not mean that all is well."""
-    major_upgrade: StatusUpgrade | None = None
+    _: KW_ONLY
     version: str = ""
     wall_s: float = 0.0
+    age_s: float = math.inf
+    """The age of this information, in seconds."""
+    store_reachable: bool = False
+    """Whether etcd answered. If not, the other fields may be stale."""
+    store_age_s: float | None = None
     system_identifier: str | None = None
+    state: StatusTerm | None = None
+    writes: str | None = None
+    """The node that accepts writes, if any. This can be a silent node (`heard` is false) while no other node may
+    replace it: in mode solo, or during a pause."""
     reads: tuple[str, ...] = ()
     route: str = ""
+    """The reason for `writes` and `reads`."""
+    nodes: tuple[StatusNode, ...] = ()
     requests: tuple[StatusRequest, ...] = ()
     rule: str | None = None
+    """The rule of this node's latest decision."""
     why: str | None = None
+    """The reason for that decision."""
     problem: str | None = None
     green: bool = False
+    """Whether customers are served, and everything that a failover needs was confirmed within the last minute. If so,
+    the next single failure costs nothing."""
+    # A `CustomerVerdict`.  None if the node's version does not measure what customers get.
+    customers: str | None = None
+    """What customers get now: `served`; `hurt`: some requests fail or hang; `stopped`: nobody can save anything;
+    `maintenance`: they get the maintenance page on purpose; `unknown`: a measurement is missing."""
+    # Empty if the node's version reports no findings.
+    headline: str = ""
+    """The effect on customers, in one sentence."""
+    # None if the node's version reports no findings. That does not mean that all is well.
+    findings: tuple[Finding, ...] | None = None
+    """The problems found, alarms first."""
     entry: StatusEntry | None = None
+    """The web entries; null without `[entry]`, or for a caller without credentials."""
     app: tuple[StatusAppMachine, ...] | None = None
+    """The release and the workers of each machine; null without `[app]`, or for a caller without credentials."""
+    major_upgrade: StatusUpgrade | None = None
+    """As `GET /major-upgrade`; null for a caller without credentials."""
     witness_wal: StatusWitnessWal | None = None
+    """null without a witness, or while the leader has not reported on it in this term."""
 
     @property
     def has_never_read_etcd(self) -> bool:

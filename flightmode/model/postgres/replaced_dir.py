@@ -5,10 +5,11 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class ReplacedDir:
-    """One directory beside the live data."""
+    """A data directory that a newer copy has replaced."""
 
     path: str
+    # The space that its deletion frees.
     size_bytes: int | None = None
-    """The space that its deletion frees.  None: it is not measured yet."""
+    """null: it is not measured yet."""
     expires_wall_s: float | None = None
-    """When it will be deleted.  None: other nodes are not proven to have all its commits."""
+    """When it will be deleted; null: it may have commits of its own."""

@@ -1,5 +1,6 @@
 """A witness that returns with WAL which the leader's disk has lost is an alarm (S15)."""
 
+import json
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -8,6 +9,7 @@ import pytest
 
 from flightmode.agent.failover_readiness_survey import ReadinessSurveyor
 from flightmode.agent.witness_logs_ahead import WitnessTailReader
+from flightmode.api.routes.build_status_response import encode_status
 from flightmode.decide.older_witness_logs import list_log_tails
 from flightmode.errors import WitnessWalUnavailable
 from flightmode.model.backups.witness_wal import ListedLog, WalSendReport
@@ -52,7 +54,7 @@ async def test_the_alarm_lasts_until_the_witness_answers_without_the_log(tmp_pat
     for older_logs, is_alarm in ((0, False), (1, True), (0, True), (0, False)):
         found = await surveyor._check_readiness(replace(view, wal_report=WalSendReport(older_logs=older_logs)))
         surveyor.seen = replace(surveyor.seen, readiness=found)
-        assert ("FM633" in status_of(cluster(leader(NEAR, readiness=found))).model_dump_json()) == is_alarm
+        assert ("FM633" in json.dumps(encode_status(status_of(cluster(leader(NEAR, readiness=found)))))) == is_alarm
 
 
 async def test_a_log_that_the_store_removes_during_the_check_is_no_loss() -> None:

@@ -78,16 +78,16 @@ def test_a_cluster_that_is_not_made_yet_alerts_nobody() -> None:
 
 
 def test_a_failover_is_news_and_a_switchover_is_not() -> None:
-    worked = failover_signal(StatusTerm(7, "fra", "ams", "nothing was heard of ams"))
+    worked = failover_signal(StatusTerm(7, "fra", "ams", reason="nothing was heard of ams"))
     assert worked is not None
     assert worked.level is AlertLevel.NEWS
-    assert failover_signal(StatusTerm(7, "fra", "ams", "switchover asked for by operator")) is None
-    assert failover_signal(StatusTerm(1, "ams", None, "bootstrap")) is None
+    assert failover_signal(StatusTerm(7, "fra", "ams", reason="switchover asked for by operator")) is None
+    assert failover_signal(StatusTerm(1, "ams", None, reason="bootstrap")) is None
 
 
 def test_a_primary_that_moved_out_of_a_full_disk_by_itself_is_news() -> None:
     reason = f"switchover asked for by ams, {DISK_FULL}"
-    assert failover_signal(StatusTerm(4, "fra", "ams", reason)) is not None
+    assert failover_signal(StatusTerm(4, "fra", "ams", reason=reason)) is not None
 
 
 def test_who_reaches_nobody_does_not_claim_to_know() -> None:

@@ -1,7 +1,7 @@
 """A machine that boots alone starts its services, and raises an alarm."""
 
 from flightmode.alert.status_signals import PERHAPS, signals_from_status
-from flightmode.api.routes.build_status_response import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status, encode_status
 from flightmode.config import parse_config
 from flightmode.model.monitoring.status import Status
 from flightmode.provision.desired_with_parts import build_desired_host
@@ -13,7 +13,7 @@ from tests.unit.provision.plan_setup import BUNDLE, TEXT
 def test_a_node_that_has_never_read_etcd_rings_but_a_new_cluster_does_not() -> None:
     for known, expected in ((store(None, reachable=False, read_s=-1e9, members=()), [PERHAPS]), (store(None), [])):
         answer = build_cluster_status(view(WIT, store=known, server=ABSENT), None, NOW_S)
-        signals = signals_from_status(codec.from_data(Status, answer.model_dump(mode="json")))
+        signals = signals_from_status(codec.from_data(Status, encode_status(answer)))
         assert [each.customers for each in signals if each.is_outage] == expected
 
 

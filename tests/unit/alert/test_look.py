@@ -85,7 +85,7 @@ def test_during_a_flight_a_failover_is_a_quiet_message_to_the_deputy(
     """After an outage it is none, because customers waited for more than a moment."""
     watch = Watch() if plan is None else Watch(plan=plan)
     watch.sees("stopped", LOST, for_s=outage_s)
-    signal = failover_signal(StatusTerm(4, "fra", "ams", "ams is silent"))
+    signal = failover_signal(StatusTerm(4, "fra", "ams", reason="ams is silent"))
     assert signal is not None
     watch.book = add_digest_event(watch.book, signal, watch.now_s)
     assert [each.loud for each in watch.sees("served", for_s=30)] == [False] * told

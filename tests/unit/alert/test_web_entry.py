@@ -3,6 +3,7 @@
 from flightmode.alert.availability_periods import ServiceLevel
 from flightmode.alert.message_texts import AlertText
 from flightmode.alert.status_signals import service_level_from_status
+from flightmode.api.routes.build_status_response import encode_status
 from flightmode.health.outside_heartbeat_rules import HURT, reason_to_withhold_ping
 from flightmode.model.monitoring.status import Status
 from flightmode.store import codec
@@ -11,7 +12,7 @@ from tests.unit.health.sites import A2, DAY_S, SHOP, Shop
 
 
 def status_of(shop: Shop) -> Status:
-    return codec.from_data(Status, shop.status().model_dump(mode="json"))
+    return codec.from_data(Status, encode_status(shop.status()))
 
 
 def messages(watch: Watch, shop: Shop, for_s: int, every_s: int = 5) -> list[AlertText]:

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from rich.cells import cell_len
 from rich.text import Text
 
-from flightmode.api.routes.build_status_response import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status, encode_status
 from flightmode.cli.commands import backup, changes, check, failover, provision, staging
 from flightmode.cli.line_wrap import wrap_line
 from flightmode.cli.main import app, exit_with_error
@@ -51,7 +51,7 @@ WALL_S = 1.8e9
 
 
 def status() -> dict[str, Any]:
-    found = build_cluster_status(view(), None, NOW_S).model_dump(mode="json")
+    found = encode_status(build_cluster_status(view(), None, NOW_S))
     finding = {"level": "alarm", "code": "FM682", "what": WHY, "remedy": COMMAND, "node": NODE}
     found["nodes"][1] |= {"name": NODE, "job": "checkpoint", "lag_bytes": 123_456_789}
     return found | {"headline": WHY, "findings": [finding], "backups_unknown": WHY}

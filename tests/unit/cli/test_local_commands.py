@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from flightmode.api.routes.build_status_response import encode_status
 from flightmode.cli.commands.failover import build_candidates_table
 from flightmode.cli.commands.pause import parse_duration
 from flightmode.cli.output import format_size, render_status
@@ -428,7 +429,7 @@ def test_pictures_can_be_drawn_of_nothing() -> None:
 
     console = Console(width=200, record=True, file=open(os.devnull, "w"))  # noqa: SIM115
     for each in (store(state=None), store(seen(member("ams")), reachable=False)):
-        told = build_cluster_status(view(store=each), None, NOW_S).model_dump(mode="json")
+        told = encode_status(build_cluster_status(view(store=each), None, NOW_S))
         console.print(render_status(told))
         if told["state"]:
             console.print(build_candidates_table(status_of(told), "fra", ""))

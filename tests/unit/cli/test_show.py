@@ -1,6 +1,6 @@
 """How a status looks on a terminal."""
 
-from flightmode.api.routes.build_status_response import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status, encode_status
 from flightmode.cli.output import render_backup_status
 from flightmode.model.cluster.failover_readiness_results import EtcdMemberHealth, ReadinessSurvey
 from flightmode.operations.checks.not_green_reasons import list_concerns
@@ -12,13 +12,13 @@ from tests.unit.views import NOW_S, READY, member, seen, store, view
 
 
 def test_a_healthy_cluster_is_one_line_and_its_machines() -> None:
-    lines = drawn(build_cluster_status(view(), None, NOW_S).model_dump(mode="json")).splitlines()
+    lines = drawn(encode_status(build_cluster_status(view(), None, NOW_S))).splitlines()
     assert lines[0] == "ams is primary, and the next single failure costs nothing"
     assert [line.partition(" ")[0] for line in lines[1:]] == ["node", "ams", "fra", "wit", "term"]
 
 
 def test_a_node_with_a_watchdog_is_one_line_of_80_columns() -> None:
-    told = build_cluster_status(view(), None, NOW_S).model_dump(mode="json")
+    told = encode_status(build_cluster_status(view(), None, NOW_S))
     told["nodes"][0]["fence_level"] = "fence+watchdog"
     lines = drawn(told, 80).splitlines()
     assert [line.partition(" ")[0] for line in lines[1:]] == ["node", "ams", "fra", "wit", "term"]
@@ -27,7 +27,7 @@ def test_a_node_with_a_watchdog_is_one_line_of_80_columns() -> None:
 
 def test_what_is_lacking_comes_with_its_command_and_where_to_type_it() -> None:
     survey = ReadinessSurvey(READY, NOW_S, EtcdMemberHealth(NOW_S, ("ams", "fra")))
-    text = drawn(build_cluster_status(view(survey=survey), None, NOW_S).model_dump(mode="json"))
+    text = drawn(encode_status(build_cluster_status(view(survey=survey), None, NOW_S)))
     customers, cause, command, *_ = text.splitlines()
     assert customers.endswith("your customers are served, but the next failure would stop them")
     assert "etcd member on wit is unhealthy" in cause
@@ -39,14 +39,14 @@ def test_a_dead_machine_is_no_second_primary() -> None:
     dead = seen(member("fra", run="primary", streaming=False), 40)
     told = build_cluster_status(view(store=store(seen(member("ams")), dead, seen(member("wit")))), None, NOW_S)
     assert [each.role for each in told.nodes] == ["leader", "silent", "witness"]
-    assert "last seen as primary" in drawn(told.model_dump(mode="json"))
+    assert "last seen as primary" in drawn(encode_status(told))
 
 
 def test_a_node_of_an_older_version_is_shown_too() -> None:
     """Early in an upgrade, the node that answers has no findings in its /status yet."""
     warned = seen(member("fra", warnings=("disk",)))
     about = store(seen(member("ams")), warned, seen(member("wit")))
-    told = build_cluster_status(view(store=about), None, NOW_S).model_dump(mode="json")
+    told = encode_status(build_cluster_status(view(store=about), None, NOW_S))
     for key in ("findings", "green", "headline"):
         del told[key]
     text = drawn(told)
@@ -83,5 +83,5 @@ def test_the_web_entries_have_one_line() -> None:
         "web1 serves, web2 serves; maintenance is on": SHOP.maintains(60),
     }
     for text, shop in shops.items():
-        lines = drawn(shop.status().model_dump(mode="json")).splitlines()
+        lines = drawn(encode_status(shop.status())).splitlines()
         assert f"entries: {text}; the certificate lasts 80 days" in lines

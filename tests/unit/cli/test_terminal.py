@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flightmode.api.routes.build_status_response import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status, encode_status
 from flightmode.cli.main import run
 from flightmode.cli.output import out, print_json, render_decision, render_status
 from flightmode.errors import error_from_code
@@ -34,7 +34,7 @@ def test_letters_of_all_scripts_stay_as_they_are() -> None:
 
 
 def test_a_name_in_the_status_clears_no_screen_and_begins_no_line(capsys: Capsys) -> None:
-    status = build_cluster_status(view(), None, NOW_S).model_dump(mode="json")
+    status = encode_status(build_cluster_status(view(), None, NOW_S))
     finding = {"level": "warning", "code": "x", "remedy": "flightmode why", "node": "ams"}
     plain = {**status, "findings": [{**finding, "what": each} for each in "abc"]}
     status["findings"] = [{**finding, "what": each} for each in (CLEARS, FORGES, TURNS)]
@@ -125,7 +125,7 @@ def test_a_command_is_whole_however_narrow_the_terminal_is(
 
 def test_a_phone_shows_who_leads(capsys: Capsys, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "40")
-    out.print(render_status(build_cluster_status(view(), None, NOW_S).model_dump(mode="json")))
+    out.print(render_status(encode_status(build_cluster_status(view(), None, NOW_S))))
     rows = [line.split()[:2] for line in capsys.readouterr().out.splitlines()]
     assert ["ams", "leader"] in rows
     assert ["fra", "standby"] in rows

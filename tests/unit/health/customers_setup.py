@@ -1,8 +1,9 @@
 """The setup that `test_customers.py` shares with other tests."""
 
-from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.health.facts import CustomerEvidence, ExpectedReporters, Heard
 from flightmode.model.cluster.view import StoreView
+from flightmode.model.monitoring.status import Status
 from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from tests.unit.views import NOW_S, member, seen, store, view
 
@@ -15,7 +16,7 @@ def with_leader(**changes: object) -> StoreView:
     return store(seen(member("ams", **changes)), seen(member("fra")), seen(member("wit")))
 
 
-def status(evidence: CustomerEvidence, about: StoreView | None = None) -> ClusterStatus:
+def status(evidence: CustomerEvidence, about: StoreView | None = None) -> Status:
     return build_cluster_status(view("wit", store=about or with_leader()), None, NOW_S, evidence)
 
 

@@ -3,9 +3,10 @@
 from dataclasses import dataclass, replace
 from typing import Any, Self
 
-from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.health.facts import CustomerEvidence, ExpectedReporters, Heard
 from flightmode.model.cluster.view import StoreView
+from flightmode.model.monitoring.status import Status
 from flightmode.model.traffic.customer_verdict import WebsiteCheck, WebsiteChecks
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 from flightmode.model.web.entry import (
@@ -68,7 +69,7 @@ class Shop:
         proxies = tuple(Heard(each, 1.0, ProxyTraffic()) for each in names)
         return cls(seen, CustomerEvidence(expected, 600.0, proxies), store()).expires(80 * DAY_S)
 
-    def status(self) -> ClusterStatus:
+    def status(self) -> Status:
         evidence = replace(self.evidence, entry=SiteFacts(self.seen))
         return build_cluster_status(
             view("wit", store=self.etcd), None, NOW_S, evidence, {"entry": entry_status(SiteFacts(self.seen))}

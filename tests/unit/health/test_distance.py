@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.routes.build_status_response import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status, encode_status
 from flightmode.health.latency_checks import check_timing_vs_latency
 from flightmode.model.cluster.heartbeat import RoundTrip
 from flightmode.model.cluster.latency_timing_rules import FARTHEST_S, find_too_short_timings
@@ -20,7 +20,7 @@ def apart(to_standby_ms: int, to_witness_ms: int) -> View:
 
 
 def shown(about: View) -> str:
-    return drawn(build_cluster_status(about, None, NOW_S).model_dump(mode="json"))
+    return drawn(encode_status(build_cluster_status(about, None, NOW_S)))
 
 
 def test_status_says_what_the_standby_s_distance_costs_a_commit() -> None:

@@ -20,7 +20,7 @@ END_S = PHASE_S + SETTLE_S
 def seen(kind: type[lacks.Shortfall], node: str | None = None) -> Status:
     finding = Finding(kind.code, node=node, hurts=kind.hurts)
     verdict = "hurt" if kind.hurts else "served"
-    return Status("wit", 0.1, True, writes="fra", customers=verdict, findings=(finding,))
+    return Status("wit", age_s=0.1, store_reachable=True, writes="fra", customers=verdict, findings=(finding,))
 
 
 def is_explained(status: Status, drills: DrillsRecord, after_s: float) -> bool:

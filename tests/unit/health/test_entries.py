@@ -1,10 +1,11 @@
 """The findings about the web entry, and the verdict that follows from them."""
 
+import json
 from dataclasses import replace
 
 import pytest
 
-from flightmode.api.routes.build_status_response import redact_status
+from flightmode.api.routes.build_status_response import encode_status, redact_status
 from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.model.web.entry import (
     AddressProbe,
@@ -260,8 +261,8 @@ def test_an_entry_s_text_can_not_forge_a_line() -> None:
 
 def test_a_stranger_does_not_learn_the_domain() -> None:
     status = FRESH.status()
-    assert DOMAIN in status.model_dump_json()
-    assert DOMAIN not in redact_status(status).model_dump_json()
+    assert DOMAIN in json.dumps(encode_status(status))
+    assert DOMAIN not in json.dumps(encode_status(redact_status(status)))
 
 
 def test_a_machine_that_has_missed_a_deploy_is_not_to_be_undrained() -> None:

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from flightmode.api.routes.build_status_response import encode_status
 from flightmode.health.preflight import FlightCheck, run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
 from flightmode.model.monitoring.status import Status
@@ -112,7 +113,7 @@ def test_a_test_record_only_counts_as_missing_if_it_was_wanted() -> None:
     ],
 )
 def test_a_finding_of_the_entry_is_one_no_go(shop: Shop, evidence: str) -> None:
-    status, wall_s = codec.from_data(Status, shop.status().model_dump(mode="json")), shop.seen.wall_s
+    status, wall_s = codec.from_data(Status, encode_status(shop.status())), shop.seen.wall_s
     told = FlightApiAnswers(
         status, None, None, None, None, parts=[build_entry_readiness(EntryPreflightFacts(shop.seen))]
     )

@@ -15,9 +15,9 @@ from flightmode.alert.finding_signals import signals_from_findings
 from flightmode.alert.flight_expectations import read_expectations
 from flightmode.alert.signal import AlertSignal
 from flightmode.alert.status_signals import signals_from_status
-from flightmode.api.routes.alerts import ReadingStatus, build_readings_answer
+from flightmode.api.answer_schemas import FindingStatus
+from flightmode.api.routes.alerts import build_readings_answer
 from flightmode.api.routes.backups import build_backups_answer
-from flightmode.api.routes.build_status_response import FindingStatus
 from flightmode.api.routes.reported_findings import ReportedFindings
 from flightmode.api.routes.resource_limits_report import build_limits_answer
 from flightmode.errors import JobsUnknown, NoRoomForCopy, StoreUnknown
@@ -143,7 +143,7 @@ class Cluster:
         store = await self.fill_store()
         return {
             "/backups": (await build_backups_answer(store, "main", NOW)).model_dump(mode="json"),
-            "/readings": (await build_readings_answer(store, "main")).model_dump(mode="json"),
+            "/readings": codec.to_data(await build_readings_answer(store, "main")),
             "/limits": (await build_limits_answer(store, "main", NOW, 0.0)).model_dump(mode="json"),
         }
 
@@ -411,10 +411,6 @@ async def test_a_failed_lookup_does_not_hide_a_tokens_last_known_date() -> None:
 async def test_readings_of_an_unknown_shape_are_not_green_and_no_go() -> None:
     found = await judge(Cluster(), routes=await Cluster().answer_routes() | {"/readings": {"nodes": [{}]}})
     assert (found.concerns, found.is_go) == ({"FM680"}, False)
-
-
-def test_the_api_passes_on_all_that_a_steward_has_measured() -> None:
-    assert ReadingStatus.model_fields.keys() == asdict(MachineReadings("ams", NOW, 1, 1, 1)).keys()
 
 
 def test_findings_that_share_an_alert_give_it_the_worst_level_and_the_first_date() -> None:

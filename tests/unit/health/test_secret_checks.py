@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.alert.status_signals import signals_from_status
-from flightmode.api.routes.build_status_response import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status, encode_status
 from flightmode.daemon.agent import read_secrets_progress
 from flightmode.daemon.api import expected_reporters
 from flightmode.health.facts import NO_EVIDENCE, CustomerEvidence, ExpectedReporters
@@ -30,7 +30,7 @@ HOUR_S = 3600.0
 def ask_witness(*members: MemberRecord, evidence: CustomerEvidence = NO_EVIDENCE) -> Status:
     """The witness has none of these secrets, and must still know."""
     about = view("wit", store=store(*map(seen, members)))
-    return decode_status(Status, build_cluster_status(about, None, NOW_S, evidence).model_dump(mode="json"))
+    return decode_status(Status, encode_status(build_cluster_status(about, None, NOW_S, evidence)))
 
 
 def list_no_go_remedies(status: Status) -> list[str]:

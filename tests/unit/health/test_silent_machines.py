@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.routes.build_status_response import FindingStatus
+from flightmode.api.routes.build_status_response import strip_finding
 from flightmode.api.state.health_findings import findings_at
 from flightmode.health.cache_finding_codes import CacheAlone, SentinelSilent
 from flightmode.health.facts import CheckStage, HealthHooks
@@ -133,8 +133,8 @@ def test_a_machine_that_still_reports_is_not_to_be_started_and_keeps_its_faults(
 
 def test_the_dashboard_shows_one_finding_and_no_command_for_the_dead_machine() -> None:
     shop = SHOP.loses("web2").publishes(A1)
-    found = tuple(FindingStatus.model_validate(each, from_attributes=True) for each in STANDBY_OFF)
-    facts = DashboardFacts(NOW, shop.status().model_copy(update={"findings": found}), shop.evidence, None)
+    found = tuple(strip_finding(each) for each in STANDBY_OFF)
+    facts = DashboardFacts(NOW, replace(shop.status(), findings=found), shop.evidence, None)
     html = render_parts(facts, ViewerRights(names=True, past=True, owner=True)).parts["findings"]
     assert html.count("<li>") == 1
     assert "FM654" in html

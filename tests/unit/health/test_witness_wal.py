@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from flightmode.api.routes.build_status_response import encode_status
 from flightmode.api.routes.metrics import GAUGES
 from flightmode.decide.member_record import differs_materially
 from flightmode.decide.witness_wal_record import add_witness_wal
@@ -34,7 +35,7 @@ CUT = replace(NEAR, lag_bytes=None, report=WalSendReport("the witness at 10.0.0.
 
 
 def decoded(about: View) -> Status:
-    return decode_status(Status, status_of(about).model_dump(mode="json"))
+    return decode_status(Status, encode_status(status_of(about)))
 
 
 def preflight_lines(about: View) -> list[FlightCheck]:
@@ -89,7 +90,7 @@ def test_unknown_is_not_zero(progress: WitnessWalProgress, column: str, box: str
     status = status_of(cluster(leader(progress)))
     assert status.witness_wal is not None
     assert status.witness_wal.lag_bytes == progress.lag_bytes
-    assert f"wit witness 2 {column} now" in " ".join(drawn(status.model_dump(mode="json")).split())
+    assert f"wit witness 2 {column} now" in " ".join(drawn(encode_status(status)).split())
     assert _describe_node(status.nodes[2], status).state == f"witness, {box}"
     (gauge,) = (each for each in GAUGES if each.name == "flightmode_witness_lag_bytes")
     assert list(gauge.values(primary(progress.lag_bytes))) == ([(("wit",), 0.0)] if progress is NEAR else [])
@@ -115,7 +116,7 @@ def test_without_etcd_nobody_repeats_that_commits_wait() -> None:
 def test_older_logs_are_a_note() -> None:
     status = status_of(cluster(leader(replace(NEAR, report=WalSendReport(older_logs=2)))))
     assert status.green
-    assert "wit also keeps 2 older logs of WAL" in drawn(status.model_dump(mode="json"))
+    assert "wit also keeps 2 older logs of WAL" in drawn(encode_status(status))
 
 
 @pytest.mark.parametrize(

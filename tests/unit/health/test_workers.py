@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.alert.signal import AlertLevel
 from flightmode.alert.status_signals import signals_from_status
-from flightmode.api.routes.build_status_response import ClusterStatus, redact_status
+from flightmode.api.routes.build_status_response import encode_status, redact_status
 from flightmode.cli.output import render_status
 from flightmode.cli.terminal import out
 from flightmode.health.finding import Finding
@@ -18,7 +18,7 @@ from tests.unit.health.workers_setup import HOLDER, build_status, make_report
 WITHOUT_LEASE = replace(HOLDER, workers=(HOLDER.workers[0], WorkerReport("beat", "running")))
 
 
-def list_codes(status: ClusterStatus) -> list[str]:
+def list_codes(status: Status) -> list[str]:
     ours = (each for each in status.findings if "FM846" <= each.code <= "FM852")
     return [f"{each.level} {each.code} {each.node}" for each in ours]
 
@@ -72,7 +72,7 @@ def test_work_that_stops_is_an_alarm_but_a_move_is_over_before_it_rings() -> Non
 def test_the_terminal_and_the_dashboard_show_each_machine_but_not_to_strangers() -> None:
     status = build_status(replace(HOLDER, release="<b>\x1b"), make_report("crashing"))
     with out.capture() as captured:
-        out.print(render_status(status.model_dump(mode="json")))
+        out.print(render_status(encode_status(status)))
     assert "fra: release abc-1234; mail crashing; beat waiting (runs once)" in captured.get()
     page = render_template("application", status=status)
     assert "mail: crashing" in page

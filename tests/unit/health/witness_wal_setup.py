@@ -1,10 +1,11 @@
 """The setup that `test_witness_wal.py` shares with other tests."""
 
-from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.model.backups.witness_wal import WalSendReport, WitnessWalProgress
 from flightmode.model.cluster.cluster_state import ClusterState
 from flightmode.model.cluster.member import MemberRecord, ObservedMember
 from flightmode.model.cluster.view import View
+from flightmode.model.monitoring.status import Status
 from tests.unit.views import NOW_S, STATE, WALL_S, member, seen, store, view
 
 FRA, WIT = (seen(member(name, knows_witness_wal=True)) for name in ("fra", "wit"))
@@ -20,5 +21,5 @@ def cluster(ams: MemberRecord, wit: ObservedMember = WIT, state: ClusterState = 
     return view("fra", store=store(seen(ams), FRA, wit, state=state))
 
 
-def status_of(about: View) -> ClusterStatus:
+def status_of(about: View) -> Status:
     return build_cluster_status(about, None, NOW_S)

@@ -2,12 +2,13 @@
 
 from dataclasses import replace
 
-from flightmode.api.routes.build_status_response import ClusterStatus, build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.api.routes.traffic_reports import TrafficBody
 from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters
 from flightmode.health.facts import CustomerEvidence, Heard
 from flightmode.model.app.app_report import AppReport, LocalFiles, WorkerReport
+from flightmode.model.monitoring.status import Status
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 from flightmode.parts.app.api.status import build_app_status
 from flightmode.proxy.traffic_report_encoding import encode_report
@@ -26,9 +27,7 @@ def make_report(mail: str = "running", beat: str = "waiting", why: str = "") -> 
 HOLDER = make_report(beat="running")
 
 
-def build_status(
-    ams: AppReport | None, fra: AppReport | None, ago_s: float = 0, *, is_upgrade: bool = False
-) -> ClusterStatus:
+def build_status(ams: AppReport | None, fra: AppReport | None, ago_s: float = 0, *, is_upgrade: bool = False) -> Status:
     """`ago_s` is the age of the report from fra."""
     bodies = (TrafficBody.model_validate_json(encode_report(ProxyTraffic(app=each))) for each in (ams, fra))
     heard = tuple(map(Heard, ("ams", "fra"), (0, ago_s), (each.traffic for each in bodies)))

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.routes.build_status_response import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status, encode_status
 from flightmode.errors import NotNeeded
 from flightmode.model.cluster.cluster_state import CommitMode
 from flightmode.operations.failover import refuse_if_leader_alive
@@ -18,7 +18,7 @@ def said_by_the_witness(*, streaming: bool) -> dict[str, object]:
     """ams led alone, and its agent has been silent for an hour."""
     standby = seen(member("fra", streaming=streaming))
     about = store(seen(member("ams"), 3600), standby, state=ALONE)
-    status: dict[str, object] = build_cluster_status(view("wit", store=about), None, NOW_S).model_dump(mode="json")
+    status: dict[str, object] = encode_status(build_cluster_status(view("wit", store=about), None, NOW_S))
     return status
 
 

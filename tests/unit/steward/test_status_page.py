@@ -41,7 +41,7 @@ class World:
         async def status() -> Status | None:
             if name not in self.has_etcd:
                 return None
-            return Status(name, 0.0, self.has_etcd[name], customers=self.customers)
+            return Status(name, age_s=0.0, store_reachable=self.has_etcd[name], customers=self.customers)
 
         async def ask(path: str) -> Any:
             """Only `c` has a record, and only on its second page."""

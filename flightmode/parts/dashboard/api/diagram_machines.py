@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.api.routes.build_status_response import ClusterStatus, NodeStatus
 from flightmode.health.facts import CustomerEvidence
+from flightmode.model.monitoring.status import Status, StatusNode
 from flightmode.model.text.plural import format_count
 from flightmode.parts.dashboard.api.format_units import format_size
 from flightmode.parts.dashboard.api.headline import DashboardTone, is_status_fresh
@@ -45,7 +45,7 @@ class DiagramMachines:
     flows: tuple[DiagramFlow, ...]
 
 
-def collect_machines(status: ClusterStatus, evidence: CustomerEvidence, restorable: RestoreWindow) -> DiagramMachines:
+def collect_machines(status: Status, evidence: CustomerEvidence, restorable: RestoreWindow) -> DiagramMachines:
     """Collect the machines.  Two databases keep their places, so a failover turns the arrows."""
     entries = _limit_to_worst(
         [
@@ -84,7 +84,7 @@ def collect_machines(status: ClusterStatus, evidence: CustomerEvidence, restorab
     return DiagramMachines(tuple(tuple(each) for each in tiers if each), tuple(flows))
 
 
-def _describe_node(node: NodeStatus, status: ClusterStatus) -> DiagramMachine:
+def _describe_node(node: StatusNode, status: Status) -> DiagramMachine:
     kind = "witness" if node.kind == "witness" else "database"
     if not is_status_fresh(status):
         return DiagramMachine(kind, node.name, "unknown", DashboardTone.GREY)
@@ -107,7 +107,7 @@ def _describe_node(node: NodeStatus, status: ClusterStatus) -> DiagramMachine:
     return DiagramMachine(kind, node.name, state, DashboardTone.YELLOW if node.job else DashboardTone.RED)
 
 
-def _describe_witness(node: NodeStatus, status: ClusterStatus) -> str:
+def _describe_witness(node: StatusNode, status: Status) -> str:
     wal = status.witness_wal
     if wal is None or wal.witness != node.name:
         return "witness"

@@ -5,8 +5,8 @@ from enum import StrEnum
 from typing import Final
 
 from flightmode.api.routes.alerts import Alerts, AlertStatus
-from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.errors import ReachTested
+from flightmode.model.monitoring.status import Status
 from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
 STALE_S: Final = 5.0
@@ -37,7 +37,7 @@ class Headline:
     advice: str = ""
 
 
-def is_status_fresh(status: ClusterStatus | None) -> bool:
+def is_status_fresh(status: Status | None) -> bool:
     """Whether the agent has observed the cluster just now."""
     return status is not None and status.age_s <= STALE_S
 
@@ -52,13 +52,13 @@ def list_open_alerts(alerts: Alerts | None) -> list[AlertStatus]:
     return sorted(found, key=lambda each: each.level != "alarm")
 
 
-def build_headline(status: ClusterStatus | None, alerts: Alerts | None, why_unseen: str) -> Headline:
+def build_headline(status: Status | None, alerts: Alerts | None, why_unseen: str) -> Headline:
     """Judge the whole cluster.  `why_unseen` explains why `alerts` is None."""
     if status is None:
         return Headline(DashboardTone.RED, "This node has not seen the cluster yet", _ELSEWHERE)
     if not is_status_fresh(status):
         return Headline(DashboardTone.RED, "This node's information is out of date", _ELSEWHERE)
-    title, detail = _CUSTOMERS[status.customers], add_full_stop(status.headline)
+    title, detail = _CUSTOMERS[status.customers or CustomerVerdict.UNKNOWN], add_full_stop(status.headline)
     unseen = "" if alerts else f"The alerts can't be shown: {why_unseen}."
     levels = {each.level for each in list_open_alerts(alerts)}
     if status.customers in (CustomerVerdict.HURT, CustomerVerdict.STOPPED):

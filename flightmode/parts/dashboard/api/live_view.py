@@ -4,9 +4,9 @@ import asyncio
 from dataclasses import dataclass, replace
 from typing import Final
 
-from flightmode.api.routes.alerts import Alerts, ReadingStatus, build_alerts_answer, build_readings_answer
+from flightmode.api.routes.alerts import Alerts, build_alerts_answer, build_readings_answer
 from flightmode.api.routes.backups import Backups, build_backups_answer
-from flightmode.api.routes.build_status_response import ClusterStatus, FindingStatus, redact_status
+from flightmode.api.routes.build_status_response import redact_status, strip_finding
 from flightmode.api.routes.record_operator_request import read_leader_history
 from flightmode.api.routes.resource_limits_report import build_limits_answer
 from flightmode.api.server.auth import KNOWN, OWNER, OWNER_OR_DEPUTY, CallerKind
@@ -14,10 +14,12 @@ from flightmode.api.state.response_cache import KEPT_S
 from flightmode.health.facts import NO_EVIDENCE, CustomerEvidence
 from flightmode.health.finding import Finding
 from flightmode.health.judge_reports import describe_attention, judge_reports
+from flightmode.health.machine_load_history import MachineReadings
 from flightmode.health.preflight import FlightFacts
 from flightmode.health.preflight_facts import FlightExpectations, build_flight_facts
 from flightmode.health.silent_machines import fold_findings
 from flightmode.model.monitoring.first_aid import Remedy
+from flightmode.model.monitoring.status import Status
 from flightmode.model.text.time_units import DAY_S
 from flightmode.parts.dashboard.api import diagram_layout
 from flightmode.parts.dashboard.api.cached_source import CachedSource
@@ -61,7 +63,7 @@ class DashboardFacts:
     """One moment, as one caller may see it.  None is unknown or withheld."""
 
     wall_s: float
-    status: ClusterStatus | None
+    status: Status | None
     evidence: CustomerEvidence
     backups: Backups | None
     alerts: Alerts | None = None
@@ -99,7 +101,7 @@ class LiveView:
             self._shown[rights] = now_s, showing
         return await asyncio.shield(showing)
 
-    async def leader_readings(self) -> ReadingStatus | None:
+    async def leader_readings(self) -> MachineReadings | None:
         """Return what the leader's steward has measured."""
         measured, view = await self._measured.get(), self._api.agent.view
         if measured is None or view is None or view.store.state is None:
@@ -180,22 +182,20 @@ def render_parts(facts: DashboardFacts, rights: ViewerRights) -> RenderedView:
     return RenderedView(parts, is_status_fresh(status), state or "")
 
 
-def _list_shown_findings(status: ClusterStatus | None, rights: ViewerRights) -> list[Finding]:
+def _list_shown_findings(status: Status | None, rights: ViewerRights) -> list[Finding]:
     """Return one finding for each cause, as `flightmode status` does.  Hidden texts can't be joined."""
-    found = [Finding(**each.model_dump()) for each in status.findings] if status else []
+    found = list(status.findings or ()) if status else []
     return fold_findings(found) if rights.names else found
 
 
-def _add_reported_findings(
-    status: ClusterStatus | None, flight: FlightFacts | None, rights: ViewerRights
-) -> ClusterStatus | None:
+def _add_reported_findings(status: Status | None, flight: FlightFacts | None, rights: ViewerRights) -> Status | None:
     """Add what `flightmode status` adds.  Only the owner may read the evidence."""
     found = [x for x in judge_reports(replace(flight, until_wall_s=0.0)) if x.is_concern] if flight else []
     if status is None or not found:
         return status
-    added = [FindingStatus.model_validate(each, from_attributes=True) for each in found if rights.owner]
+    added = [strip_finding(each) for each in found if rights.owner]
     headline = describe_attention(status.writes) if status.green else status.headline
-    return status.model_copy(update={"findings": (*status.findings, *added), "green": False, "headline": headline})
+    return replace(status, findings=(*(status.findings or ()), *added), green=False, headline=headline)
 
 
 def _collect_flight_facts(facts: DashboardFacts) -> FlightFacts | None:

@@ -4,7 +4,6 @@ import asyncio
 from dataclasses import replace
 from typing import Any, Final
 
-from flightmode.api.routes.alerts import ReadingStatus
 from flightmode.errors import FlightmodeError
 from flightmode.health.machine_load_history import MachineReadings
 from flightmode.health.reported_facts import SILENT_S
@@ -64,7 +63,7 @@ def _is_empty_point(point: SeriesPoint) -> bool:
 
 
 def build_plot_data(
-    series: HistorySeries, from_s: float, to_s: float, readings: ReadingStatus | None
+    series: HistorySeries, from_s: float, to_s: float, readings: MachineReadings | None
 ) -> dict[str, Any]:
     """Return what the script draws."""
     return {
@@ -78,9 +77,8 @@ def build_plot_data(
     }
 
 
-def _forecast_disk_full(told: ReadingStatus | None, wall_s: float) -> dict[str, Any]:
+def _forecast_disk_full(readings: MachineReadings | None, wall_s: float) -> dict[str, Any]:
     """Say when the primary's disk will be full, by the rule of `flightmode preflight`."""
-    readings = None if told is None else codec.from_data(MachineReadings, told.model_dump())
     if readings is None or wall_s - readings.wall_s > SILENT_S or not readings.has_trend:
         return {"text": "no forecast yet", "full_s": None}
     full_s = readings.disk_full_wall_s()

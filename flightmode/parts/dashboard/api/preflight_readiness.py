@@ -6,24 +6,23 @@ from typing import Any
 
 from pydantic import BaseModel
 
-from flightmode.api.routes.alerts import Alerts, ReadingsAnswer
+from flightmode.api.routes.alerts import Alerts
 from flightmode.api.routes.backups import Backups
-from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.api.routes.resource_limits_report import LimitsAnswer
 from flightmode.health.preflight import FlightCheck, FlightFacts, run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers
+from flightmode.health.reported_facts import ReportedReadings
 from flightmode.model.monitoring.status import Status
 from flightmode.model.text.plural import format_count
 from flightmode.parts.dashboard.api.headline import DashboardTone
-from flightmode.store import codec
-from flightmode.store.decode_api_reports import decode_limit_reports, decode_readings
+from flightmode.store.decode_api_reports import decode_limit_reports
 
 
 @dataclass(frozen=True, slots=True)
 class ReadinessInputs:
     """The inputs of the checks that change slowly."""
 
-    readings: ReadingsAnswer
+    readings: ReportedReadings
     limits: LimitsAnswer
     history: Sequence[dict[str, Any]]
 
@@ -40,14 +39,14 @@ class ReadinessSummary:
 
 
 def build_preflight_answers(
-    status: ClusterStatus, alerts: Alerts | None, backups: Backups | None, measured: ReadinessInputs | None
+    status: Status, alerts: Alerts | None, backups: Backups | None, measured: ReadinessInputs | None
 ) -> FlightApiAnswers:
     """Return the answers as the command gets them.  What is None becomes a NO-GO."""
     return FlightApiAnswers(
-        codec.from_data(Status, _dump_model(status)),
+        status,
         _dump_model(alerts),
         _dump_model(backups),
-        decode_readings(_dump_model(measured.readings if measured else None)),
+        measured.readings if measured else None,
         measured.history if measured else None,
         decode_limit_reports(_dump_model(measured.limits if measured else None)),
     )

@@ -1,8 +1,8 @@
 """The table of the slowest queries, from the primary, whichever node serves the page."""
 
-from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.errors import FlightmodeError, ServerRefusedConnection
 from flightmode.model.cluster.member import NodeKind
+from flightmode.model.monitoring.status import Status
 from flightmode.model.postgres.statement_stats import PATH, TopStatements
 from flightmode.parts.dashboard.api.render import render_template, run_in_render_thread
 from flightmode.parts.dashboard.api.sources import DashboardSources
@@ -17,7 +17,7 @@ async def read_local_statements(sources: DashboardSources) -> TopStatements:
     return await sources.external.read_statement_stats()
 
 
-def _is_witness(status: ClusterStatus) -> bool:
+def _is_witness(status: Status) -> bool:
     return any(each.name == status.node and each.kind == NodeKind.WITNESS for each in status.nodes)
 
 

@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
-from flightmode.api.routes.build_status_response import ClusterStatus
 from flightmode.api.routes.context import ApiContext
 from flightmode.errors import NodeUnreachable
+from flightmode.model.monitoring.status import Status
 from flightmode.model.postgres.statement_stats import TopStatements
 from flightmode.parts.history.api.routes import RecordRoutes
 
@@ -34,7 +34,7 @@ class DashboardSources:
     record: RecordRoutes
     external: ExternalSources | None = None
 
-    def cluster_status(self) -> ClusterStatus | None:
+    def cluster_status(self) -> Status | None:
         """Return the answer of /status, or None before the agent's first observation."""
         view = self.api.agent.view
         return None if view is None else self.api.build_status(view)

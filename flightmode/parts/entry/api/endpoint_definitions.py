@@ -7,9 +7,8 @@ from pydantic import BaseModel, ConfigDict, Field
 from starlette.requests import Request
 from starlette.responses import Response
 
-from flightmode.api.endpoint import GET, POST, Endpoint, RecordBody, Route
+from flightmode.api.endpoint import GET, POST, ApiAnswer, Endpoint, RecordBody, Route
 from flightmode.api.routes import bodies
-from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import ENTRIES, OWNER_OR_DEPUTY, WITNESS
 from flightmode.errors import RequestUnknown
 from flightmode.model.web import entry_overview

@@ -1,16 +1,16 @@
 """The web entry's part of /status."""
 
-from flightmode.api.routes.optional_status_models import EntryMachineStatus, EntryStatus
+from flightmode.model.monitoring.status import StatusEntry, StatusEntryMachine
 from flightmode.parts.entry.rules.site_facts import EntryMachineFacts, SiteFacts
 
 
-def entry_status(entry: SiteFacts) -> EntryStatus:
+def entry_status(entry: SiteFacts) -> StatusEntry:
     """Summarize the entries."""
     ends = (each.ends_wall_s for each in entry.reports.values() if each.fingerprint)
-    return EntryStatus(
+    return StatusEntry(
         domains=entry.seen.site.domains,
         machines=tuple(
-            EntryMachineStatus(name=each.name, state=_machine_state_label(each), in_dns=each.in_dns)
+            StatusEntryMachine(name=each.name, state=_machine_state_label(each), in_dns=each.in_dns)
             for each in entry.machines
         ),
         maintenance=entry.in_maintenance,

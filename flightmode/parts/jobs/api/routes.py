@@ -10,9 +10,8 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from flightmode.api.endpoint import ETCD_SILENT, GET, Route
+from flightmode.api.endpoint import ETCD_SILENT, GET, ApiAnswer, Route
 from flightmode.api.routes.alerts import AlertSources
-from flightmode.api.routes.build_status_response import ApiAnswer
 from flightmode.api.server.auth import KNOWN, OWNER
 from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.errors import RecordUnreadable

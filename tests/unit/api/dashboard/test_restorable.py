@@ -2,7 +2,8 @@
 
 import pytest
 
-from flightmode.api.routes.backups import Backups, SpanStatus, build_backups_answer
+from flightmode.api.routes.backups import Backups, build_backups_answer
+from flightmode.backup.restorable_periods import RestorableSpan
 from flightmode.health.reported_facts import BackupPace
 from flightmode.parts.dashboard.api.restore_window import describe_restore_window
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -11,7 +12,9 @@ from tests.unit.views import WALL_S
 
 async def backups(*spans: tuple[float, float], **more: object) -> Backups:
     """Return backups with these spans, in seconds before now."""
-    found = [SpanStatus(from_wall_s=WALL_S - first, to_wall_s=WALL_S - last, abandoned=False) for first, last in spans]
+    found = [
+        RestorableSpan(from_wall_s=WALL_S - first, to_wall_s=WALL_S - last, abandoned=False) for first, last in spans
+    ]
     none = await build_backups_answer(MemoryStore(MemoryCluster()), "main", WALL_S)
     newest_wall_s = found[-1].to_wall_s if found else None
     return none.model_copy(update={"spans": found, "newest_wall_s": newest_wall_s, **more})

@@ -7,7 +7,7 @@ from rich.console import Console
 
 from flightmode.alert.ack_and_flight_records import FLIGHT, OwnerFlight
 from flightmode.alert.status_signals import signals_from_status
-from flightmode.api.routes.build_status_response import build_cluster_status, redact_status
+from flightmode.api.routes.build_status_response import build_cluster_status, encode_status, redact_status
 from flightmode.cli.output import render_status
 from flightmode.decide import decide
 from flightmode.health.major_upgrade_status import hide_upgrade_findings
@@ -51,7 +51,7 @@ def during(upgrade: MajorUpgradeRecord) -> View:
 
 
 def alerts(seen_by: View) -> set[str]:
-    status = codec.from_data(Status, build_cluster_status(seen_by, None, NOW_S).model_dump(mode="json"))
+    status = codec.from_data(Status, encode_status(build_cluster_status(seen_by, None, NOW_S)))
     return {each.code for each in signals_from_status(hide_upgrade_findings(status)) if each.after_s < 60}
 
 
@@ -115,7 +115,7 @@ def test_status_shows_a_failure_with_its_reason() -> None:
     status = build_cluster_status(view(store=store(state=replace(STATE, upgrade=failed))), None, NOW_S)
     console = Console(width=200)
     with console.capture() as shown:
-        console.print(render_status(status.model_dump(mode="json")))
+        console.print(render_status(encode_status(status)))
     assert "keeps PostgreSQL 15 with every commit: no room" in shown.get()
 
 

@@ -4,7 +4,7 @@ from typing import Any
 
 from rich.console import Console
 
-from flightmode.api.routes.build_status_response import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status, encode_status
 from flightmode.api.routes.process_releases import ProcessRoutes
 from flightmode.api.server.auth import AccessControl
 from flightmode.cli.output import render_status
@@ -23,7 +23,7 @@ from tests.unit.operations.checks.behind_setup import Records
 from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, view
 
-STATUS = build_cluster_status(view("ams"), None, NOW_S).model_dump(mode="json")
+STATUS = encode_status(build_cluster_status(view("ams"), None, NOW_S))
 
 
 class Node:

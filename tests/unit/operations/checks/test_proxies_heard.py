@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from flightmode.api.routes.build_status_response import encode_status
 from flightmode.health.facts import CustomerEvidence, Heard
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 from flightmode.operations.checks.cluster_health import list_health_problems
@@ -44,8 +45,8 @@ CASES: dict[str, tuple[CustomerEvidence, str, bool]] = {
 @pytest.mark.parametrize("case", CASES)
 def test_a_rollout_neither_rings_nor_stops_for_a_proxy(case: str) -> None:
     evidence, customers, is_awaited = CASES[case]
-    well = status_of(status(heard(WEB, Heard("web", 1, BUSY))).model_dump(mode="json"))
-    now = status_of(status(evidence).model_dump(mode="json"))
+    well = status_of(encode_status(status(heard(WEB, Heard("web", 1, BUSY)))))
+    now = status_of(encode_status(status(evidence)))
     assert now.customers == customers
     assert bool(describe_missing_proxies([well, now], ["web"])) == is_awaited
     assert describe_missing_proxies([now], ["web2"]) == []

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.api.routes.build_status_response import build_cluster_status
+from flightmode.api.routes.build_status_response import build_cluster_status, encode_status
 from flightmode.errors import RequestRefused, RequestUnfinished
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import StatusAnswer, freshness_rank
@@ -17,7 +17,7 @@ from tests.unit.views import NOW_S, member, seen, store, view
 
 def status(node: str, *, leader_silent_s: float, reachable: bool = True) -> dict[str, Any]:
     about = store(seen(member("ams"), leader_silent_s), seen(member("fra")), reachable=reachable)
-    told: dict[str, Any] = build_cluster_status(view(node, store=about), None, NOW_S).model_dump(mode="json")
+    told: dict[str, Any] = encode_status(build_cluster_status(view(node, store=about), None, NOW_S))
     return told
 
 

@@ -1,21 +1,19 @@
-"""`Status` is in step with the API, reads every release's answer, and refuses an incomplete one."""
+"""`Status` reads every release's answer, and refuses an incomplete one."""
 
 import json
-from dataclasses import fields, is_dataclass
 from pathlib import Path
-from types import UnionType
-from typing import Any, get_args, get_origin
+from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from pydantic import BaseModel
 
-from flightmode.api.routes.build_status_response import ClusterStatus
+from flightmode.api.answer_schemas import describe_answer
+from flightmode.api.routes.build_status_response import build_cluster_status, encode_status
 from flightmode.errors import RecordUnreadable
-from flightmode.model.monitoring.finding import PUBLIC_KEYS, Finding
 from flightmode.model.monitoring.status import OPTIONAL_KEYS, Status
 from flightmode.operations.checks import cluster_health
 from flightmode.operations.clients.api import NodeResponse, decode_status, fetch_freshest_status
+from tests.unit.views import NOW_S, view
 
 ANSWERS = Path(__file__).parents[3] / "contract" / "status_answers"
 
@@ -24,26 +22,12 @@ def released(commit: str) -> Any:
     return json.loads((ANSWERS / f"{commit}.json").read_text())
 
 
-def shape(kind: Any) -> object:
-    """The keys and the types of the JSON, without the names of the classes."""
-    if kind is Finding:
-        # Its other fields stay in the process that judges.
-        return {each.name: shape(each.type) for each in fields(kind) if each.name in {*PUBLIC_KEYS} - {"blinds"}}
-    if is_dataclass(kind):
-        return {each.name: shape(each.type) for each in fields(kind)}
-    if get_origin(kind) is None:
-        is_model = isinstance(kind, type) and issubclass(kind, BaseModel)
-        return {name: shape(each.annotation) for name, each in kind.model_fields.items()} if is_model else kind
-    return (get_origin(kind) if get_origin(kind) in (tuple, dict) else UnionType, *map(shape, get_args(kind)))
-
-
-def test_it_has_the_keys_and_types_that_the_api_sends() -> None:
-    read, sent = shape(Status), shape(ClusterStatus)
-    assert isinstance(read, dict)
-    # Only an older node has none of these.
-    for key in ("customers", "findings"):
-        _, read[key], _ = read[key]
-    assert read == sent
+def test_a_reader_gets_what_the_node_has_built_and_what_the_reference_describes() -> None:
+    built = build_cluster_status(view(), None, NOW_S + 600)
+    assert built.findings
+    sent = json.loads(json.dumps(encode_status(built)))
+    assert decode_status(Status, sent) == built
+    assert describe_answer(Status).model_validate(sent).model_dump(mode="json") == sent
 
 
 @pytest.mark.parametrize("commit", ["eba9a44", "67b7881a", "e7cd0cbe"])

@@ -187,7 +187,7 @@ async def test_the_browser_hears_that_no_node_answers() -> None:
 
 def test_a_node_that_knows_nothing_new_is_left() -> None:
     def status(node: str, age_s: float = 0.0, store: bool = True) -> StatusAnswer:
-        return StatusAnswer(node, Status(node, age_s, store), {})
+        return StatusAnswer(node, Status(node, age_s=age_s, store_reachable=store), {})
 
     nodes = Port().nodes
     nodes.skip_stale_node([status("b"), status("a", 1.0)])

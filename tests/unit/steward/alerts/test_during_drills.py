@@ -122,7 +122,7 @@ async def test_the_heartbeat_goes_on_within_a_drills_limit(cluster: Drilled) -> 
 
     async def hurt() -> Status:
         finding = Finding(StatementsFail.code, hurts=True)
-        return Status("ams", 0.1, True, writes="ams", customers="hurt", findings=(finding,))
+        return Status("ams", age_s=0.1, store_reachable=True, writes="ams", customers="hurt", findings=(finding,))
 
     async def publish(_: object) -> None:
         """Nobody reads the report."""
