@@ -63,13 +63,13 @@ def merge_pins(earlier: bytes, pin: bytes) -> bytes:
 
 def _try_handshake(pem: bytes, host: str, roots: str, *, has_public_roots: bool) -> str:
     """Connect a verifying client to a server, both in memory.  Return why that fails, or ""."""
-    # Imported here, because it is large.  Its roots are those of browsers, on any laptop.
-    from requests.utils import DEFAULT_CA_BUNDLE_PATH
+    # Imported here, because few callers need it.  Its roots are those of browsers, on any laptop.
+    import certifi
 
     trust = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     trust.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if has_public_roots:
-        trust.load_verify_locations(DEFAULT_CA_BUNDLE_PATH)
+        trust.load_verify_locations(certifi.where())
     if roots:
         trust.load_verify_locations(cadata=roots)
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()

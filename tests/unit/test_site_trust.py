@@ -83,7 +83,7 @@ def test_a_public_certificate_is_pinned_because_the_nodes_may_lack_its_root(
 ) -> None:
     """Debian 12 lacks more than twenty roots that browsers have."""
     (tmp_path / "browser.pem").write_text(ROOTS)
-    monkeypatch.setattr("requests.utils.DEFAULT_CA_BUNDLE_PATH", str(tmp_path / "browser.pem"))
+    monkeypatch.setattr("certifi.where", lambda: str(tmp_path / "browser.pem"))
     pem = issue()
     assert (
         find_distrust_reason(pem, HOST, ""),

@@ -9,13 +9,12 @@ import errno
 import socket
 import ssl
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
-import h11
-
 from flightmode.model.web.entry import EntrySite
+from flightmode.operations.clients.https import HttpStream, InvalidHttp
 from flightmode.parts.entry.rules.probe_streaks import EVERY_S, ProbeResult
 from flightmode.steward.website_probe import describe_request_error
 from flightmode.timeouts import limit_time
@@ -23,45 +22,33 @@ from flightmode.timeouts import limit_time
 PROBES_A_CONNECTION: Final = 10
 """So the certificate is verified every 30 seconds."""
 _BODY_WITHIN_S: Final = 0.1
-_HEADER_BYTES: Final = 1 << 17
 _NO_ROUTE: Final = (errno.ENETUNREACH, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
-_FAILURES: Final = (OSError, ValueError, h11.ProtocolError)
+_FAILURES: Final = (OSError, ValueError)
 
 
 @dataclass(slots=True)
 class _Connection:
-    """One HTTP/1.1 connection over TLS."""
+    """One connection to an entry."""
 
-    reader: asyncio.StreamReader
-    writer: asyncio.StreamWriter
+    stream: HttpStream
     is_verified: bool
     probes: int = 0
-    http: h11.Connection = field(default_factory=lambda: h11.Connection(h11.CLIENT, _HEADER_BYTES))
 
-    async def fetch_status(self, request: h11.Request) -> int:
+    async def fetch_status(self, site: EntrySite) -> int:
         self.probes += 1
-        self.writer.write(self.http.send(request) + (self.http.send(h11.EndOfMessage()) or b""))
-        while not isinstance(event := await self._read_next_event(), h11.Response):
-            continue
-        return event.status_code
+        headers = [("Host", site.host), ("User-Agent", "Flightmode-probe")]
+        status, _ = await self.stream.send_request("GET", site.probe_path, headers)
+        return status
 
     async def is_reusable(self) -> bool:
         """Read the rest of the response, unless that takes long."""
         try:
             async with limit_time(_BODY_WITHIN_S):
-                while not isinstance(await self._read_next_event(), h11.EndOfMessage):
+                while await self.stream.read_body_part() is not None:
                     continue
-            self.http.start_next_cycle()
         except _FAILURES:
             return False
-        return self.probes < PROBES_A_CONNECTION
-
-    async def _read_next_event(self) -> object:
-        while (event := self.http.next_event()) is h11.NEED_DATA:
-            self.http.receive_data(await self.reader.read(1 << 16))
-        if isinstance(event, h11.ConnectionClosed):
-            raise h11.RemoteProtocolError("closed")
-        return event
+        return self.stream.prepare_reuse() and self.probes < PROBES_A_CONNECTION
 
 
 class HttpsProbe:
@@ -73,8 +60,6 @@ class HttpsProbe:
         self._roots, self._build_strict = roots, lru_cache(maxsize=1)(_build_strict_context)
         self._lax = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._lax.check_hostname, self._lax.verify_mode = False, ssl.CERT_NONE
-        headers = [("Host", site.host), ("User-Agent", "Flightmode-probe")]
-        self._request = h11.Request(method="GET", target=site.probe_path, headers=headers)
         self._open: dict[str, _Connection] = {}
 
     async def __call__(self, address: str, verifies: bool) -> ProbeResult | None:
@@ -88,12 +73,12 @@ class HttpsProbe:
                 if status is None:
                     connection = await self._connect(address, verifies)
                     is_reached = True
-                    status = await connection.fetch_status(self._request)
+                    status = await connection.fetch_status(self._site)
             if status != self._site.health_status:
                 return ProbeResult(False, f"HTTP {status}", True)
             keeps = await self._open[address].is_reusable()
             return ProbeResult(True)
-        except h11.ProtocolError:
+        except InvalidHttp:
             return ProbeResult(False, "it sent no HTTP answer", True)
         except _FAILURES as failure:
             return ProbeResult(False, describe_request_error(failure, self._within_s), is_reached)
@@ -115,7 +100,7 @@ class HttpsProbe:
             plain.setblocking(False)
             await asyncio.get_running_loop().sock_connect(plain, (address, self._site.https_port))
         try:
-            return await connection.fetch_status(self._request)
+            return await connection.fetch_status(self._site)
         except _FAILURES:
             return None
 
@@ -127,12 +112,12 @@ class HttpsProbe:
             ssl=self._build_strict(self._roots()) if verifies else self._lax,
             server_hostname=self._site.host,
         )
-        self._open[address] = _Connection(*streams, verifies)
+        self._open[address] = _Connection(HttpStream(*streams), verifies)
         return self._open[address]
 
     def _close_connection(self, address: str) -> None:
         if (connection := self._open.pop(address, None)) is not None:
-            connection.writer.transport.abort()
+            connection.stream.close()
 
 
 def _build_strict_context(roots: str | None) -> ssl.SSLContext:
