@@ -125,7 +125,7 @@ class StatusUpgrade:
     """The record of the last upgrade: its `id`, `phase`, `why`, majors and times. It has ended when `phase` is `done`
     or `failed`."""
     says: str = ""
-    """The same in one sentence."""
+    """One sentence about the major or the upgrade."""
     planned_wait: bool = False
     """Whether clients wait for it as planned, or just did."""
     just_failed: bool = False
