@@ -221,7 +221,9 @@ def test_each_module_of_hooks_is_one_that_the_core_loads() -> None:
 def test_the_reference_knows_the_routes_of_each_part() -> None:
     known = (ROOT / "tests/unit/api/apps.py").read_text()
     with_routes = [
-        path.parts[-3] for path in tracked("flightmode/parts/*/hooks/api.py") if "routes" in path.read_text()
+        path.parts[-3]
+        for path in tracked("flightmode/parts/*/hooks/api.py")
+        if "routes" in path.read_text().replace("api.routes.context", "")
     ]
     assert with_routes
     assert [part for part in with_routes if f"parts.{part}.hooks.api" not in known] == []
