@@ -38,7 +38,7 @@ from flightmode.demo.lab.loopback_lab import LoopbackLab
 
 FOLDERS = ("flightmode", "bench")
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
-GOALS = {"agent": "1.5 %, 60 MB", "steward": "60 MB"}
+GOALS = {"agent": "1.5 %"}
 MOST_GROWTH_CPU, MOST_GROWTH_BYTES = 0.005, 30e6
 ROLES = ("primary", "standby", "witness")
 

@@ -26,11 +26,12 @@ from flightmode.agent.stop_notice_tracker import StopNotice
 from flightmode.agent.wal_order_keeper import WalOrderKeeper
 from flightmode.agent.witness_logs_ahead import WitnessTailReader
 from flightmode.api.server.socket import bind
+from flightmode.api.state.agent_snapshot import ApiSetup
 from flightmode.config import Config, etcd_endpoints, locations_of, policy_of
 from flightmode.config.derived.derived_values import NodePaths, nodes_of
 from flightmode.config.derived.etcd_command import QUOTA_BYTES
 from flightmode.daemon.agent_process.agent_lock import AgentLock
-from flightmode.daemon.agent_process.api_supervisor import ApiSetup, ApiSupervisor, ForwardingJournal
+from flightmode.daemon.agent_process.api_supervisor import ApiSupervisor, ForwardingJournal
 from flightmode.daemon.agent_process.stand_in_handover import take_over_as_agent, take_over_as_stand_in
 from flightmode.daemon.factories import ConfigReloader, build_key_reader, open_store, postgres_bin_dir
 from flightmode.daemon.startup.drop_libpq_variables import drop_libpq_variables

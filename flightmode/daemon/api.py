@@ -31,7 +31,7 @@ from flightmode.api.routes.process_releases import ProcessRoutes
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.connection_admission import ConnectionGate
 from flightmode.api.server.https import ApiServer
-from flightmode.api.state.agent_snapshot import AgentStateMirror, encode_frame, read_frame
+from flightmode.api.state.agent_snapshot import AgentStateMirror, ApiSetup, encode_frame, read_frame
 from flightmode.api.state.duty_report_cache import poll_origins_report
 from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.api.state.service_proof_cache import poll_service_proofs
@@ -42,7 +42,6 @@ from flightmode.config.derived.derive_entry_site import entry_machines, normaliz
 from flightmode.config.derived.derived_values import api_url, contacts_of, list_database_nodes
 from flightmode.config.derived.detect_shared_proxy_user import describe_shared_user
 from flightmode.config.derived.needs_replication_origins import needs_replication_origins
-from flightmode.daemon.agent_process.api_supervisor import ApiSetup
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
 from flightmode.daemon.startup.json_logging import configure_json_logging
 from flightmode.daemon.startup.tls_buffers import shrink_tls_buffers

@@ -19,9 +19,10 @@ import pytest
 from bench.harness.ports import free_port
 from flightmode.agent.journal import FileJournal
 from flightmode.api.server.socket import bind
+from flightmode.api.state.agent_snapshot import ApiSetup
 from flightmode.config import parse_config
 from flightmode.config.text.reference_docs import render_sample_config
-from flightmode.daemon.agent_process.api_supervisor import ApiSetup, ApiSupervisor, ForwardingJournal
+from flightmode.daemon.agent_process.api_supervisor import ApiSupervisor, ForwardingJournal
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.decision_memory import DecisionMemory
 from flightmode.model.cluster.view import View

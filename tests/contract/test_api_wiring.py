@@ -15,13 +15,12 @@ import pytest
 
 from bench.harness.ports import free_port
 from flightmode.api.server.socket import bind
-from flightmode.api.state.agent_snapshot import AgentSnapshot, AgentStateMirror, encode_frame
+from flightmode.api.state.agent_snapshot import AgentSnapshot, AgentStateMirror, ApiSetup, encode_frame
 from flightmode.api.state.agent_state_interface import DecisionSummary
 from flightmode.config import Config, locations_of, parse_config
 from flightmode.config.cache import CacheTable
 from flightmode.config.derived.derived_values import api_url
 from flightmode.daemon import api
-from flightmode.daemon.agent_process.api_supervisor import ApiSetup
 from flightmode.errors import NodeUnreachable
 from flightmode.model.app.cache import DUTY, CacheReport
 from flightmode.model.cluster.decision import Decision

@@ -12,6 +12,7 @@ from functools import cache
 from typing import Any, Final
 
 from flightmode.api.state.agent_state_interface import DecisionSummary, append_decision
+from flightmode.config import Config
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.view import View
 
@@ -19,6 +20,16 @@ TALES: Final = 200
 """How many notable decisions are kept for GET /why."""
 
 _LENGTH: Final = struct.Struct("!I")
+
+
+@dataclass(frozen=True, slots=True)
+class ApiSetup:
+    """The first message to the API process."""
+
+    config: Config
+    node: str
+    beat_s: float = 5.0
+    """How often the API process sends a sign of life."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,9 +16,8 @@ import structlog
 
 from flightmode.agent.action_executor import ActionOutcome
 from flightmode.agent.journal import FileJournal
-from flightmode.api.state.agent_snapshot import TALES, AgentSnapshot, encode_frame, read_frame
+from flightmode.api.state.agent_snapshot import TALES, AgentSnapshot, ApiSetup, encode_frame, read_frame
 from flightmode.api.state.agent_state_interface import DecisionSummary, append_decision, summarize_decision
-from flightmode.config import Config
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.view import View
 from flightmode.model.traffic.proxy_stop_confirmations import ProxyRoster
@@ -37,20 +36,9 @@ _AGAIN_S = 1.0
 """The delay before a dead API process is restarted, since it may die every time."""
 _ENDS_WITHIN_S = 1.5
 """Open requests get one second to finish when the agent ends."""
-_BEAT_S = 5.0
 _BEATS_MISSED = 12
 """An API process that gives no sign of life for a minute counts as hung.  On a slow, busy machine
 it may need half of that to load."""
-
-
-@dataclass(frozen=True, slots=True)
-class ApiSetup:
-    """The first message to the API process."""
-
-    config: Config
-    node: str
-    beat_s: float = _BEAT_S
-    """How often the API process sends a sign of life."""
 
 
 class ForwardingJournal:

@@ -6,7 +6,8 @@ fence locks its own.
 
 from typing import Final
 
-AGENT_KEEPS_MB: Final = 128
+AGENT_KEEPS_MB: Final = 160
+"""For the agent's unit, which includes its API."""
 ETCD_KEEPS_MB: Final = 96
 
 SYSTEM_SLICE_DROP_IN: Final = f"""# Made by `flightmode provision`: a service's MemoryLow counts only up to its slice's.
