@@ -135,7 +135,7 @@ async def _download(url: str) -> bytes:
                     raise OSError("binaries are downloaded only over HTTPS")
                 # A signed address must keep its escapes.
                 address = URL(quote(url, safe=string.punctuation), encoded=True)
-                async with session.get(address, ssl=tls, allow_redirects=False) as answer:
+                async with session.get(address, ssl=tls, proxy=_find_proxy(url), allow_redirects=False) as answer:
                     if 300 < answer.status < 400 and "location" in answer.headers:
                         url = urljoin(url, answer.headers["location"])
                         continue
@@ -155,6 +155,20 @@ async def _download(url: str) -> bytes:
     except (aiohttp.ClientError, TimeoutError, ValueError) as failure:
         raise OSError(str(failure) or "the download does not end") from None
     raise OSError("too many redirects")
+
+
+def _find_proxy(url: str) -> str | None:
+    """Obey the same variables as pip.  aiohttp by itself takes only an `https_proxy` that begins with http://."""
+    from urllib.request import getproxies, proxy_bypass  # noqa: TID251
+
+    proxies = getproxies()
+    proxy = proxies.get("https") or proxies.get("all")
+    if not proxy or proxy_bypass(urlsplit(url).hostname or ""):
+        return None
+    parts = urlsplit(proxy if "://" in proxy else f"http://{proxy}")
+    if parts.scheme not in ("http", "https") or not parts.hostname:
+        raise OSError("https_proxy or all_proxy names no HTTP proxy")
+    return parts.geturl()
 
 
 def _load_authorities() -> ssl.SSLContext:

@@ -1,5 +1,6 @@
 """The wheels beside the installed one's source."""
 
+import asyncio
 import os
 import shutil
 import ssl
@@ -180,6 +181,37 @@ async def test_a_failed_download_says_why_and_servers_compile(forge: str, dist: 
     compilers, said = await prepare(install_from(f"{forge}/{folder}"), dist.parent)
     assert compilers == ["ams", "wit"]
     assert why in said
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "why"),
+    [
+        ("https_proxy", "http://me:secret@{}", "HTTP 407"),
+        ("https_proxy", "me:secret@{}", "HTTP 407"),
+        ("all_proxy", "http://me:secret@{}", "HTTP 407"),
+        ("https_proxy", "https://me:secret@{}", "Cannot connect to host {}"),
+        ("all_proxy", "socks5://me:secret@{}", "no HTTP proxy"),
+    ],
+)
+async def test_a_download_never_skips_the_proxy_or_prints_its_password(
+    forge: str, monkeypatch: pytest.MonkeyPatch, variable: str, value: str, why: str
+) -> None:
+    async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        has_password = b"Proxy-Authorization: Basic bWU6c2VjcmV0" in await reader.read(1 << 16)
+        writer.write(b"HTTP/1.1 %d No\r\n\r\n" % (407 if has_password else 400))
+        writer.close()
+
+    for name in [each for each in os.environ if each.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    url = f"{forge}/files/{FOR_INTEL}"
+    async with await asyncio.start_server(refuse, "127.0.0.1") as proxy:
+        address = f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
+        monkeypatch.setenv(variable, value.format(address))
+        with pytest.raises(OSError, match=why.format(address)) as failure:
+            await asyncio.to_thread(fetch_binaries, url, source(), INTEL)
+        assert "secret" not in str(failure.value)
+        monkeypatch.setenv("no_proxy", "127.0.0.1")
+        assert await asyncio.to_thread(fetch_binaries, url, source(), INTEL) == binaries()
 
 
 @pytest.mark.slow
