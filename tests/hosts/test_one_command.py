@@ -20,7 +20,9 @@ pytestmark = [
 async def test_one_command_makes_a_cluster_that_gets_over_the_death_of_its_primary() -> None:
     with bare_founder() as me:
         me.begins()
-        assert "the cluster is healthy" in me.does("provision", within_s=1500).out
+        said = me.does("provision", within_s=1500).out
+        assert "the cluster is healthy" in said
+        assert "no probe was possible" not in said
         me.make_database()
         with me.tunnel() as conninfo:
             async with writing(conninfo) as application:

@@ -70,7 +70,8 @@ class Net:
     async def check(self) -> tuple[PortRoundTrip, ...]:
         config, self.said = parse_config(self.text, name="it"), []
         hosts = [want(name, config) for name in NAMES]
-        return await check_ports(config, hosts, self.shells, lambda e: self.said.append(str(e)))
+        # These shells share this machine's disk, so they must install nothing.
+        return await check_ports(config, hosts, self.shells, lambda e: self.said.append(str(e)), is_preview=True)
 
     async def refusals(self) -> list[str]:
         with pytest.raises(HostUnfit) as refused:

@@ -24,7 +24,7 @@ from flightmode.provision.rollout.node_replacement_order import next_exchange
 async def check_move_target(
     cluster_dir: ClusterDir, target: Config, text: str, access: ClusterAccess, report: Report
 ) -> None:
-    """Raise what a later replacement or the last `provision` would.  It changes no machine.
+    """Raise what a later replacement or the last `provision` would.  At most, it installs Python.
 
     `text` is that of `target`.  A machine that takes over the address of a node can only be checked
     once that node has left.

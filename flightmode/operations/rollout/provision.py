@@ -338,7 +338,7 @@ async def _connect_and_plan(
         await check_etcd_data_present(cluster_dir, known, remotes)
         if any(each.has_database and each.steps for each in plans):
             await check_new_storage(cluster_dir, plans, report)
-        await check_ports(config, hosts, remotes, report)
+        await check_ports(config, hosts, remotes, report, is_preview=cluster_dir.is_draft)
         plans = await plan_locales(config, plans, remotes, report)
         yield _PlannedRun(hosts, remotes, release, plans)
 

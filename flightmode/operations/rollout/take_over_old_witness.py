@@ -151,7 +151,7 @@ async def _refuse_unfit_machines(cluster_dir: ClusterDir, names: Sequence[str], 
         await plan_all_hosts(
             config, hosts, remotes, await asyncio.to_thread(build_release), is_preview=cluster_dir.is_draft
         )
-        await check_ports(config, hosts, remotes, report)
+        await check_ports(config, hosts, remotes, report, is_preview=cluster_dir.is_draft)
 
 
 async def _refuse_living_cluster(cluster_dir: ClusterDir, witness: SshHost) -> None:

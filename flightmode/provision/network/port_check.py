@@ -167,7 +167,7 @@ def judge_all_probes(needs: Sequence[RequiredPort], seen: Mapping[str, PortProbe
     if bare := [name for name, each in seen.items() if each.lacks_python]:
         cautions.append(
             f"the ports to and from {', '.join(bare)} can't be tried before Python is installed there. "
-            "Flightmode installs it later. To try them first, run `sudo apt-get install python3` there"
+            "So they are unknown. A run without `--plan` installs python3 first, and then tries them"
         )
     return PortCheckResult(tuple(refusals), tuple(cautions), _summarize_outcomes(outcomes), tuple(trips))
 

@@ -38,7 +38,7 @@ class PortProbeReport:
     is_new: bool = False
     """Whether it is known that `provision` has not set it up yet."""
     lacks_python: bool = False
-    """Then it neither sends nor watches.  The check may not install anything."""
+    """Then it neither sends nor watches.  `python3-minimal`, which a cut installation leaves, is not enough."""
     has_ufw: bool = False
     has_firewalld: bool = False
     sees: bool = False
@@ -70,7 +70,7 @@ def start_watcher_command(name: str, first: int, ports: Iterable[ProbedPort]) ->
     return f"""[ -e {TOML} ] || {{ echo new; set -- {listed}; }}
 ! LC_ALL=C ufw status 2>/dev/null | grep -qx 'Status: active' || echo ufw
 ! systemctl is-active --quiet firewalld.service 2>/dev/null || echo firewalld
-[ -x {SYSTEM_PYTHON} ] || echo nopython
+{SYSTEM_PYTHON} -I -c 'import ctypes' 2>/dev/null || echo nopython
 {_python_command(port_watcher, "start", name, first, BLOCK)} "$@"
 """
 

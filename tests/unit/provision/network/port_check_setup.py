@@ -17,7 +17,9 @@ class Answers:
         return RemoteCommandResult(0, self.texts.pop(0), "")
 
 
-async def checked(ams: Answers, fra: Answers) -> tuple[tuple[PortRoundTrip, ...], list[object]]:
+async def checked(
+    ams: Answers, fra: Answers, *, is_preview: bool = False
+) -> tuple[tuple[PortRoundTrip, ...], list[object]]:
     said: list[object] = []
     hosts = [want("ams"), want("fra")]
-    return await check_ports(CONFIG, hosts, {"ams": ams, "fra": fra}, said.append), said
+    return await check_ports(CONFIG, hosts, {"ams": ams, "fra": fra}, said.append, is_preview=is_preview), said

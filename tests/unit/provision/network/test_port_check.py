@@ -74,6 +74,24 @@ async def test_a_closed_port_of_a_new_machine_is_refused(ams: str, fra: str) -> 
     assert CLOSED in refused.value.message
 
 
+async def test_a_machine_without_python_gets_it_and_its_closed_port_is_refused() -> None:
+    ams = Answers("new\nnopython", "", "", "installed", "new\nsees\nready", "", "end")
+    fra = Answers(*("", SILENT, "") * 2)
+    with pytest.raises(HostUnfit, match="except that ams got python3") as refused:
+        await checked(ams, fra)
+    assert CLOSED in refused.value.message
+    assert "--no-install-recommends python3" in ams.commands[3]
+    assert "apt-get" not in "".join(fra.commands)
+
+
+async def test_a_preview_installs_no_python() -> None:
+    ams = Answers("new\nnopython", "", "")
+    _, (caution, summary, *_) = await checked(ams, Answers("", SILENT, ""), is_preview=True)
+    assert "apt-get" not in "".join(ams.commands)
+    assert "to and from ams" in str(caution)
+    assert "0 of 12 open; unknown: 12" in str(summary)
+
+
 async def test_a_closed_port_of_a_running_cluster_is_only_a_caution() -> None:
     fra = Answers("", f"{SILENT}\ntrip 10.0.0.1 1500\ntrip 10.0.0.1 2000", "")
     trips, (caution, *_) = await checked(Answers("sees\nready", "", "end"), fra)
