@@ -6,12 +6,16 @@ from typing import Any, Final
 
 from flightmode.backup.describe_page_damage import current_page_reports, describe_page_damage, is_page_check_pending
 from flightmode.backup.restorable_periods import last_rehearsal, reported_branches, restorable_spans, usable_backups
-from flightmode.backup.second_storage_lag import describe_second_storage_lag
 from flightmode.backup.verification_schedule import describe_unreadable
 from flightmode.backup.wal_gaps import describe_reported_damage
 from flightmode.model.backups.backup_archive import BackupReport, RehearsalReport, WalReport
 from flightmode.model.backups.second_storage import SecondStorageReport
 from flightmode.model.postgres.damaged_pages import PageReport
+from flightmode.model.text.format_duration import humanize_duration
+
+_LATE_S: Final = 900.0
+_COPY_S: Final = 86400.0
+"""The time that the copy of a large database's backups may take."""
 
 _OF_A_BACKUP: Final = ("label", "kind", "began_wall_s", "ended_wall_s", "database_bytes", "stored_bytes")
 
@@ -79,3 +83,18 @@ def _summarize_second(report: SecondStorageReport, tried: RehearsalReport | None
         "rehearsal_took_s": None if last is None else last.took_s,
         "rehearsal_problem": None if last is None else last.problem,
     }
+
+
+def describe_second_storage_lag(report: SecondStorageReport | None, wall_s: float) -> str | None:
+    """Say what the second storage lacks.  None: nothing.  A silent steward counts too, because its report ages."""
+    if report is None:
+        return None
+    if report.newest_wall_s is None:
+        text = "the second storage has no backup that can be restored"
+    elif (age_s := wall_s - report.newest_wall_s) > _LATE_S + 3 * report.archive_every_s:
+        text = f"the latest restorable point in the second storage is {humanize_duration(age_s)} old"
+    elif (age_s := wall_s - (report.complete_wall_s or report.since_wall_s)) > _COPY_S:
+        text = f"the second storage has lacked files of the first for {humanize_duration(age_s)}"
+    else:
+        return None
+    return text if report.problem is None else f"{text}: {report.problem}"

@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator
 from difflib import get_close_matches
 from ipaddress import ip_address
+from pathlib import PurePosixPath
 from typing import Final
 
 from packaging.requirements import InvalidRequirement, Requirement
@@ -12,11 +13,12 @@ from flightmode.config.app import Application
 from flightmode.config.problem import ConfigProblem
 from flightmode.config.rules.environment_rules import check_environment
 from flightmode.config.rules.staging_site_rules import find_staging_problems
-from flightmode.config.rules.static_rules import check_static_settings
 from flightmode.config.schema import Config
 from flightmode.config.string_patterns import CALLED, NAME
 from flightmode.model.app.app_report import remove_beat_schedule
 from flightmode.model.app.jobs import DATABASE
+
+_PREFIX: Final = re.compile(r"/([A-Za-z0-9_~@-][A-Za-z0-9._~@-]{0,63}/){0,8}")
 
 _PACKAGE: Final = re.compile(r"[a-z0-9][a-z0-9+-]+(\.[a-z0-9][a-z0-9+-]*)*(?<!-)")
 """Debian Policy 5.6.1, without what apt reads as an option, a pattern, or an order to remove."""
@@ -147,3 +149,20 @@ def _check_ordinary_page(config: Config) -> Iterator[ConfigProblem]:
     if config.app.check_path and others:
         text = f"is for an application without a health page, but {others[0]} is set: remove one"
         yield ConfigProblem("app.check_path", text)
+
+
+def check_static_settings(config: Config) -> Iterator[ConfigProblem]:
+    """Yield the mistakes in [app.static]."""
+    for prefix, folder in config.app.static.items():
+        key, path = f"app.static.{prefix}", PurePosixPath(folder)
+        if not _PREFIX.fullmatch(prefix):
+            likely = f"/{prefix.strip('/*')}/"
+            likely = likely if _PREFIX.fullmatch(likely) else "/static/"
+            text = f'"{prefix}" must be the start of a URL path, with a slash at both ends'
+            yield ConfigProblem(key, f'{text}: write "{likely}"')
+        elif not folder.strip() or not path.parts:
+            text = f'found "{folder}", which would publish your whole project'
+            yield ConfigProblem(key, f'{text}: name a folder in it, like "staticfiles"')
+        elif path.is_absolute() or ".." in path.parts or "\\" in folder:
+            text = f'found "{folder}", must be a folder inside your project'
+            yield ConfigProblem(key, f'{text}, like "staticfiles" or "frontend/dist/assets"')

@@ -11,7 +11,7 @@ from flightmode.alert.ack_and_flight_records import FLIGHT, OwnerFlight
 from flightmode.config import parse_config
 from flightmode.config.derived.derive_entry_site import CA_SECRET
 from flightmode.daemon.api import expected_reporters
-from flightmode.daemon.duties import alert_duties, database_duties, rehearsal_duty
+from flightmode.daemon.duties import alert_duties, backup_duties, database_duties
 from flightmode.daemon.duties.service_proof_duty import list_required_services
 from flightmode.errors import NoRoomForCopy
 from flightmode.parts.entry.store.records import EntryRecords
@@ -148,10 +148,10 @@ def test_a_second_storage_gets_its_duties_and_a_missing_key_does_not_stop_the_fi
 def test_a_rehearsal_refuses_a_copy_that_would_raise_the_disks_alarm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(rehearsal_duty, "RehearsalDuty", made := Mock())
-    monkeypatch.setattr(rehearsal_duty, "archive_config", Mock())
+    monkeypatch.setattr(backup_duties, "RehearsalDuty", made := Mock())
+    monkeypatch.setattr(backup_duties, "archive_config", Mock())
     monkeypatch.setattr("shutil.disk_usage", lambda _: Mock(free=300, total=1000))
-    rehearsal_duty.build_rehearsal_duty(parse_config(TOML + PLACES, base=tmp_path), "fra", MemoryStore(MemoryCluster()))
+    backup_duties.build_rehearsal_duty(parse_config(TOML + PLACES, base=tmp_path), "fra", MemoryStore(MemoryCluster()))
     scratch = made.call_args.args[1]
     scratch.check_free_space(170)
     with pytest.raises(NoRoomForCopy):

@@ -6,8 +6,7 @@ import pytest
 
 from flightmode.api.routes.build_status_response import encode_status
 from flightmode.api.routes.metrics import GAUGES
-from flightmode.decide.member_record import differs_materially
-from flightmode.decide.witness_wal_record import add_witness_wal
+from flightmode.decide.member_record import add_witness_wal, differs_materially
 from flightmode.health.facts import NO_EVIDENCE
 from flightmode.health.preflight import FlightCheck, run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
