@@ -42,7 +42,7 @@ async def test_the_connection_of_who_takes_over_lasts(machine: Machine) -> None:
 @pytest.fixture
 def _on_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep the test's servers on the disk.  In memory, PostgreSQL would never get `syncfs`."""
-    monkeypatch.setattr("scratch.in_memory", lambda: None)
+    monkeypatch.setattr("bench.harness.scratch.in_memory", lambda: None)
 
 
 @pytest.mark.usefixtures("_on_disk")

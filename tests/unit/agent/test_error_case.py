@@ -15,7 +15,7 @@ from flightmode.operations.clients import submit_and_await_request as requests
 
 async def test_a_job_keeps_the_case_of_its_error() -> None:
     ended = asyncio.Event()
-    jobs = JobRunner(Mock(), Mock(ring=ended.set))
+    jobs = JobRunner(Mock(), Mock(set=ended.set))
     jobs.begin("complete", 1, AsyncMock(side_effect=FlightmodeError("no", case=ErrorCase.LOSES_COMMITS))())
     await ended.wait()
     assert jobs.results[0].error_case == ErrorCase.LOSES_COMMITS

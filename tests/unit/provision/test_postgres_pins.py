@@ -60,7 +60,7 @@ def install(home: Path, *packages: str) -> subprocess.CompletedProcess[str]:
     (home / "status").write_text(stanzas(DEBIAN, "Status: install ok installed\n"))
     for name, listed in (("debian", DEBIAN), ("pgdg", PGDG)):
         (home / name).write_text(stanzas(listed, "Filename: x.deb\nSize: 1\n"))
-    script = f"{APT}{_render_shared_apt_script(RequiredPackages(packages))}policy postgresql"
+    script = f"{APT}{_render_shared_apt_script(RequiredPackages(packages))}\npolicy postgresql"
     return subprocess.run(["sh", "-c", script], cwd=home, capture_output=True, text=True)
 
 
