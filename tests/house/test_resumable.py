@@ -119,10 +119,14 @@ def test_after_a_fix_only_the_failed_the_changed_and_the_missing_run(suite: Suit
     assert told.endswith(f"PASSED: 4 passed, 0 failed, 0 skipped, 0 not run, 1 of the passed ran at {first}\n")
     (suite.root / "test_d.py").unlink()
     suite.commit()
+    assert f"Use --since {second}" in suite.run(SINCE=first)
     assert "PASSED: 3 passed" in suite.run(SINCE=second)
     assert suite.ran == "abcdbcd"
     results = (suite.root.parent / "reports" / head(suite.root) / "results.txt").read_text()
     assert [line.split()[0] for line in results.splitlines()] == [first, second, second]
+    (suite.root / "Cargo.lock").touch()
+    suite.commit()
+    assert "Cargo.lock has changed" in suite.run(SINCE="HEAD^")
 
 
 @pytest.mark.slow

@@ -22,6 +22,7 @@ _STOPPED = (pytest.ExitCode.INTERRUPTED, -signal.SIGINT, -signal.SIGTERM, -signa
 """Somebody stopped pytest, or the machine shuts down. Any other sudden end is the running test's fault."""
 _SELECTING = ("PYTEST_ADDOPTS", "PYTEST_PLUGINS", "PYTHONOPTIMIZE", seeds.VARIABLE)
 """These variables would change which tests run, or drop the assertions in their helpers."""
+_PINS = frozenset(("Cargo.lock", "requirements/constraints.txt"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +101,11 @@ def _take_unaffected(run: _Run, names: Sequence[str], earlier: str) -> None:
     if folder == run.folder or not folder.is_dir():
         sys.exit(f"--since needs another commit that has results in {folder.parent}.")
     changed = checkout.git(run.root, "diff", "--name-only", "--no-renames", earlier, "HEAD")
+    for later in checkout.git(run.root, "rev-list", f"{earlier}..HEAD"):
+        if later != run.folder.name and any(journal.merge_results(folder.with_name(later), name) for name in names):
+            sys.exit(f"A later commit has results too, perhaps failures. Use --since {later[:12]}.")
+    if pins := _PINS.intersection(changed):
+        sys.exit(f"{min(pins)} has changed, which can affect every test. Run this without --since.")
     affected = ChangeMap(run.root).find_tests(changed) | set(changed)
     for name in names:
         kept = {
