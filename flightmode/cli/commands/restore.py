@@ -40,7 +40,7 @@ At = Annotated[
     typer.Option(
         "--at",
         metavar="TIME",
-        help='"2026-12-21 14:03", "14:03" or "5 minutes ago", in your time zone; or "before the '
+        help='"2026-12-21 14:03", "14:03" or "5 minutes ago", in this machine\'s time zone; or "before the '
         'last switchover". Default: the newest moment.',
     ),
 ]
