@@ -28,7 +28,8 @@ def list_files(having: str) -> set[str]:
 
 def test_only_the_login_module_opens_connections() -> None:
     opening = {each for each in list_files(r"\bconnect|Pool") if list_openings((PRODUCT / each).read_text())}
-    assert opening == {"postgres/sql/login.py"}
+    # The probe runs in any release, so it can import nothing of ours.  It logs in as a client of the proxy.
+    assert opening == {"postgres/sql/login.py", "provision/service_probes/try_proxy_login.py"}
 
 
 def test_only_the_users_logins_go_without_pinned_settings() -> None:
