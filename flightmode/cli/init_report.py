@@ -92,12 +92,12 @@ def _list_dns_next_steps(made: NewClusterDir) -> Iterator[str]:
 
 
 def _list_cluster_next_steps(made: NewClusterDir) -> list[str]:
-    path, directory = made.path, made.path.parent
+    path, directory = quote(str(made.path)), made.path.parent
     nodes = ", ".join(made.config.nodes)
     return [
         f"Read {path}, and check it: flightmode check --file-only --config {path}",
         "Only if you have changed a node's name or host in that file, make new certificates: "
-        f"flightmode init {directory} --renew",
+        f"flightmode init {quote(str(directory))} --renew",
         f"Install {nodes} on bare hosts: flightmode provision --config {path} "
         f"(or by hand: each host gets its part of {directory}/nodes/ as /etc/flightmode/)",
         f"Look at the cluster: flightmode status --config {path}",

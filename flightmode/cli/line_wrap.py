@@ -14,10 +14,10 @@ _PROGRAMS: Final = (
 _REMEDY: Final = re.compile(r"^\s*(?:hint|(?:type|next)(?:, on \S+)?): +(\S.*)")
 _COMMAND: Final = re.compile(
     rf"""(?: ^\s* (?:\d+\.\ |-\ )? | :\ + )
-         ( (?:{_PROGRAMS})\  (?: '[^']*' | "[^"]*" | (?![.;,]\ |\ [ (]) . )+ )""",
+         ( (?:/\S*/)? (?:{_PROGRAMS})\  (?: '[^']*' | "[^"]*" | (?![.;,]\ |\ [ (]) . )+ )""",
     re.VERBOSE,
 )
-"""A known program at the start of a line or after a colon, up to the end of its sentence."""
+"""A known program, or its path, at the start of a line or after a colon, up to the end of its sentence."""
 _EDIT: Final = re.compile(r"^ {4,}((?:or |or better: )?(?:\[[a-z.]+\] |in (?:the )?\S+: |\S+: \w+=).*)")
 """An indented line for a table of flightmode.toml, for the project's code or for a file of variables."""
 _QUOTED: Final = re.compile(r"(`[^`]+`)")

@@ -9,7 +9,7 @@ import typer
 from flightmode.cli.options import AsJson, ConfigPath, DropCommits, DuringFlight
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.errors import NotConfirmed, RequestWrong
+from flightmode.errors import NotConfirmed, RequestWrong, shell_quote
 from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
@@ -215,4 +215,4 @@ def print_destroy_leftovers(cluster_dir: ClusterDir, left: Sequence[DesiredHost]
             f"{ETC}{data}"
         )
     if left:
-        out.print(f"when it is back: flightmode destroy --config {cluster_dir.path}")
+        out.print(f"when it is back: flightmode destroy --config {shell_quote(cluster_dir.path)}")

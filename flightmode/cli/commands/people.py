@@ -89,7 +89,7 @@ def add(
     out.print(f"Slow alarms ring from 09:00 to 21:00 in the time zone {alerts.time_zone} (alerts.time_zone).")
     if "time_zone" not in alerts.model_fields_set:
         out.print('Set alerts.time_zone in flightmode.toml to yours, like "Europe/Berlin".')
-    out.print(f"now apply it to the nodes: flightmode provision --config {cluster_dir.path}")
+    out.print(f"now apply it to the nodes: flightmode provision --config {shell_quote(cluster_dir.path)}")
 
 
 def _warn_of_broken_buttons(cluster_dir: ClusterDir, who: Iterable[str]) -> None:

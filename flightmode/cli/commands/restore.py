@@ -1,8 +1,8 @@
 """`flightmode restore`: get back the data of an earlier moment."""
 
 import shlex
-from collections.abc import Sequence
 from dataclasses import asdict, replace
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -24,7 +24,7 @@ from flightmode.daemon.restores.restore_factories import (
     local_node_name,
     restore_node,
 )
-from flightmode.errors import shell_quote
+from flightmode.errors import PostgresError, shell_quote
 from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.backups.parse_time import local_zone
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
@@ -32,7 +32,6 @@ from flightmode.operations.backups.restore_in_place import validate_in_place_opt
 from flightmode.operations.backups.restore_into_empty_node import RestoredDatabase
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.postgres.restore.scratch_server import ScratchServer
-from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
 from flightmode.steward.backups.restore_and_replay import CompletedRestore
 
 At = Annotated[
@@ -85,7 +84,7 @@ def restore(
     with act_as_postgres_user(cluster_dir):
         doing = build_locked_restore(cluster_dir, me, make_progress_printer(json=json, words=err))
         if remove:
-            run_cancellable(doing.scratch.remove())
+            _remove_copy(doing.scratch)
             return
         wall_s = parse_at_option(at, cluster_dir)
         choosing = build_backup_chooser(cluster_dir, me, doing.scratch, doing.report, backups_of)
@@ -102,6 +101,18 @@ def restore(
             return
         doing = replace(doing, choose=choosing.choose_backups)
         _restore_beside_cluster(doing, RestoreTarget(wall_s, tuple(table or ()), database, into), json=json)
+        if not (table or json):
+            _print_how_to_use_copy(doing.scratch, config, node)
+
+
+def _remove_copy(scratch: ScratchServer) -> None:
+    """Delete the copy, and see that it is gone: it has customers' data."""
+    was_there = scratch.room.exists()
+    run_cancellable(scratch.remove())
+    if scratch.room.exists():
+        text = f"a part of the restored copy in {scratch.room} could not be deleted"
+        raise PostgresError(text, hint=f"sudo rm -r {shell_quote(scratch.room)}")
+    err.print(f"deleted the restored copy in {scratch.room}" if was_there else "this node has no restored copy")
 
 
 def _restore_beside_cluster(doing: NodeRestore, wanted: RestoreTarget, *, json: bool) -> None:
@@ -114,7 +125,7 @@ def _restore_beside_cluster(doing: NodeRestore, wanted: RestoreTarget, *, json: 
         print_json({**_restore_times_json(wanted.wall_s, restored), "psql": psql, **tables_json(taken)})
     else:
         _print_restored_time(restored)
-        _print_restore_result(taken, doing.scratch)
+        show_tables(taken)
     if any(each.missing_descriptions for each in taken):
         raise typer.Exit(DONE_IN_PART)
 
@@ -161,8 +172,8 @@ def _restore_in_place(
     out.print(f"when you no longer need it: rm -r {shell_quote(kept)}")
 
 
-def _print_restore_result(taken: Sequence[TableRestoreOutcome], scratch: ScratchServer) -> None:
-    show_tables(taken)
-    if not taken:
-        out.print(f"connect to it: {shlex.join(scratch.psql_command())}")
-        out.print("then delete it: flightmode restore --remove")
+def _print_how_to_use_copy(scratch: ScratchServer, config: Path, node: str | None) -> None:
+    options = ["--node", node] if node else []
+    options += ["--config", str(config)] if config != DEFAULT_CONFIG else []
+    out.print(f"connect to it: {shlex.join(scratch.psql_command())}")
+    out.print(f"then delete it: {shlex.join(['flightmode', 'restore', '--remove', *options])}")

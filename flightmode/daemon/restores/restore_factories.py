@@ -155,12 +155,16 @@ async def _open_store(cluster_dir: ClusterDir, name: str) -> AsyncIterator[EtcdS
 def local_node_name(cluster_dir: ClusterDir, node: str | None, verb: str) -> str:
     """Return the local database node's name.
 
-    Raises RequestWrong, with an ssh hint, if there is none.
+    Raises RequestWrong if there is none, or more than one.
     """
     databases = [n for n, each in cluster_dir.config.nodes.items() if each.kind == "database"]
     name = cluster_dir.require_node(node) if node is not None else cluster_dir.find_own_node()
-    if name in databases and cluster_dir.node_locations(name).data_dir.parent.exists():
+    local = [each for each in databases if cluster_dir.node_locations(each).data_dir.parent.exists()]
+    if name in local:
         return name
+    # Real nodes all have the same path. Those of the demo each have their own.
+    if len({cluster_dir.node_locations(each).data_dir for each in local}) > 1:
+        raise RequestWrong(f"this machine has several database nodes: add --node {' or --node '.join(local)}")
     login = cluster_dir.ssh_arguments(cluster_dir.config.nodes[databases[0]].host)
     text = f"`{verb}` needs PostgreSQL and a disk: run this on {' or '.join(databases)}"
     raise RequestWrong(text, hint=f"ssh {login} {PROGRAM} {verb} --help")

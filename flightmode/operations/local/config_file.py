@@ -61,7 +61,7 @@ def locate_operator_cert(given: Path | None, said: Path, toml: Path) -> tuple[Pa
     for directory in places:
         if os.path.isdir(directory) and not os.access(directory, os.X_OK, effective_ids=True):
             text = f"no permission to read the certificates in {directory}: run this as its owner"
-            raise FileMissing(text, hint=f"sudo flightmode status --config {toml}")
+            raise FileMissing(text, hint=f"sudo flightmode status --config {shell_quote(toml)}")
     return places[0], "client"
 
 

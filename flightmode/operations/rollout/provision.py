@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 
-from flightmode.errors import BundleMissing
+from flightmode.errors import BundleMissing, shell_quote
 from flightmode.hooks import load_all_hooks
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.hosts.host_process_releases import FENCE
@@ -328,7 +328,7 @@ async def _connect_and_plan(
     if keep is not None:
         report(Caution(keep))
     for words in list_expiry_warnings(config, toml, names):
-        report(Caution(f"{words}: flightmode certs renew --config {cluster_dir.path}"))
+        report(Caution(f"{words}: flightmode certs renew --config {shell_quote(cluster_dir.path)}"))
     async with connect_to_hosts(cluster_dir, hosts) as remotes:
         report(f"checking {', '.join(names)} and building the Flightmode packages")
         release = await asyncio.to_thread(build_release)

@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from flightmode.daemon.restores import restore_factories
-from flightmode.errors import ConfigError
-from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.errors import ConfigError, RequestWrong
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import ignore_progress
 
 
@@ -20,3 +20,16 @@ async def test_a_missing_certificate_is_no_silent_etcd(toml: Path, monkeypatch: 
     assert choosing.ask_etcd is not None
     with pytest.raises(ConfigError):
         await choosing.ask_etcd()
+
+
+@pytest.mark.parametrize(("is_demo", "advice"), [(True, "--node ams or --node fra"), (False, "run this on ams or fra")])
+def test_nodes_that_share_a_machine_need_a_name(
+    is_demo: bool, advice: str, toml: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ClusterDir, "find_own_node", lambda _: None)
+    monkeypatch.setattr(
+        ClusterDir, "node_locations", lambda _, name: Mock(data_dir=toml.parent / (name if is_demo else "data"))
+    )
+    with pytest.raises(RequestWrong, match=advice):
+        restore_factories.local_node_name(load_cluster_dir(toml), None, "restore")
+    assert restore_factories.local_node_name(load_cluster_dir(toml), "fra", "restore") == "fra"
