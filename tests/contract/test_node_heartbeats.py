@@ -53,9 +53,9 @@ def test_an_agent_that_ends_leaves_no_trace_in_its_log(
     ams, fra, _ = nodes
 
     async def life() -> None:
-        pulses = [NetworkHeartbeats(each, nodes, KEY, now_s) for each in (ams, fra)]
-        running = [asyncio.create_task(each.run(Leases())) for each in pulses]
-        await until(lambda: udp_and_tcp(pulses[0], "fra") and udp_and_tcp(pulses[1], "ams"))
+        beats = [NetworkHeartbeats(each, nodes, KEY, now_s) for each in (ams, fra)]
+        running = [asyncio.create_task(each.run(Leases())) for each in beats]
+        await until(lambda: udp_and_tcp(beats[0], "fra") and udp_and_tcp(beats[1], "ams"))
         assert not any(each.done() for each in running)
 
     # A task of an earlier test may log an error when it is collected.

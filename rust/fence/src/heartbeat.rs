@@ -75,12 +75,12 @@ impl Heartbeat {
     }
 
     /// Sends a heartbeat to each receiver. One that can't be sent at once is counted and dropped.
-    pub fn send(&mut self, pulse: HeartbeatPayload) {
+    pub fn send(&mut self, payload: HeartbeatPayload) {
         if self.to.is_empty() {
             return;
         }
         self.sequence += 1;
-        let datagram = self.encode_datagram(pulse);
+        let datagram = self.encode_datagram(payload);
         for to in &self.to {
             let socket = if to.is_ipv4() { &self.v4 } else { &self.v6 };
             let sent = socket.as_ref().is_some_and(|socket| socket.send_to(&datagram, to).is_ok());
@@ -92,14 +92,14 @@ impl Heartbeat {
         }
     }
 
-    fn encode_datagram(&self, pulse: HeartbeatPayload) -> Vec<u8> {
+    fn encode_datagram(&self, payload: HeartbeatPayload) -> Vec<u8> {
         let mut text = json!({
             "node": self.node,
-            "term": pulse.term,
-            "postgres_alive": pulse.postgres_alive,
+            "term": payload.term,
+            "postgres_alive": payload.postgres_alive,
             "started_s": self.started_s,
             "sequence": self.sequence,
-            "boottime_s": pulse.boottime_s,
+            "boottime_s": payload.boottime_s,
         })
         .to_string();
         let tag = self.key.clone().chain_update(&text).finalize().into_bytes();

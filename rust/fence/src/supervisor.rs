@@ -28,15 +28,15 @@ use crate::systemd_beat::SystemdBeat;
 use crate::watchdog::Watchdog;
 
 /// The interval of heartbeats, clock checks, and checks for exited processes.
-const PULSE: Duration = Duration::from_millis(100);
-/// The watchdog is petted once in this many pulses.
+const TICK: Duration = Duration::from_millis(100);
+/// The watchdog is petted once in this many ticks.
 const PET_EVERY: u64 = 5;
 const TELL_SYSTEMD_EVERY: u64 = 50;
 pub const CLIENTS_MAX: usize = 64;
 
 const SIGNALS: u64 = 0;
 const ALARM: u64 = 1;
-const PULSES: u64 = 2;
+const TICKS: u64 = 2;
 const CLOCK_SET: u64 = 3;
 const DOOR: u64 = 4;
 const EXEC: u64 = 5;
@@ -107,9 +107,9 @@ pub struct Supervisor {
     epoll: Epoll,
     pub signals: SignalFd,
     alarm: Alarm,
-    pulses: Alarm,
+    ticks: Alarm,
     clock_set: TimerFd,
-    pulse_count: u64,
+    tick_count: u64,
 }
 
 impl Supervisor {
@@ -138,14 +138,14 @@ impl Supervisor {
             epoll: Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?,
             signals: SignalFd::with_flags(&set, flags)?,
             alarm: Alarm::new()?,
-            pulses: Alarm::new()?,
+            ticks: Alarm::new()?,
             clock_set: syscalls::open_clock_set_timer()?,
-            pulse_count: 0,
+            tick_count: 0,
         };
-        supervisor.pulses.fire_every(PULSE)?;
+        supervisor.ticks.fire_every(TICK)?;
         supervisor.watch_fd(&supervisor.signals, SIGNALS)?;
         supervisor.watch_fd(supervisor.alarm.fd(), ALARM)?;
-        supervisor.watch_fd(supervisor.pulses.fd(), PULSES)?;
+        supervisor.watch_fd(supervisor.ticks.fd(), TICKS)?;
         supervisor.watch_fd(&supervisor.clock_set, CLOCK_SET)?;
         supervisor.watch_fd(&supervisor.resources.listener.fd, DOOR)?;
         Ok(supervisor)
@@ -179,7 +179,7 @@ impl Supervisor {
         match token {
             SIGNALS => self.on_signals(),
             ALARM => self.alarm.acknowledge(),
-            PULSES => {
+            TICKS => {
                 self.on_heartbeat_timer();
                 self.tell_systemd();
             }
@@ -200,7 +200,7 @@ impl Supervisor {
     }
 
     fn tell_systemd(&self) {
-        if let (Some(systemd), 1) = (&self.resources.systemd, self.pulse_count % TELL_SYSTEMD_EVERY)
+        if let (Some(systemd), 1) = (&self.resources.systemd, self.tick_count % TELL_SYSTEMD_EVERY)
         {
             if let Err(error) = systemd.send_beat(self.postgres_role() == Some(Role::Primary)) {
                 log::warning(format_args!("could not notify systemd: {error}"));
@@ -289,20 +289,20 @@ impl Supervisor {
     }
 
     fn on_heartbeat_timer(&mut self) {
-        self.pulses.acknowledge();
-        self.pulse_count += 1;
+        self.ticks.acknowledge();
+        self.tick_count += 1;
         if self.remnants.is_some() || self.killing {
             self.reap_children();
         }
-        let pulse = HeartbeatPayload {
+        let payload = HeartbeatPayload {
             term: self.permission.term(),
             postgres_alive: self.postmaster.is_some(),
             boottime_s: syscalls::now_s(),
         };
         if let Some(heartbeat) = &mut self.resources.heartbeat {
-            heartbeat.send(pulse);
+            heartbeat.send(payload);
         }
-        if self.pulse_count % PET_EVERY == 0 {
+        if self.tick_count % PET_EVERY == 0 {
             self.pet_watchdog();
         }
     }
