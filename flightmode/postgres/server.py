@@ -109,7 +109,7 @@ class PostgresServer:
         down = fence.reachable and not fence.running
         seen = await (self._observe_stopped(fence) if down else self._observe_running(fence))
         seen = await self._comparison.add_to_view(seen)
-        await self._passfile.restore_if_due(seen.run, has_sampled=self._comparison.has_sampled)
+        await self._passfile.restore_if_due(seen, has_sampled=self._comparison.has_sampled)
         return replace(seen, disk_free=room.free, replaced=room.replaced)
 
     async def _write_passwords_in_look(self) -> None:
@@ -138,8 +138,7 @@ class PostgresServer:
         except (DataUnreadable, OSError):
             # A dead disk returns errors.  Report STOPPED, so that the other nodes learn of it.
             return PostgresView(PostgresRunState.STOPPED)
-        said = self._conf.last_words
-        return PostgresView(PostgresRunState.STOPPED, data, known, data.position, last_words=said)
+        return PostgresView(PostgresRunState.STOPPED, data, known, data.position, last_words=self._conf.last_words)
 
     async def _observe_running(self, fence: FenceView) -> PostgresView:
         proof = self._proof
@@ -156,6 +155,7 @@ class PostgresServer:
             self._mending.start()
             # A server that is only out of connections still serves, and is not recovering.
             serves = self._opening.is_server_full or is_out_of_connections(refusal.sqlstate)
+            self._passfile.is_recovering = not (serves or self._answered or login_refusal_reason(refusal))
             run = PostgresRunState.SILENT if serves else PostgresRunState.STARTING
             return PostgresView(run, last_words=login_refusal_reason(refusal))
         is_new, self._answered = not self._answered, parse_status.postmaster_start_time(answer)

@@ -8,11 +8,11 @@ from time import monotonic
 from typing import Final
 
 from flightmode.errors import PostgresError
-from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 
 _FIRST_SAMPLE_S: Final = 5.0
-"""How long the file waits for a sample.  A standby that is starting may need its primary before it answers."""
+"""How long a recovering server waits for the file.  It may need its primary to become consistent."""
 _CHECK_EVERY_S: Final = 1.0
 _DOWN: Final = (PostgresRunState.ABSENT, PostgresRunState.STOPPED, PostgresRunState.DYING)
 
@@ -25,14 +25,20 @@ class PassfileRestorer:
         self._first_look_s = math.inf
         self._checked_s = -math.inf
         self.has_written = False
+        self.is_recovering = False
+        """The server has never answered, and has last said that it is starting.  A timeout does not show that."""
 
-    async def restore_if_due(self, run: PostgresRunState, *, has_sampled: bool) -> None:
+    async def restore_if_due(self, seen: PostgresView, *, has_sampled: bool) -> None:
         """Call this after each look.  A start or a job writes the file for a server that is down."""
-        if run in _DOWN:
+        if seen.run in _DOWN:
             return
         now_s = monotonic()
         self._first_look_s = min(self._first_look_s, now_s)
-        may_connect = has_sampled or run is PostgresRunState.PRIMARY or now_s - self._first_look_s >= _FIRST_SAMPLE_S
+        is_starting = seen.run is PostgresRunState.STARTING and self.is_recovering
+        needs_primary = is_starting and now_s - self._first_look_s >= _FIRST_SAMPLE_S
+        # Marked data gets no sample.  Once it is detached, only queries use the file.
+        is_held = seen.run is PostgresRunState.STANDBY and seen.ahead_until is not None and seen.following is None
+        may_connect = has_sampled or seen.run is PostgresRunState.PRIMARY or needs_primary or is_held
         if may_connect and now_s - self._checked_s >= _CHECK_EVERY_S:
             self._checked_s = now_s
             # The next check tries again.

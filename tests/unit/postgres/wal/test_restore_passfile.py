@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from flightmode.errors import ServerRefusedConnection, ServerSilent
 from flightmode.model.postgres.postgres_state import FenceView, PostgresRunState, PostgresView
 from flightmode.postgres import server
 from flightmode.postgres.health.detect_overridden_settings import SettingsAudit
@@ -18,20 +19,31 @@ from tests.unit.decide.views import STANDBY
 from tests.unit.postgres.sample_node import CONFIG
 from tests.wait import WAIT_S
 
+RECOVERING = ServerRefusedConnection("FATAL:  the database system is starting up", sqlstate="57P03")
+
 
 class Node(server.PostgresServer):
-    """Its PostgreSQL answers with `run`."""
+    """Its PostgreSQL answers with `run`, unless it has a `failure`."""
 
     now_s = 0.0
     run = PostgresRunState.STANDBY
+    following = STANDBY.following
+    failure: Exception | None = None
     can_sample = True
     had_file_at_sample: bool | None = None
 
+    async def _run_observe_query(self) -> str:
+        assert self.failure is not None
+        raise self.failure
+
     async def _observe_running(self, fence: FenceView) -> PostgresView:
+        if self.failure is not None:
+            self._mending = AsyncMock(start=Mock())
+            return await super()._observe_running(replace(fence, running=True))
         self._looking = Mock()
         await self._audit_settings_if_due()
         self._looking = None
-        return replace(STANDBY, run=self.run)
+        return replace(STANDBY, run=self.run, following=self.following)
 
     def take_sample(self, *_: object) -> None:
         if not self.can_sample:
@@ -66,10 +78,34 @@ async def test_the_first_look_samples_and_then_writes(node: Node) -> None:
     assert node.had_file_at_sample is False
 
 
-@pytest.mark.parametrize("run", [PostgresRunState.STARTING, PostgresRunState.STANDBY])
-async def test_the_wait_for_a_sample_begins_with_the_first_look(node: Node, run: PostgresRunState) -> None:
-    node.run, node.can_sample = run, False
+async def test_a_server_that_is_not_consistent_may_connect_after_a_wait(node: Node) -> None:
+    node.failure = RECOVERING
     assert [await node.has_file_after(each) for each in (60, 4, 1)] == [False, False, True]
+
+
+@pytest.mark.parametrize(
+    ("failure", "answered"),
+    [
+        (None, "earlier"),
+        (RECOVERING, "earlier"),
+        (ServerSilent("it hangs"), "earlier"),
+        (ServerSilent("it hangs"), ""),
+        (ServerRefusedConnection("FATAL:  too many clients", sqlstate="53300"), ""),
+        (ServerRefusedConnection("FATAL:  no pg_hba.conf entry", sqlstate="28000"), ""),
+    ],
+)
+async def test_any_other_server_waits_for_its_sample(node: Node, failure: Exception | None, answered: str) -> None:
+    node.failure, node._answered, node.can_sample = failure, answered, False
+    assert [await node.has_file_after(60) for _ in range(2)] == [False, False]
+    node.failure, node.can_sample = None, True
+    assert await node.has_file_after(0)
+
+
+async def test_marked_data_gets_the_file_once_it_is_detached(node: Node, tmp_path: Path) -> None:
+    (tmp_path / "flightmode.ahead").write_text("0/1")
+    assert [await node.has_file_after(60) for _ in range(2)] == [False, False]
+    node.following = None
+    assert await node.has_file_after(0)
 
 
 @pytest.mark.parametrize("run", [PostgresRunState.PRIMARY, PostgresRunState.STANDBY])
