@@ -34,6 +34,7 @@ from flightmode.model.postgres.postgres_state import (
 )
 from flightmode.model.wal.longest_history import Copy, build_node_copy
 from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.model.wal.wal_samples import WalMatch
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S, StartCommand
 from simulator.data_copy import begin_timeline, clone, initdb, refill, rewind
@@ -463,7 +464,7 @@ class SimPostgres:
             raise PostgresCommandFailed("there is no data directory")
         return build_node_copy(self._server.name, data.history, data.wal.end), data.wal.end
 
-    async def match_wal(self, standby: str, own: Copy) -> WalMatch:
+    async def match_wal(self, standby: str, own: Copy, history: TimelineHistory) -> WalMatch:
         await self._gate()
         return self._comparison.match_wal(standby, own.end)
 

@@ -207,7 +207,8 @@ class ActionExecutor:
             case verbs.ListCopies():
                 self._jobs.begin(JobKind.COPIES, action.term, list_copies(action, self._wal, self._adapters.completer))
             case verbs.MatchWal():
-                self._jobs.begin(JobKind.MATCH, action.term, self._wal.match_wal(action.standby, action.own))
+                matching = self._wal.match_wal(action.standby, action.own, action.history or action.own.history)
+                self._jobs.begin(JobKind.MATCH, action.term, matching)
             case verbs.Rewind():
                 self._require_term(action.term)
                 self._jobs.begin(JobKind.REWIND, action.term, postgres.rewind(action.leader))

@@ -280,16 +280,17 @@ def _match_and_give_term(view: View, own: Copy, standby: Copy) -> Decision:
     recycled that WAL, because this disk is an old snapshot.  This node's data is then kept, with an alarm.
     """
     state, cause = cluster_state_of(view), f"the disk of {own.name} has lost the WAL after {own.end}"
-    if standby.name in (*state.sync, *view.memory.was_promotable) or standby.history != own.history:
+    if standby.name in (*state.sync, *view.memory.was_promotable):
         return _give_term(view, standby.name, cause)
     result = _find_result(view, JobKind.MATCH)
-    if result is not None and result.match is None:
+    is_past_fork = find_shared_end(own.history, standby.history, own.end) < own.end
+    if is_past_fork or (result is not None and result.match is None):
         cause = f"the WAL of {own.name} ends at {own.end} and could not be compared"
         return _give_term(view, standby.name, cause, own.history.timeline)
     if result is not None and result.match == WalMatch(standby.name, is_equal=True):
         return _give_term(view, standby.name, cause)
     why = f"{standby.name} has more WAL: checking that it continues this node's"
-    return make_decision(view, "leading: compare", why, MatchWal(state.term, standby.name, own))
+    return make_decision(view, "leading: compare", why, MatchWal(state.term, standby.name, own, standby.history))
 
 
 def _give_term(view: View, target: str, cause: str, unmatched_timeline: int = 0) -> Decision:

@@ -17,6 +17,7 @@ from flightmode.model.postgres.postgres_state import FenceView, PostgresRole, Po
 from flightmode.model.wal.copy_survey import CopySurvey
 from flightmode.model.wal.longest_history import Copy, LongestHistory, Piece
 from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.model.wal.wal_samples import WalMatch
 
 PROBE_S: Final = 1.5
@@ -227,8 +228,8 @@ class LocalWal(Protocol):
         PostgreSQL need not run.  Raises PostgresError, OSError.
         """
 
-    async def match_wal(self, standby: str, own: Copy) -> WalMatch:
-        """Compare the last bytes of `own` with those of a running standby.  Raises PostgresError, OSError."""
+    async def match_wal(self, standby: str, own: Copy, history: TimelineHistory) -> WalMatch:
+        """Compare the last bytes of `own` with those of a running standby on `history`.  Raises PostgresError, OSError."""
 
     async def begin_timeline(self, skipped: tuple[int, ...]) -> bool:
         """Recover the stopped primary, and begin the timeline after `skipped`.  Raises PostgresError.

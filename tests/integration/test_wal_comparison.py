@@ -160,7 +160,8 @@ async def test_a_stopped_leader_learns_whether_a_longer_standby_continues_its_wa
     async def is_equal() -> bool:
         # As after a boot.
         ams.config.passfile.unlink(missing_ok=True)
-        return (await match_wal(ams.config, "fra", (await read_local_copy(ams.config))[0])).is_equal
+        own, _ = await read_local_copy(ams.config)
+        return (await match_wal(ams.config, "fra", own, own.history)).is_equal
 
     ams, fra = await lose_rows(machine, switches=2)
     assert await is_equal()
@@ -178,3 +179,20 @@ async def test_a_stopped_leader_learns_whether_a_longer_standby_continues_its_wa
     (fra.config.data_dir / "pg_wal" / segment).unlink()
     with pytest.raises(SourceNotReady, match="no longer has"):
         await is_equal()
+
+
+async def test_a_standby_on_a_later_timeline_is_compared_in_the_file_of_its_fork(machine: Machine) -> None:
+    ams, fra = await lose_rows(machine)
+    await fra.server.detach()
+    await fra.server.promote()
+    history = (await fra.until("it is a primary", lambda x: x.run is PostgresRunState.PRIMARY)).history
+    assert history is not None
+    for path in (fra.config.data_dir / "pg_wal").glob("00000001*"):
+        path.unlink(missing_ok=True)
+    assert (await match_wal(ams.config, "fra", (await read_local_copy(ams.config))[0], history)).is_equal
+    await ams.start(PostgresRole.PRIMARY)
+    await insert(ams, "new", 2)
+    await ams.stop(signal.SIGQUIT)
+    own, _ = await read_local_copy(ams.config)
+    assert history.contains_position(1, own.end)
+    assert not (await match_wal(ams.config, "fra", own, history)).is_equal

@@ -15,6 +15,7 @@ from flightmode.model.postgres.old_data import OldDataJudge
 from flightmode.model.postgres.postgres_state import FenceView, PostgresView
 from flightmode.model.wal.longest_history import Copy
 from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.model.wal.wal_samples import WalMatch
 from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.postgres.datadir.wal_end import read_local_copy
@@ -91,8 +92,8 @@ class CurrentMajor:
     async def read_local_copy(self) -> tuple[Copy, Lsn]:
         return await read_local_copy(self.config)
 
-    async def match_wal(self, standby: str, own: Copy) -> WalMatch:
-        return await match_wal(self.config, standby, own)
+    async def match_wal(self, standby: str, own: Copy, history: TimelineHistory) -> WalMatch:
+        return await match_wal(self.config, standby, own, history)
 
     async def begin_timeline(self, skipped: tuple[int, ...]) -> bool:
         return await begin_timeline(self.config, skipped)

@@ -293,11 +293,13 @@ class ListCopies:
 
 @dataclass(frozen=True, slots=True)
 class MatchWal:
-    """Compare the last bytes of this node's WAL with those of a standby on its timeline (S15); a job."""
+    """Compare the last bytes of this node's WAL with those of a longer standby (S15); a job."""
 
     term: int
     standby: str
     own: Copy
+    history: TimelineHistory | None = None
+    """The standby's.  None: it is that of `own`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -108,14 +108,14 @@ async def fetch_verdicts(
     return verdicts
 
 
-async def match_wal(config: PostgresConfig, standby: str, own: Copy) -> WalMatch:
-    """Compare the last bytes of `own` with a longer standby's.  Raises PostgresError or OSError if it can't."""
+async def match_wal(config: PostgresConfig, standby: str, own: Copy, history: TimelineHistory) -> WalMatch:
+    """Compare the last bytes of `own` with those of a longer standby on `history`.  Raises PostgresError, OSError."""
     size = await read_segment_bytes(config)
     sample = await run_in_thread(take_sample, config.data_dir, "", own.history, own.end, size)
     if sample is None:
         raise DataUnreadable(f"can't read this node's WAL before {own.end}")
     begin = _find_begin(sample.end, size)
-    name, length = WalSegment(sample.timeline, begin // size).file_name(size), sample.end - begin
+    name, length = segment_in_history(history, begin // size, size).file_name(size), sample.end - begin
     content = await _fetch_piece(config, standby, (name, begin % size, length))
     if len(content) != length or not _is_page_at(content, begin):
         raise SourceNotReady(f"{standby} no longer has the WAL before {own.end}")

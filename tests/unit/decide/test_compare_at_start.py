@@ -16,6 +16,7 @@ from flightmode.model.cluster.action import (
     CompleteStandby,
     FinishRequest,
     ListCopies,
+    MatchWal,
     Promote,
     StartPostgres,
     SwapState,
@@ -128,10 +129,18 @@ def test_a_match_counts_only_for_its_standby_and_term(standby: str, terms_ago: i
     assert verbs(decide(replace(before, results=(*before.results, other)))) == ["MatchWal"]
 
 
-def test_a_standby_on_a_later_timeline_leads_without_a_match() -> None:
-    """It has the fork's segment under another name, so a match would fail and raise an alarm."""
+def test_a_standby_on_a_later_timeline_is_compared_too() -> None:
     later = replace(fra(MORE).member, history=TimelineHistory(5, (*ON_3.ancestors, TimelineSwitch(3, HERE))))
-    assert verbs(decide(booted(RESERVED, seen(later), EQUAL))) == ["switch over"]
+    (match,) = (x for x in decide(booted(RESERVED, seen(later), EQUAL)).actions if isinstance(x, MatchWal))
+    assert match.history == later.history
+    stored_before = {name: value for name, value in codec.to_data(match).items() if name != "history"}
+    assert codec.from_data(MatchWal, stored_before) == replace(match, history=None)
+
+
+def test_wal_beyond_the_fork_of_a_standby_is_kept_with_an_alarm() -> None:
+    later = replace(fra(MORE).member, history=TimelineHistory(5, (*ON_3.ancestors, TimelineSwitch(3, Lsn(HERE - 8)))))
+    (state,) = (x.state for x in decide(booted(RESERVED, seen(later), EQUAL)).actions if isinstance(x, SwapState))
+    assert (state.leader, state.unmatched_timeline) == ("fra", 3)
 
 
 @pytest.mark.parametrize(("theirs", "counted"), [(8192, 8000), (16384, 16384), (8200, 8200), (None, None)])
