@@ -115,6 +115,11 @@ class SimCompleter:
         differs = any(mine is not theirs and mine.timeline == theirs.timeline for mine, theirs in pairs)
         return "a segment" if differs else None
 
+    async def has_other_wal(self, standby: StandbyWal, copy: str, end: Lsn) -> bool:
+        data = self._server.data
+        pairs = zip(data.wal.records if data else (), self._offered[copy], strict=False)
+        return any(mine is not theirs and theirs.end <= end for mine, theirs in pairs)
+
     async def add_wal(self, standby: StandbyWal, plan: LongestHistory, goal: Lsn) -> None:
         """Put the WAL in place in two parts, so that a fault can come between them."""
         server, records, data = self._server, self._fetched, await self._take_step()

@@ -15,6 +15,7 @@ from flightmode.decide.plan_completion import (
     describe_unknown,
     is_end_new,
     is_silence_new,
+    list_ends_to_compare,
     plan_completion,
 )
 from flightmode.errors import ArchiveError, NoRoomForCopy, StandbyIncomplete
@@ -45,12 +46,17 @@ class CompletionJob:
     """Starts PostgreSQL as a detached standby."""
     _failed: list[Piece | tuple[str, Base]] = field(default_factory=list)
     _causes: list[str] = field(default_factory=list)
+    _differing: dict[str, Lsn] = field(default_factory=dict)
+    """The copies that have other bytes than the standby before these positions."""
 
     async def run(self) -> StandbyCompletion:
         """Raises FlightmodeError if the standby may lack commits that a reachable copy has."""
         try:
             standby = await self.copies.await_replay()
             survey = await self.copies.survey(standby, asks_witness=self.order.asks_witness)
+            # Only a forced failover may rebuild.  A booted leader's own bytes are the newest, and nobody attends it.
+            if self.order.may_rebuild:
+                self._differing = await self._compare_shorter_copies(standby, survey)
             plan, goal = await self._prepare_best_plan(standby, survey)
             self._require_consent(plan, survey)
             completion = await self._carry_out(standby, survey, plan, goal)
@@ -60,6 +66,10 @@ class CompletionJob:
             await self.copies.remove_fetched()
         _log.info("asked the other copies for WAL", completion=str(completion))
         return completion
+
+    async def _compare_shorter_copies(self, standby: StandbyWal, survey: CopySurvey) -> dict[str, Lsn]:
+        ends = list_ends_to_compare(standby, survey)
+        return {copy: end for copy, end in ends.items() if await self.copies.has_other_wal(standby, copy, end)}
 
     async def _prepare_best_plan(self, standby: StandbyWal, survey: CopySurvey) -> tuple[LongestHistory, Lsn]:
         """Fetch and check all that a plan needs, and plan again without what fails.  It changes no data."""
@@ -95,7 +105,7 @@ class CompletionJob:
         return goal
 
     def _require_consent(self, plan: LongestHistory, survey: CopySurvey) -> None:
-        dropped, unknown = _list_losses(plan, survey), describe_unknown(plan.unknown)
+        dropped, unknown = self._list_losses(plan, survey), describe_unknown(plan.unknown)
         must_show = self.order.stops_at_any_loss or is_silence_new(plan.unknown, self.order)
         must_show = must_show or (bool(dropped) and is_end_new(plan.end, self.order))
         if (dropped and not self.order.drops_commits) or ((dropped or unknown) and must_show):
@@ -110,7 +120,7 @@ class CompletionJob:
         self, standby: StandbyWal, survey: CopySurvey, plan: LongestHistory, goal: Lsn
     ) -> StandbyCompletion:
         assert plan.base is not None
-        kept, dropped = None, _list_losses(plan, survey)
+        kept, dropped = None, self._list_losses(plan, survey)
         if plan.base_copy != THIS_NODE:
             await self.stop()
             kept = await self.copies.swap_data_dir()
@@ -131,7 +141,7 @@ class CompletionJob:
             replayed.end,
             replayed.last_commit_wall_s,
             added_bytes=max(0, replayed.end - plan.base.start),
-            witness_unused=_explain_unused_witness(plan, survey),
+            witness_unused=self._explain_unused_witness(plan, survey),
             sources=tuple(dict.fromkeys(each.copy for each in plan.pieces)),
             old_data=kept,
             dropped=dropped,
@@ -139,16 +149,19 @@ class CompletionJob:
             silent=tuple(each.name for each in plan.unknown),
         )
 
+    def _list_differing(self, plan: LongestHistory) -> list[str]:
+        """A rebuild from such a copy keeps its commits."""
+        return [copy for copy in self._differing if all(each.copy != copy for each in plan.pieces)]
+
+    def _list_losses(self, plan: LongestHistory, survey: CopySurvey) -> tuple[str, ...]:
+        other = (f"{x} has other WAL than this node before {self._differing[x]}" for x in self._list_differing(plan))
+        return (*describe_dropped(plan.left_out), *other, *filter(None, [survey.witness_damage]))
+
+    def _explain_unused_witness(self, plan: LongestHistory, survey: CopySurvey) -> str | None:
+        if WITNESS_COPY in (*(each.copy for each in plan.left_out), *self._list_differing(plan)):
+            return "its WAL could not be added"
+        return next((each.why for each in plan.unknown if each.name == WITNESS_COPY), survey.witness_damage)
+
 
 def _build_preview(plan: LongestHistory, end: Lsn) -> LossPreview:
     return LossPreview(int(end), tuple(each.name for each in plan.unknown))
-
-
-def _list_losses(plan: LongestHistory, survey: CopySurvey) -> tuple[str, ...]:
-    return (*describe_dropped(plan.left_out), *filter(None, [survey.witness_damage]))
-
-
-def _explain_unused_witness(plan: LongestHistory, survey: CopySurvey) -> str | None:
-    if any(each.copy == WITNESS_COPY for each in plan.left_out):
-        return "its WAL could not be added"
-    return next((each.why for each in plan.unknown if each.name == WITNESS_COPY), survey.witness_damage)

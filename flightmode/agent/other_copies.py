@@ -11,6 +11,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
+import structlog
+
 from flightmode.backup.storage_copy import build_storage_copy
 from flightmode.decide.older_witness_logs import choose_older_logs, may_lack_older_wal
 from flightmode.errors import (
@@ -33,15 +35,20 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.durable_file_operations import create_empty_directory
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal import add_to_standby
+from flightmode.postgres.wal.read_samples import do_samples_differ
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.port import BackupArchive
 from flightmode.timeouts import limit_time
 from flightmode.witness_wal.fetch import fetch_wal, list_logs, select_log
 from flightmode.witness_wal.last_record import read_wal_end
 
+_log = structlog.get_logger("agent.copies")
+
 _FETCH_S: Final = 30.0
 _SLOWEST_BYTES_PER_S: Final = 100_000
 """A fetch may take `_FETCH_S`, and the time that its WAL needs at this speed."""
+_COMPARE_S: Final = 10.0
+"""How long a failover waits for a segment that it only compares."""
 _LOOK_S: Final = 1.0
 _LIST_S: Final = 120.0
 _MOST_OLDER_LOGS: Final = 16
@@ -258,6 +265,22 @@ class WitnessAndStorages:
     async def find_differing_segment(self, standby: StandbyWal, plan: LongestHistory) -> str | None:
         config, place, log = self.read_config(), self._place / "plan", self._describe_wal(plan)
         return await run_in_thread(add_to_standby.find_differing_segment, config, standby, place, log, plan.history)
+
+    async def has_other_wal(self, standby: StandbyWal, copy: str, end: Lsn) -> bool:
+        size, number = self._size, (end - 1) // self._size
+        own = self.read_config().data_dir / "pg_wal" / segment_in_history(standby.history, number, size).file_name(size)
+        fetched = self._locate_segment(copy, number)
+        try:
+            # The survey has fetched the witness's last segment.
+            if copy in self._stored and await run_in_thread(own.exists):
+                # No plan may find the file of a fetch that was cut off.
+                (archive, catalog), name, fetched = self._stored[copy], fetched.name, fetched.with_name("compared")
+                async with limit_time(_COMPARE_S):
+                    await archive.fetch_segment(name, fetched, catalog.files[name].checksum)
+            return await run_in_thread(do_samples_differ, own, fetched, end, size)
+        except (FlightmodeError, OSError) as failure:
+            _log.info("could not compare the WAL", of=copy, why=repr(failure))
+            return False
 
     async def add_wal(self, standby: StandbyWal, plan: LongestHistory, goal: Lsn) -> None:
         # This raises if the server has been promoted or attached meanwhile.

@@ -169,10 +169,11 @@ def _describe_completion(view: View, completion: StandbyCompletion) -> str:
         said.append("A backup has no logical replication slots: if you had any, see `flightmode explain FM648`.")
     if completion.added_bytes and completion.sources:
         said.append(f"It got {completion.added_bytes:,} bytes of WAL from {' and '.join(completion.sources)}.")
-    # Only added WAL is compared with this node's bytes.
+    # Only added WAL proves a comparison.  That of a shorter copy may have failed.
     is_compared = bool(completion.added_bytes) or completion.old_data is not None
     if not is_compared:
         said.append(f"But if {leader} was reset to a snapshot while this node was away, its commits since are lost.")
+        said.append("A shorter copy shows such a reset only if both it and this node could give its last WAL.")
     said += (f"Given up with --drop-commits: {each}." for each in completion.dropped)
     said += (f"{each}." for each in completion.unknown)
     if witness is None or completion.witness_unused is not None:

@@ -74,6 +74,17 @@ def _remove_failed(copy: Copy, failed: Sequence[Piece | tuple[str, Base]]) -> Co
     return replace(copy, wal=wal, bases=tuple(each for each in copy.bases if (copy.name, each) not in failed))
 
 
+def list_ends_to_compare(standby: StandbyWal, survey: CopySurvey) -> dict[str, Lsn]:
+    """Return where each copy ends or forks within the standby's WAL.  Only the bytes show that the standby has it."""
+    ends = {}
+    for copy in (each for each in survey.copies if isinstance(each, Copy)):
+        shared = find_shared_end(copy.history, standby.history, copy.end)
+        held = [min(each.end, shared) for each in copy.wal if each.begin < min(each.end, shared)]
+        if held and max(held) <= standby.end:
+            ends[copy.name] = max(held)
+    return ends
+
+
 def describe_dropped(pieces: Iterable[Piece]) -> tuple[str, ...]:
     """Say for each copy what it has beyond a plan."""
     return tuple(f"{x.copy} has WAL up to {x.end}, which is {x.end - x.begin:,} bytes after {x.begin}" for x in pieces)

@@ -206,6 +206,9 @@ class OtherCopies(Protocol):
     async def find_differing_segment(self, standby: StandbyWal, plan: LongestHistory) -> str | None:
         """Return a fetched segment whose bytes before the standby's end are not the standby's."""
 
+    async def has_other_wal(self, standby: StandbyWal, copy: str, end: Lsn) -> bool:
+        """Whether a copy's last bytes before `end` differ from the standby's.  False also if they can't be read."""
+
     async def add_wal(self, standby: StandbyWal, plan: LongestHistory, goal: Lsn) -> None:
         """Give the running standby the fetched WAL up to `goal`, the oldest first."""
 
@@ -229,7 +232,7 @@ class LocalWal(Protocol):
         """
 
     async def match_wal(self, standby: str, own: Copy, history: TimelineHistory) -> WalMatch:
-        """Compare the last bytes of `own` with those of a running standby on `history`.  Raises PostgresError, OSError."""
+        """Compare the last bytes of `own` with a running standby on `history`.  Raises PostgresError, OSError."""
 
     async def begin_timeline(self, skipped: tuple[int, ...]) -> bool:
         """Recover the stopped primary, and begin the timeline after `skipped`.  Raises PostgresError.

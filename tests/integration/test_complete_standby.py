@@ -26,6 +26,7 @@ from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunSt
 from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.datadir.preserve_wal_across_rewind import saved_wal_dir
 from flightmode.postgres.wal import add_to_standby
+from flightmode.process import run_program
 from flightmode.repository.port import BackupArchive
 from flightmode.witness_wal import last_record
 from flightmode.witness_wal.last_record import read_wal_end
@@ -167,6 +168,85 @@ async def test_a_witness_that_is_behind_changes_no_file(bed: Bed) -> None:
     assert (done.added_bytes, done.witness_unused) == (0, None)
     assert bed.read_wal() == files
     assert await promote(bed.fra, 2) == 110
+
+
+async def reset_primary(bed: Bed, switches: int) -> None:
+    """Only the stopped fra keeps the rows that ams loses here."""
+    data = bed.ams.config.data_dir
+    await bed.ams.stop()
+    await run_program(("/bin/cp", "-a", str(data), f"{data}.snapshot"), {})
+    await bed.ams.start(PostgresRole.PRIMARY)
+    await write(bed.ams, 100, switches)
+    await caught_up(bed.fra, bed.ams)
+    await bed.fra.stop(signal.SIGQUIT)
+    await bed.ams.stop(signal.SIGQUIT)
+    shutil.rmtree(data)
+    shutil.move(f"{data}.snapshot", data)
+    await bed.ams.start(PostgresRole.PRIMARY)
+
+
+@pytest.mark.parametrize(("switches", "rows"), [(0, 1), (2, 3000)], ids=["in its last segment", "in its padding"])
+async def test_a_shorter_witness_with_other_commits_is_a_loss(bed: Bed, switches: int, rows: int) -> None:
+    await reset_primary(bed, switches)
+    await bed.witness.copy_from(bed.ams, 1)
+    await write(bed.ams, rows)
+    await bed.lose(bed.ams)
+    for order in ({}, {"drops_commits": True, "stops_at_any_loss": True}):
+        with pytest.raises(StandbyIncomplete, match="would lose commits: the witness has other WAL") as refusal:
+            await bed.complete(**order)
+    done = await bed.complete(drops_commits=True, preview=refusal.value.preview)
+    assert (len(done.dropped), done.added_bytes, done.witness_unused) == (1, 0, "its WAL could not be added")
+
+
+@pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
+async def test_a_shorter_storage_is_a_loss_only_if_it_shows_other_bytes(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def hang(*_: object) -> None:
+        await asyncio.Event().wait()
+
+    await reset_primary(bed, 2)
+    archive = archive_of(bed.machine, bed.ams)
+    await archive.prepare()
+    await write(bed.ams, 1, switches=1)
+    await bed.store_wal(archive)
+    await bed.fra.start(PostgresRole.STANDBY)
+    bed.storages["first"] = lambda: archive
+    with pytest.raises(StandbyIncomplete, match="would lose commits: first has other WAL"):
+        await bed.complete(asks_witness=False)
+    monkeypatch.setattr(other_copies, "_COMPARE_S", 0.1)
+    for failure in (ArchiveError("a wrong checksum"), hang):
+        monkeypatch.setattr(archive, "fetch_segment", AsyncMock(side_effect=failure))
+        assert (await bed.complete(asks_witness=False, stops_at_any_loss=True)).dropped == ()
+
+
+@pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
+async def test_a_storage_that_lags_is_no_loss_whatever_became_of_its_last_segment(bed: Bed) -> None:
+    archive = archive_of(bed.machine, bed.ams)
+    await archive.prepare()
+    ((name, used),) = await bed.ams.sql("SELECT * FROM pg_walfile_name_offset(pg_switch_wal())")
+    await write(bed.ams, 1)
+    await bed.store_wal(archive)
+    await caught_up(bed.fra, bed.ams)
+    await bed.fra.server.detach()
+    await bed.fra.until("its receiver is gone", lambda seen: seen.receiver is None)
+    bed.storages["first"], own = lambda: archive, wal_dir(bed.fra) / name
+    for kept in (bed.size, used, 0):
+        own.write_bytes(own.read_bytes()[:kept].ljust(bed.size, b"r"))
+        assert (await bed.complete(asks_witness=False, stops_at_any_loss=True)).dropped == ()
+    own.unlink()
+    assert (await bed.complete(asks_witness=False, stops_at_any_loss=True)).dropped == ()
+
+
+async def test_a_witness_that_ends_just_after_a_fork_is_no_loss(bed: Bed) -> None:
+    await bed.witness.copy_from(bed.ams, 1)
+    await bed.fra.server.detach()
+    await promote(bed.fra)
+    await write(bed.fra, 1000)
+    await bed.fra.stop()
+    await write(bed.ams, 1)
+    await bed.lose(bed.ams)
+    assert (await bed.complete(term=2, stops_at_any_loss=True)).dropped == ()
 
 
 async def test_a_witness_that_is_ahead_of_a_fork_is_refused(bed: Bed) -> None:

@@ -241,7 +241,7 @@ class StandbyCompletion:
     old_data: str | None = None
     """Where its old data directory is kept, if it was rebuilt from a backup."""
     dropped: tuple[str, ...] = ()
-    """What reachable copies have beyond `position`."""
+    """What reachable copies have beyond `position`, or in place of its WAL."""
     unknown: tuple[str, ...] = ()
     """A sentence for each copy that did not answer."""
     silent: tuple[str, ...] = ()

@@ -52,10 +52,14 @@ def _digest(content: bytes | None) -> str | None:
     return hashlib.sha256(content).hexdigest() if content else None
 
 
-def _read_bytes(data_dir: Path, timeline: int, begin: int, end: int, size: int) -> bytes:
+def _locate_segment(data_dir: Path, timeline: int, end: int, size: int) -> Path:
+    return data_dir / "pg_wal" / WalSegment(timeline, (end - 1) // size).file_name(size)
+
+
+def _read_bytes(segment: Path, begin: int, end: int, size: int) -> bytes:
     """Read from the start of a page on.  Empty: that page is not here."""
     try:
-        with (data_dir / "pg_wal" / WalSegment(timeline, begin // size).file_name(size)).open("rb", 0) as file:
+        with segment.open("rb", 0) as file:
             content = os.pread(file.fileno(), end - begin, begin % size)
     except FileNotFoundError:
         return b""
@@ -64,7 +68,29 @@ def _read_bytes(data_dir: Path, timeline: int, begin: int, end: int, size: int) 
 
 def read_local_digest(data_dir: Path, timeline: int, end: int, size: int) -> str | None:
     """Return the digest of a sample's place, or None if its WAL is not here.  Raises OSError."""
-    return _digest(_read_bytes(data_dir, timeline, _find_begin(end, size), end, size))
+    return _digest(_read_bytes(_locate_segment(data_dir, timeline, end, size), _find_begin(end, size), end, size))
+
+
+def _cut_padding(segment: Path, end: int, size: int) -> int:
+    """Return `end`, or an earlier position if it may lie in the padding of a WAL switch.  0: the WAL is not here."""
+    # The replay of a WAL switch jumps over its padding.  That has no headers, and may not have arrived.
+    pages = range((end - 1) // size * size, end, WAL_PAGE_BYTES)
+    used = bisect_left(pages, True, key=lambda at: not _read_bytes(segment, at, at + 16, size))
+    if not used:
+        return 0
+    last = pages[used - 1]
+    # No checksum covers what follows the switch.  A power cut or a refill may leave a recycled file's bytes there.
+    if switch := _SWITCH.search(_read_bytes(segment, last, min(end, last + WAL_PAGE_BYTES), size)):
+        return last + switch.end()
+    return end if end % size and used == len(pages) else last + PAGE_HEADER.size
+
+
+def do_samples_differ(own: Path, other: Path, end: int, size: int) -> bool:
+    """Whether two files of a segment both have WAL before `end`, and it differs.  Raises OSError."""
+    if not (end := min(_cut_padding(each, end, size) for each in (own, other))):
+        return False
+    ours, theirs = (_read_bytes(each, _find_begin(end, size), end, size) for each in (own, other))
+    return bool(ours and theirs) and ours != theirs
 
 
 def take_sample(data_dir: Path, system: str, history: TimelineHistory, end: int, size: int) -> WalSample | None:
@@ -74,16 +100,8 @@ def take_sample(data_dir: Path, system: str, history: TimelineHistory, end: int,
         return None
     if received_timeline(data_dir, Lsn(end), size) != timeline:
         return None
-    if end % size == 0:
-        # The replay of a WAL switch jumps over its padding.  That has no headers, and may not have arrived.
-        pages = range(end - size, end, WAL_PAGE_BYTES)
-        used = bisect_left(pages, True, key=lambda at: not _read_bytes(data_dir, timeline, at, at + 16, size))
-        if not used:
-            return None
-        last = pages[used - 1]
-        page = _read_bytes(data_dir, timeline, last, last + WAL_PAGE_BYTES, size)
-        # No checksum covers what follows the switch.  A power cut or a refill may leave a recycled file's bytes there.
-        end = last + (switch.end() if (switch := _SWITCH.search(page)) else PAGE_HEADER.size)
+    if end % size == 0 and not (end := _cut_padding(_locate_segment(data_dir, timeline, end, size), end, size)):
+        return None
     digest = read_local_digest(data_dir, timeline, end, size)
     return None if digest is None else WalSample(system, timeline, Lsn(end), digest)
 

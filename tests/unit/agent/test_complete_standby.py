@@ -204,3 +204,13 @@ async def test_a_failed_replay_of_trusted_backups_is_no_loss_to_confirm(monkeypa
     request = OperatorRequest("/failover", {"trust_backups": True}, 1.0)
     with pytest.raises(RequestRefused):
         await failover._submit_failover(Mock(), request, None, json=False)
+
+
+async def test_a_shorter_copy_holds_up_only_a_forced_failover() -> None:
+    stored, copies = Copy("the storage", STANDBY.history, (WalRange(Lsn(0), Lsn(SIZE)),)), AsyncMock()
+    copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey((stored,))
+    copies.has_other_wal.return_value = True
+    assert (await CompletionJob(CompleteStandby(1, "ams"), copies, Mock(), Mock()).run()).dropped == ()
+    with pytest.raises(StandbyIncomplete, match="the storage has other WAL") as no:
+        await CompletionJob(CompleteStandby(1, "ams", may_rebuild=True), copies, Mock(), Mock()).run()
+    assert no.value.case == ErrorCase.LOSES_COMMITS
