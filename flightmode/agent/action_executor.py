@@ -206,9 +206,8 @@ class ActionExecutor:
                 self._jobs.begin(JobKind.COMPLETE, action.term, self._complete_standby(action), source=action.leader)
             case verbs.ListCopies():
                 self._jobs.begin(JobKind.COPIES, action.term, list_copies(action, self._wal, self._adapters.completer))
-            case verbs.MatchWal():
-                matching = self._wal.match_wal(action.standby, action.own, action.history or action.own.history)
-                self._jobs.begin(JobKind.MATCH, action.term, matching)
+            case verbs.MatchWal(term, standby, own, history):
+                self._jobs.begin(JobKind.MATCH, term, self._wal.match_wal(standby, own, history or own.history))
             case verbs.Rewind():
                 self._require_term(action.term)
                 self._jobs.begin(JobKind.REWIND, action.term, postgres.rewind(action.leader))
