@@ -169,11 +169,8 @@ def _describe_completion(view: View, completion: StandbyCompletion) -> str:
         said.append("A backup has no logical replication slots: if you had any, see `flightmode explain FM648`.")
     if completion.added_bytes and completion.sources:
         said.append(f"It got {completion.added_bytes:,} bytes of WAL from {' and '.join(completion.sources)}.")
-    # Only added WAL proves a comparison.  That of a shorter copy may have failed.
-    is_compared = bool(completion.added_bytes) or completion.old_data is not None
-    if not is_compared:
-        said.append(f"But if {leader} was reset to a snapshot while this node was away, its commits since are lost.")
-        said.append("A shorter copy shows such a reset only if both it and this node could give its last WAL.")
+    # The comparison of a shorter copy may have failed, and no other database node is compared.
+    said.append(f"But if {leader} was reset to a snapshot while this node was away, its commits since may be lost.")
     said += (f"Given up with --drop-commits: {each}." for each in completion.dropped)
     said += (f"{each}." for each in completion.unknown)
     if witness is None or completion.witness_unused is not None:
@@ -183,6 +180,7 @@ def _describe_completion(view: View, completion: StandbyCompletion) -> str:
     else:
         if not (completion.dropped or completion.unknown or completion.silent):
             has_all = f"It has all that {witness} has, and no commit is known to be lost."
+            is_compared = WITNESS_COPY in completion.sources
             said.append(has_all if is_compared else f"{witness} has no WAL beyond that position.")
         said.append(describe_unproven_copy(leader, witness, is_awaited=view.policy.wait_for_witness))
     return " ".join([*said, describe_unproven_death(leader)])

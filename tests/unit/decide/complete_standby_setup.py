@@ -10,7 +10,7 @@ from tests.unit.decide.views import DETACHED, HERE, NOW_S, SOLO, WALL_S
 
 FORCED = views.request(RequestKind.FAILOVER, "fra", expires_wall_s=WALL_S + 110)
 LATE = views.store(SOLO, state_changed_s=NOW_S - 5.1, requests=(FORCED,))
-PROVEN = StandbyCompletion(HERE, WALL_S, 4096)
+PROVEN = StandbyCompletion(HERE, WALL_S, 4096, sources=("the witness",))
 
 
 def after_job(completion: StandbyCompletion | None = PROVEN, error: str | None = None, **changes: object) -> View:

@@ -143,3 +143,10 @@ def test_a_longer_position_does_not_prove_that_it_has_the_commits_of_the_witness
     why = outcome_of(after_job(StandbyCompletion(HERE))).why
     assert "if ams was reset to a snapshot" in why
     assert "known to be lost" not in why
+
+
+@pytest.mark.parametrize("source", ["the witness", "the storage"])
+def test_added_wal_vouches_for_no_other_copy(source: str) -> None:
+    why = outcome_of(after_job(replace(PROVEN, sources=(source,)))).why
+    assert "if ams was reset to a snapshot" in why
+    assert ("It has all that wit has" in why) == (source == "the witness")
