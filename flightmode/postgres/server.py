@@ -335,8 +335,8 @@ class PostgresServer:
             await self._rewrite_conf_and_reload(lambda _: ReplicationSettings(member, ()))
 
     async def _rewrite_password_file(self) -> None:
-        """Rewrite the password file.  If it changed, a primary must be prepared again."""
-        if await run_in_thread(password_files.write_pgpass, self._config):
+        """Rewrite the password file, once a look has allowed it.  If it changed, a primary must be prepared again."""
+        if self._passfile.may_write and await run_in_thread(password_files.write_pgpass, self._config):
             self._prepared = ""
 
     async def apply_settings(self) -> None:

@@ -25,6 +25,8 @@ class PassfileRestorer:
         self._first_look_s = math.inf
         self._checked_s = -math.inf
         self.has_written = False
+        self.may_write = False
+        """A look has allowed the file.  Until then, only a start, a copy or a rewind writes it."""
         self.is_recovering = False
         """The server has never answered, and has last said that it is starting.  A timeout does not show that."""
 
@@ -39,6 +41,7 @@ class PassfileRestorer:
         # Marked data gets no sample.  Once it is detached, only queries use the file.
         is_held = seen.run is PostgresRunState.STANDBY and seen.ahead_until is not None and seen.following is None
         may_connect = has_sampled or seen.run is PostgresRunState.PRIMARY or needs_primary or is_held
+        self.may_write |= may_connect
         if may_connect and now_s - self._checked_s >= _CHECK_EVERY_S:
             self._checked_s = now_s
             # The next check tries again.

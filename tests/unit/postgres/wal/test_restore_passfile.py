@@ -136,3 +136,18 @@ async def test_a_stopped_server_gets_no_file(node: Node) -> None:
     """A write would create the socket's directory, which only a start makes private."""
     node.run = PostgresRunState.STOPPED
     assert [await node.has_file_after(60) for _ in range(2)] == [False, False]
+
+
+@pytest.mark.parametrize("can_sample", [True, False])
+@pytest.mark.parametrize("is_reload", [True, False])
+async def test_an_action_writes_the_file_only_after_a_sample(
+    node: Node, monkeypatch: pytest.MonkeyPatch, is_reload: bool, can_sample: bool
+) -> None:
+    for next_step in ("_rewrite_conf_and_reload", "_write_settings_if_valid"):
+        monkeypatch.setattr(node, next_step, AsyncMock(side_effect=ServerSilent("it hangs")))
+    node.can_sample = can_sample
+    await node.has_file_after(0)
+    node._config.passfile.unlink(missing_ok=True)
+    with pytest.raises(ServerSilent):
+        await (node.apply_settings() if is_reload else node.follow("ams"))
+    assert node._config.passfile.exists() == can_sample
