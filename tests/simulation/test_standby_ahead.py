@@ -1,13 +1,14 @@
 """A standby keeps the commits that its leader has lost on their common timeline, until `reinit` (FM633)."""
 
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from flightmode.decide.only_copy import judge_old_data
 from flightmode.errors import SourceNotReady
 from flightmode.model.postgres.old_data import OldDataFate
+from simulator.complete_standby import SimCompleter
 from simulator.conditions import fair
 from simulator.fault import Fault
 from simulator.replication import Receiver
@@ -111,7 +112,7 @@ def test_it_is_marked_although_its_agent_saw_none_of_the_lost_wal(how: str, monk
     assert [each.invariant for each in result.violations] == ["S14"]
 
 
-def boot_after_unseen_loss(monkeypatch: pytest.MonkeyPatch, *faults: Fault) -> Result:
+def boot_after_unseen_loss(monkeypatch: pytest.MonkeyPatch, *faults: Fault, down_s: float = 10) -> Result:
     """ams acknowledges rows alone after its reset, and boots beside a standby that has more of the older WAL."""
     for name in ("_is_lost", "_was_set_back"):
         monkeypatch.setattr(f"flightmode.decide.standbys_ahead.{name}", lambda *_: False)
@@ -120,7 +121,7 @@ def boot_after_unseen_loss(monkeypatch: pytest.MonkeyPatch, *faults: Fault) -> R
         Fault(12, "forget", "ams", other="memory", amount=30),
         Fault(38, "power", "fra", 15),
         Fault(42, "replace witness", lasts_s=1),
-        Fault(52, "power", "ams", 10),
+        Fault(52, "power", "ams", down_s),
     )
     return run(Plan(7, fair(), (*loss, *faults), REINIT_S + 10, witness=True))
 
@@ -132,6 +133,19 @@ def test_a_longer_standby_with_other_bytes_does_not_get_the_lead(monkeypatch: py
     assert steps[-1].startswith("following: ahead"), story(result)
     assert (states(result)[-1][1].sync, states(result)[-1][1].ahead) == (("fra",), ())
     assert result.violations == [], story(result)
+
+
+@pytest.mark.parametrize("compares", [True, False])
+def test_only_the_bytes_of_a_shorter_witness_stop_a_forced_failover(
+    compares: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not compares:
+        monkeypatch.setattr(SimCompleter, "has_other_wal", AsyncMock(return_value=False))
+    asked = (Fault(60, "ask", "fra", other="failover"), Fault(REINIT_S, "ask", "fra", other="reinit"))
+    result = boot_after_unseen_loss(monkeypatch, *asked, down_s=20)
+    assert [each.invariant for each in result.violations] == ([] if compares else ["S14"]), story(result)
+    assert leaders(result) == (["ams"] if compares else ["ams", "fra"])
+    assert ("the witness has other WAL" in story(result)) == compares
 
 
 def test_a_leader_that_cannot_compare_keeps_its_data_with_an_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
