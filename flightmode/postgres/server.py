@@ -50,7 +50,7 @@ from flightmode.postgres.sql.connection import (
     login_refusal_reason,
 )
 from flightmode.postgres.sql.end_queries_blocking_promotion import PromotionUnblocker
-from flightmode.postgres.sql.login_sqlstate import is_out_of_connections
+from flightmode.postgres.sql.login_sqlstate import is_out_of_connections, is_temporary_refusal
 from flightmode.postgres.sql.observer_session import PendingConnection
 from flightmode.postgres.sql.wait_for_setting import wait_for_query_result, wait_for_setting
 from flightmode.postgres.system import build_program_argv, durable_file_operations, password_files, postmaster
@@ -155,7 +155,7 @@ class PostgresServer:
             self._mending.start()
             # A server that is only out of connections still serves, and is not recovering.
             serves = self._opening.is_server_full or is_out_of_connections(refusal.sqlstate)
-            self._passfile.is_recovering = not (serves or self._answered or login_refusal_reason(refusal))
+            self._passfile.is_recovering = is_temporary_refusal(refusal.sqlstate) and not (serves or self._answered)
             run = PostgresRunState.SILENT if serves else PostgresRunState.STARTING
             return PostgresView(run, last_words=login_refusal_reason(refusal))
         is_new, self._answered = not self._answered, parse_status.postmaster_start_time(answer)

@@ -4,7 +4,6 @@ import asyncio
 import json
 import math
 import time
-from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -51,6 +50,7 @@ class WalComparison:
         self._task: asyncio.Task[None] | None = None
         self._lost_until: Lsn | None = None
         """A finding counts even while its mark can't be written."""
+        self._last_failure = ""
         self._forget_samples()
 
     def _forget_samples(self) -> None:
@@ -87,10 +87,14 @@ class WalComparison:
         pid = seen.receiver.pid if seen.receiver is not None and seen.receiver.streaming else None
         is_compared, self._is_detached = pid is not None and pid == self._compared_pid, seen.following is None
         if seen.data and seen.history and (at := (seen.replayed, seen.position, seen.history)) != self._sampled_at:
-            with suppress(PostgresError, OSError):
+            try:
                 system, size = seen.data.system_identifier, seen.retention.segment_bytes
                 await self._sample(system, seen.history, seen.replayed, size, is_compared=is_compared)
-                self._sampled_at = at
+                self._sampled_at, self._last_failure = at, ""
+            except (PostgresError, OSError) as failure:
+                if str(failure) != self._last_failure:
+                    _log.warning("could not sample the standby's WAL", why=str(failure))
+                self._last_failure = str(failure)
         # A primary that streams but can't answer may be out of connections, so it gets few more.
         was_asked = pid is not None and pid == self._asked_pid
         pause_s = _STORE_EVERY_S if was_asked and self._lost_until is None else _ASK_EVERY_S

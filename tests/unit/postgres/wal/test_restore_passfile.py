@@ -92,6 +92,7 @@ async def test_a_server_that_is_not_consistent_may_connect_after_a_wait(node: No
         (ServerSilent("it hangs"), ""),
         (ServerRefusedConnection("FATAL:  too many clients", sqlstate="53300"), ""),
         (ServerRefusedConnection("FATAL:  no pg_hba.conf entry", sqlstate="28000"), ""),
+        (ServerRefusedConnection("No such file or directory"), ""),
     ],
 )
 async def test_any_other_server_waits_for_its_sample(node: Node, failure: Exception | None, answered: str) -> None:
