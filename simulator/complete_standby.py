@@ -115,9 +115,9 @@ class SimCompleter:
         differs = any(mine is not theirs and mine.timeline == theirs.timeline for mine, theirs in pairs)
         return "a segment" if differs else None
 
-    async def has_other_wal(self, standby: StandbyWal, copy: str, end: Lsn) -> bool:
-        data = self._server.data
-        pairs = zip(data.wal.records if data else (), self._offered[copy], strict=False)
+    async def has_other_wal(self, plan: LongestHistory, copy: str, end: Lsn) -> bool:
+        own = self._server.data.wal.records if self._server.data else []
+        pairs = zip(self._fetched if plan.pieces else own, self._offered[copy], strict=False)
         return any(mine is not theirs and theirs.end <= end for mine, theirs in pairs)
 
     async def add_wal(self, standby: StandbyWal, plan: LongestHistory, goal: Lsn) -> None:

@@ -4,7 +4,7 @@ An interruption leaves whole segments that continue the standby's WAL, or a rebu
 of its WAL.  So the job may be repeated.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -25,7 +25,7 @@ from flightmode.model.cluster.action import CompleteStandby
 from flightmode.model.cluster.cluster_state import StandbyCompletion
 from flightmode.model.cluster.old_sentences import WOULD_LOSE, describe_end
 from flightmode.model.wal.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
-from flightmode.model.wal.longest_history import Base, LongestHistory, Piece
+from flightmode.model.wal.longest_history import Base, Copy, LongestHistory, Piece, SilentCopy
 from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.port import OtherCopies
 
@@ -47,16 +47,13 @@ class CompletionJob:
     _failed: list[Piece | tuple[str, Base]] = field(default_factory=list)
     _causes: list[str] = field(default_factory=list)
     _differing: dict[str, Lsn] = field(default_factory=dict)
-    """The copies that have other bytes than the standby before these positions."""
+    """The copies that have other bytes than the plan before these positions."""
 
     async def run(self) -> StandbyCompletion:
         """Raises FlightmodeError if the standby may lack commits that a reachable copy has."""
         try:
             standby = await self.copies.await_replay()
             survey = await self.copies.survey(standby, asks_witness=self.order.asks_witness)
-            # Only a forced failover may rebuild.  A booted leader's own bytes are the newest, and nobody attends it.
-            if self.order.may_rebuild:
-                self._differing = await self._compare_shorter_copies(standby, survey)
             plan, goal = await self._prepare_best_plan(standby, survey)
             self._require_consent(plan, survey)
             completion = await self._carry_out(standby, survey, plan, goal)
@@ -67,23 +64,23 @@ class CompletionJob:
         _log.info("asked the other copies for WAL", completion=str(completion))
         return completion
 
-    async def _compare_shorter_copies(self, standby: StandbyWal, survey: CopySurvey) -> dict[str, Lsn]:
-        ends = list_ends_to_compare(standby, survey)
-        return {copy: end for copy, end in ends.items() if await self.copies.has_other_wal(standby, copy, end)}
-
     async def _prepare_best_plan(self, standby: StandbyWal, survey: CopySurvey) -> tuple[LongestHistory, Lsn]:
         """Fetch and check all that a plan needs, and plan again without what fails.  It changes no data."""
+        # Only a forced failover may rebuild.  A booted leader's own bytes are the newest, and nobody attends it.
+        compared = survey.copies if self.order.may_rebuild else ()
         while True:
-            plan = plan_completion(self.order, standby, survey, self._failed)
+            plan, self._differing = plan_completion(self.order, standby, survey, self._failed), {}
             # A person who gives commits up must see the whole loss, and only the fetch shows a damaged file.
             if not self.order.drops_commits:
                 self._require_consent(plan, survey)
             assert plan.base is not None and plan.base_copy is not None
             if plan.base_copy == THIS_NODE and not plan.pieces:
+                await self._compare_copies(plan, compared)
                 return plan, standby.end
             try:
                 unreadable = await self.copies.fetch_wal(plan)
                 if unreadable is None:
+                    await self._compare_copies(plan, compared)
                     return plan, await self._prepare_base(standby, plan)
                 self._failed.append(unreadable[0])
                 self._causes.append(unreadable[1])
@@ -92,6 +89,10 @@ class CompletionJob:
                 self._causes.append(str(failure) if isinstance(failure, OSError) else failure.message)
                 if sum(isinstance(each, tuple) for each in self._failed) >= _MOST_BASES:
                     self.order = replace(self.order, may_rebuild=False)
+
+    async def _compare_copies(self, plan: LongestHistory, copies: Sequence[Copy | SilentCopy]) -> None:
+        ends = list_ends_to_compare(plan, copies)
+        self._differing = {copy: end for copy, end in ends.items() if await self.copies.has_other_wal(plan, copy, end)}
 
     async def _prepare_base(self, standby: StandbyWal, plan: LongestHistory) -> Lsn:
         """Return the position that the replay must reach."""
@@ -149,16 +150,12 @@ class CompletionJob:
             silent=tuple(each.name for each in plan.unknown),
         )
 
-    def _list_differing(self, plan: LongestHistory) -> list[str]:
-        """A rebuild from such a copy keeps its commits."""
-        return [copy for copy in self._differing if all(each.copy != copy for each in plan.pieces)]
-
     def _list_losses(self, plan: LongestHistory, survey: CopySurvey) -> tuple[str, ...]:
-        other = (f"{x} has other WAL than this node before {self._differing[x]}" for x in self._list_differing(plan))
+        other = (f"{copy} has other WAL before {end}" for copy, end in self._differing.items())
         return (*describe_dropped(plan.left_out), *other, *filter(None, [survey.witness_damage]))
 
     def _explain_unused_witness(self, plan: LongestHistory, survey: CopySurvey) -> str | None:
-        if WITNESS_COPY in (*(each.copy for each in plan.left_out), *self._list_differing(plan)):
+        if WITNESS_COPY in (*(each.copy for each in plan.left_out), *self._differing):
             return "its WAL could not be added"
         return next((each.why for each in plan.unknown if each.name == WITNESS_COPY), survey.witness_damage)
 

@@ -266,13 +266,15 @@ class WitnessAndStorages:
         config, place, log = self.read_config(), self._place / "plan", self._describe_wal(plan)
         return await run_in_thread(add_to_standby.find_differing_segment, config, standby, place, log, plan.history)
 
-    async def has_other_wal(self, standby: StandbyWal, copy: str, end: Lsn) -> bool:
+    async def has_other_wal(self, plan: LongestHistory, copy: str, end: Lsn) -> bool:
         size, number = self._size, (end - 1) // self._size
-        own = self.read_config().data_dir / "pg_wal" / segment_in_history(standby.history, number, size).file_name(size)
+        is_planned = bool(plan.pieces) and number in self._choose_sources(plan)
+        place = self._place / "plan" if is_planned else self.read_config().data_dir / "pg_wal"
+        own = place / segment_in_history(plan.history, number, size).file_name(size)
         fetched = self._locate_segment(copy, number)
         try:
             # The survey has fetched the witness's last segment.
-            if copy in self._stored and await run_in_thread(own.exists):
+            if copy in self._stored and await run_in_thread(lambda: own.exists() and not fetched.exists()):
                 # No plan may find the file of a fetch that was cut off.
                 (archive, catalog), name, fetched = self._stored[copy], fetched.name, fetched.with_name("compared")
                 async with limit_time(_COMPARE_S):

@@ -74,13 +74,13 @@ def _remove_failed(copy: Copy, failed: Sequence[Piece | tuple[str, Base]]) -> Co
     return replace(copy, wal=wal, bases=tuple(each for each in copy.bases if (copy.name, each) not in failed))
 
 
-def list_ends_to_compare(standby: StandbyWal, survey: CopySurvey) -> dict[str, Lsn]:
-    """Return where each copy ends or forks within the standby's WAL.  Only the bytes show that the standby has it."""
+def list_ends_to_compare(plan: LongestHistory, copies: Iterable[Copy | SilentCopy]) -> dict[str, Lsn]:
+    """Return where each copy ends or forks within the plan.  Only the bytes show that the plan has its commits."""
     ends = {}
-    for copy in (each for each in survey.copies if isinstance(each, Copy)):
-        shared = find_shared_end(copy.history, standby.history, copy.end)
+    for copy in (each for each in copies if isinstance(each, Copy)):
+        shared = find_shared_end(copy.history, plan.history, copy.end)
         held = [min(each.end, shared) for each in copy.wal if each.begin < min(each.end, shared)]
-        if held and max(held) <= standby.end:
+        if held and max(held) <= plan.end:
             ends[copy.name] = max(held)
     return ends
 

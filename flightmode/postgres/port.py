@@ -206,8 +206,11 @@ class OtherCopies(Protocol):
     async def find_differing_segment(self, standby: StandbyWal, plan: LongestHistory) -> str | None:
         """Return a fetched segment whose bytes before the standby's end are not the standby's."""
 
-    async def has_other_wal(self, standby: StandbyWal, copy: str, end: Lsn) -> bool:
-        """Whether a copy's last bytes before `end` differ from the standby's.  False also if they can't be read."""
+    async def has_other_wal(self, plan: LongestHistory, copy: str, end: Lsn) -> bool:
+        """Whether a copy's last bytes before `end` differ from the fetched plan's, or else from the standby's.
+
+        False also if they can't be read.
+        """
 
     async def add_wal(self, standby: StandbyWal, plan: LongestHistory, goal: Lsn) -> None:
         """Give the running standby the fetched WAL up to `goal`, the oldest first."""

@@ -6,7 +6,7 @@ import shutil
 import signal
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import closing
+from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -170,19 +170,26 @@ async def test_a_witness_that_is_behind_changes_no_file(bed: Bed) -> None:
     assert await promote(bed.fra, 2) == 110
 
 
-async def reset_primary(bed: Bed, switches: int) -> None:
-    """Only the stopped fra keeps the rows that ams loses here."""
-    data = bed.ams.config.data_dir
-    await bed.ams.stop()
+@asynccontextmanager
+async def forgetting(primary: Node) -> AsyncIterator[None]:
+    """Reset the primary to a snapshot from before the block."""
+    data = primary.config.data_dir
+    await primary.stop()
     await run_program(("/bin/cp", "-a", str(data), f"{data}.snapshot"), {})
-    await bed.ams.start(PostgresRole.PRIMARY)
-    await write(bed.ams, 100, switches)
-    await caught_up(bed.fra, bed.ams)
-    await bed.fra.stop(signal.SIGQUIT)
-    await bed.ams.stop(signal.SIGQUIT)
+    await primary.start(PostgresRole.PRIMARY)
+    yield
+    await primary.stop(signal.SIGQUIT)
     shutil.rmtree(data)
     shutil.move(f"{data}.snapshot", data)
-    await bed.ams.start(PostgresRole.PRIMARY)
+    await primary.start(PostgresRole.PRIMARY)
+
+
+async def reset_primary(bed: Bed, switches: int) -> None:
+    """Only the stopped fra keeps the rows that ams loses here."""
+    async with forgetting(bed.ams):
+        await write(bed.ams, 100, switches)
+        await caught_up(bed.fra, bed.ams)
+        await bed.fra.stop(signal.SIGQUIT)
 
 
 @pytest.mark.parametrize(("switches", "rows"), [(0, 1), (2, 3000)], ids=["in its last segment", "in its padding"])
@@ -218,6 +225,24 @@ async def test_a_shorter_storage_is_a_loss_only_if_it_shows_other_bytes(
     for failure in (ArchiveError("a wrong checksum"), hang):
         monkeypatch.setattr(archive, "fetch_segment", AsyncMock(side_effect=failure))
         assert (await bed.complete(asks_witness=False, stops_at_any_loss=True)).dropped == ()
+
+
+@pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
+@pytest.mark.parametrize(("switches", "loser"), [(0, "the witness"), (4, "first")])
+async def test_of_two_longer_copies_with_other_commits_one_is_a_loss(bed: Bed, switches: int, loser: str) -> None:
+    """The standby has only the WAL that both share, so a comparison with it shows nothing."""
+    await bed.fra.stop()
+    archive = archive_of(bed.machine, bed.ams)
+    await archive.prepare()
+    async with forgetting(bed.ams):
+        await write(bed.ams, 100, switches=2)
+        await bed.store_wal(archive)
+    await bed.witness.copy_from(bed.ams, 1)
+    await write(bed.ams, 1, switches)
+    await bed.lose(bed.ams)
+    bed.storages["first"] = lambda: archive
+    with pytest.raises(StandbyIncomplete, match=f"would lose commits: {loser} has other WAL"):
+        await bed.complete()
 
 
 @pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")

@@ -1,4 +1,4 @@
-"""A copy that is no longer than the standby is a loss only if it shows other bytes."""
+"""A copy that is no longer than the plan is a loss only if it shows other bytes."""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -10,9 +10,7 @@ import pytest
 from flightmode.agent.other_copies import WitnessAndStorages
 from flightmode.decide.plan_completion import list_ends_to_compare
 from flightmode.errors import ArchiveError
-from flightmode.model.backups.witness_wal import StandbyWal
-from flightmode.model.wal.copy_survey import CopySurvey
-from flightmode.model.wal.longest_history import Copy, WalRange
+from flightmode.model.wal.longest_history import Copy, LongestHistory, WalRange, build_node_copy, find_longest_history
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.postgres.wal.read_samples_setup import SIZE, build_page
@@ -21,6 +19,10 @@ NAME, END, FIRST = "000000010000000000000002", Lsn(3 * SIZE), TimelineHistory(1)
 STORED = Copy("first", FIRST, (WalRange(Lsn(SIZE), END),))
 OWN = build_page(2 * SIZE)[:100]
 OTHER = OWN.replace(b"x", b"y")
+
+
+def plan_without_wal(history: TimelineHistory, end: Lsn) -> LongestHistory:
+    return find_longest_history([build_node_copy("this node", history, end)])
 
 
 def build_comparison(room: Path, stored: bytes, failure: Exception | None = None) -> Callable[[], Awaitable[bool]]:
@@ -37,7 +39,7 @@ def build_comparison(room: Path, stored: bytes, failure: Exception | None = None
     copies = WitnessAndStorages(lambda: Mock(data_dir=room), None, room, {}, 0.0)
     copies._place, copies._size, copies._copies = room, SIZE, {"first": STORED}
     copies._stored = {"first": (Mock(fetch_segment=AsyncMock(side_effect=fetch)), Mock(files={NAME: Mock()}))}
-    return partial(copies.has_other_wal, StandbyWal("7", FIRST, END, FIRST), "first", END)
+    return partial(copies.has_other_wal, plan_without_wal(FIRST, END), "first", END)
 
 
 @pytest.mark.parametrize("differs", [True, False])
@@ -61,5 +63,5 @@ async def test_a_failed_fetch_stops_nothing_and_leaves_no_segment(tmp_path: Path
     ],
 )
 def test_a_copy_is_compared_at_its_end_or_its_fork(history: TimelineHistory, end: int, compared: int | None) -> None:
-    ends = list_ends_to_compare(StandbyWal("7", history, Lsn(end), history), CopySurvey((STORED,)))
+    ends = list_ends_to_compare(plan_without_wal(history, Lsn(end)), [STORED])
     assert ends.get("first") == compared
