@@ -214,3 +214,14 @@ async def test_a_shorter_copy_holds_up_only_a_forced_failover() -> None:
     with pytest.raises(StandbyIncomplete, match="the storage has other WAL") as no:
         await CompletionJob(CompleteStandby(1, "ams", may_rebuild=True), copies, Mock(), Mock()).run()
     assert no.value.case == ErrorCase.LOSES_COMMITS
+
+
+async def test_a_copy_that_gives_wal_is_compared_after_the_fetch() -> None:
+    ends = {"the witness": Lsn(STANDBY.end + 8), "the storage": Lsn(STANDBY.end + SIZE)}
+    held = tuple(Copy(name, STANDBY.history, (WalRange(Lsn(0), end),)) for name, end in ends.items())
+    copies = AsyncMock()
+    copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey(held)
+    copies.fetch_wal.return_value = copies.find_differing_segment.return_value = None
+    copies.has_other_wal.side_effect = lambda _plan, copy, _end: copies.fetch_wal.called and copy == "the witness"
+    with pytest.raises(StandbyIncomplete, match=f"commits: the witness has other WAL before {ends['the witness']}$"):
+        await CompletionJob(CompleteStandby(1, "ams", may_rebuild=True), copies, Mock(), Mock()).run()

@@ -10,41 +10,45 @@ import pytest
 from flightmode.agent.other_copies import WitnessAndStorages
 from flightmode.decide.plan_completion import list_ends_to_compare
 from flightmode.errors import ArchiveError
-from flightmode.model.wal.longest_history import Copy, LongestHistory, WalRange, build_node_copy, find_longest_history
+from flightmode.model.wal.longest_history import Copy, WalRange, build_node_copy, find_longest_history
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.postgres.wal.read_samples_setup import SIZE, build_page
 
 NAME, END, FIRST = "000000010000000000000002", Lsn(3 * SIZE), TimelineHistory(1)
 STORED = Copy("first", FIRST, (WalRange(Lsn(SIZE), END),))
+WITNESS = Copy("wit", FIRST, (WalRange(Lsn(SIZE), Lsn(END + 8)),))
 OWN = build_page(2 * SIZE)[:100]
 OTHER = OWN.replace(b"x", b"y")
 
 
-def plan_without_wal(history: TimelineHistory, end: Lsn) -> LongestHistory:
-    return find_longest_history([build_node_copy("this node", history, end)])
+def build_comparison(
+    room: Path, stored: bytes, failure: Exception | None = None, *, is_added: bool = False
+) -> Callable[[], Awaitable[bool]]:
+    """The standby has a recycled file's bytes after its WAL switch, and the storage has zeros.
 
-
-def build_comparison(room: Path, stored: bytes, failure: Exception | None = None) -> Callable[[], Awaitable[bool]]:
-    """The standby has a recycled file's bytes after its WAL switch, and the storage has zeros."""
+    `is_added`: the standby lacks that segment, and the plan takes it from the witness.
+    """
 
     def fetch(_name: str, into: Path, _checksum: str) -> None:
         into.write_bytes(stored.ljust(SIZE, b"\0"))
         if failure is not None:
             raise failure
 
-    for each in ("pg_wal", "first"):
+    for each in ("pg_wal", "plan", "first"):
         (room / each).mkdir()
-    (room / "pg_wal" / NAME).write_bytes(OWN.ljust(SIZE, b"r"))
+    (room / ("plan" if is_added else "pg_wal") / NAME).write_bytes(OWN.ljust(SIZE, b"r"))
     copies = WitnessAndStorages(lambda: Mock(data_dir=room), None, room, {}, 0.0)
-    copies._place, copies._size, copies._copies = room, SIZE, {"first": STORED}
+    copies._place, copies._size, copies._copies = room, SIZE, {"first": STORED, "wit": WITNESS}
     copies._stored = {"first": (Mock(fetch_segment=AsyncMock(side_effect=fetch)), Mock(files={NAME: Mock()}))}
-    return partial(copies.has_other_wal, plan_without_wal(FIRST, END), "first", END)
+    own = build_node_copy("this node", FIRST, Lsn(SIZE + 8) if is_added else END)
+    return partial(copies.has_other_wal, find_longest_history([own, WITNESS] if is_added else [own]), "first", END)
 
 
+@pytest.mark.parametrize("is_added", [True, False])
 @pytest.mark.parametrize("differs", [True, False])
-async def test_only_the_bytes_before_the_padding_count(tmp_path: Path, differs: bool) -> None:
-    assert await build_comparison(tmp_path, OTHER if differs else OWN)() == differs
+async def test_only_the_bytes_before_the_padding_count(tmp_path: Path, differs: bool, is_added: bool) -> None:
+    assert await build_comparison(tmp_path, OTHER if differs else OWN, is_added=is_added)() == differs
 
 
 @pytest.mark.parametrize("failure", [TimeoutError(), ArchiveError("it broke off")], ids=repr)
@@ -63,5 +67,5 @@ async def test_a_failed_fetch_stops_nothing_and_leaves_no_segment(tmp_path: Path
     ],
 )
 def test_a_copy_is_compared_at_its_end_or_its_fork(history: TimelineHistory, end: int, compared: int | None) -> None:
-    ends = list_ends_to_compare(plan_without_wal(history, Lsn(end)), [STORED])
+    ends = list_ends_to_compare(find_longest_history([build_node_copy("this node", history, Lsn(end))]), [STORED])
     assert ends.get("first") == compared
