@@ -5,7 +5,8 @@
 The storage keeps the WAL of 28 days, which is the most with the default settings.  Base backups, their
 expiry and rehearsals come on top.
 
-`--against` names another checkout with its own .venv.  Its calls are multiplied by this tree's schedule.
+`--against` names another checkout with its own .venv, which must have the modules that this file imports.
+Its calls are multiplied by this tree's schedule.
 """
 
 import asyncio
