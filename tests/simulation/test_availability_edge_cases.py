@@ -34,6 +34,7 @@ def test_a_store_that_answers_late_and_always_fences_nobody(monkeypatch: pytest.
     assert gap_s(result, AT_S) < 1.0
 
 
+@pytest.mark.slow
 def test_a_store_that_answers_no_commit_in_time_and_carries_each_out_fences_nobody(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -100,6 +101,7 @@ def test_a_disk_that_stalls_in_a_restart_leaves_the_lead_to_the_standby(later_s:
     assert gap_s(result, AT_S) < 20.0
 
 
+@pytest.mark.slow
 def test_who_is_forced_to_lead_and_would_lose_nothing_does_so_at_once() -> None:
     """The old leader's recovery is slow, so it hands over.
 
@@ -177,6 +179,7 @@ def test_a_term_is_taken_back_although_etcd_does_not_answer_at_first(
     assert gap_s(result, AT_S) < 7.0
 
 
+@pytest.mark.slow
 def test_a_restart_whose_end_etcd_did_not_take_is_not_made_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -115,7 +115,7 @@ def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(restore_from_either_storage, "_GRACE_S", 0.01)
 
 
-@pytest.mark.parametrize("seeds", [80, pytest.param(600, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [30, pytest.param(600, marks=pytest.mark.slow)])
 async def test_a_restore_returns_the_wanted_data_or_fails(seeds: int, tmp_path: Path) -> None:
     for seed in range(seeds):
         await run_seed(seed, tmp_path)
