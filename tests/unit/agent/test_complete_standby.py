@@ -20,7 +20,7 @@ from flightmode.model.backups.witness_wal import FetchedWal, FetchedWalEnd, List
 from flightmode.model.cluster.action import CompleteStandby
 from flightmode.model.cluster.cluster_state import StandbyCompletion
 from flightmode.model.wal.copy_survey import CopySurvey
-from flightmode.model.wal.longest_history import Copy, Piece, SilentCopy, WalRange
+from flightmode.model.wal.longest_history import Base, Copy, Piece, SilentCopy, WalRange
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
@@ -225,3 +225,29 @@ async def test_a_copy_that_gives_wal_is_compared_after_the_fetch() -> None:
     copies.has_other_wal.side_effect = lambda _plan, copy, _end: copies.fetch_wal.called and copy == "the witness"
     with pytest.raises(StandbyIncomplete, match=f"commits: the witness has other WAL before {ends['the witness']}$"):
         await CompletionJob(CompleteStandby(1, "ams", may_rebuild=True), copies, Mock(), Mock()).run()
+
+
+@pytest.mark.parametrize("agrees_with_standby", [True, False])
+async def test_only_the_comparison_with_the_last_plan_counts(agrees_with_standby: bool) -> None:
+    """The witness's WAL does not continue the standby's, so the second plan adds nothing."""
+    ends = {"the witness": END, "the storage": Lsn(SIZE)}
+    held = tuple(Copy(name, STANDBY.history, (WalRange(Lsn(0), end),)) for name, end in ends.items())
+    copies = AsyncMock()
+    copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey(held)
+    copies.fetch_wal.return_value, copies.find_differing_segment.return_value = None, NAME
+    copies.has_other_wal.side_effect = lambda plan, *_: bool(plan.pieces) == agrees_with_standby
+    order = CompleteStandby(1, "ams", may_rebuild=True, drops_commits=not agrees_with_standby, stops_at_any_loss=True)
+    with pytest.raises(StandbyIncomplete, match="the witness has WAL up to") as no:
+        await CompletionJob(order, copies, Mock(), Mock()).run()
+    assert ("the storage has other WAL" in no.value.message) != agrees_with_standby
+
+
+async def test_a_rebuild_compares_before_the_restore_moves_the_fetched_wal() -> None:
+    begin, copies = Lsn(3 * SIZE), AsyncMock()
+    stored = Copy("the storage", STANDBY.history, (WalRange(begin, Lsn(4 * SIZE)),), (Base(begin, begin, "full"),))
+    witness = Copy("the witness", STANDBY.history, (WalRange(begin, Lsn(begin + 8)),))
+    copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey((witness, stored))
+    copies.fetch_wal.return_value, copies.check_wal.return_value = None, stored.end
+    copies.has_other_wal.side_effect = lambda _, copy, _end: copy == witness.name and not copies.restore_backup.called
+    with pytest.raises(StandbyIncomplete, match="the witness has other WAL"):
+        await CompletionJob(CompleteStandby(1, "ams", may_rebuild=True), copies, AsyncMock(), AsyncMock()).run()

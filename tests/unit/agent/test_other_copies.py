@@ -23,11 +23,12 @@ OTHER = OWN.replace(b"x", b"y")
 
 
 def build_comparison(
-    room: Path, stored: bytes, failure: Exception | None = None, *, is_added: bool = False
+    room: Path, stored: bytes, failure: Exception | None = None, *, is_added: bool = False, own: Copy | None = None
 ) -> Callable[[], Awaitable[bool]]:
     """The standby has a recycled file's bytes after its WAL switch, and the storage has zeros.
 
     `is_added`: the standby lacks that segment, and the plan takes it from the witness.
+    `own`: another standby, to which the plan adds what the witness has.
     """
 
     def fetch(_name: str, into: Path, _checksum: str) -> None:
@@ -41,8 +42,9 @@ def build_comparison(
     copies = WitnessAndStorages(lambda: Mock(data_dir=room), None, room, {}, 0.0)
     copies._place, copies._size, copies._copies = room, SIZE, {"first": STORED, "wit": WITNESS}
     copies._stored = {"first": (Mock(fetch_segment=AsyncMock(side_effect=fetch)), Mock(files={NAME: Mock()}))}
-    own = build_node_copy("this node", FIRST, Lsn(SIZE + 8) if is_added else END)
-    return partial(copies.has_other_wal, find_longest_history([own, WITNESS] if is_added else [own]), "first", END)
+    node = own or build_node_copy("this node", FIRST, Lsn(SIZE + 8) if is_added else END)
+    plan = find_longest_history([node, WITNESS] if is_added or own else [node])
+    return partial(copies.has_other_wal, plan, "first", END)
 
 
 @pytest.mark.parametrize("is_added", [True, False])
@@ -55,6 +57,23 @@ async def test_only_the_bytes_before_the_padding_count(tmp_path: Path, differs: 
 async def test_a_failed_fetch_stops_nothing_and_leaves_no_segment(tmp_path: Path, failure: Exception) -> None:
     assert not await build_comparison(tmp_path, OTHER, failure)()
     assert not (tmp_path / "first" / NAME).exists()
+
+
+async def test_a_copy_that_ends_before_the_added_wal_is_compared_with_the_standby(tmp_path: Path) -> None:
+    assert await build_comparison(tmp_path, OTHER, own=build_node_copy("this node", FIRST, Lsn(END + 4)))()
+
+
+async def test_the_segment_of_a_fork_has_the_name_of_the_plans_timeline(tmp_path: Path) -> None:
+    second = TimelineHistory(2, (TimelineSwitch(1, Lsn(END - 8)),))
+    compare = build_comparison(tmp_path, OTHER, own=build_node_copy("this node", second, END))
+    (tmp_path / "pg_wal" / NAME).rename(tmp_path / "pg_wal" / f"00000002{NAME[8:]}")
+    assert await compare()
+
+
+async def test_nothing_is_fetched_for_a_segment_that_the_standby_has_recycled(tmp_path: Path) -> None:
+    compare = build_comparison(tmp_path, OTHER, AssertionError("it was fetched"))
+    (tmp_path / "pg_wal" / NAME).unlink()
+    assert not await compare()
 
 
 @pytest.mark.parametrize(
