@@ -7,6 +7,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from structlog.testing import capture_logs
 
 from flightmode.errors import ServerRefusedConnection, ServerSilent
 from flightmode.model.postgres.postgres_state import FenceView, PostgresRunState, PostgresView
@@ -100,6 +101,14 @@ async def test_any_other_server_waits_for_its_sample(node: Node, failure: Except
     assert [await node.has_file_after(60) for _ in range(2)] == [False, False]
     node.failure, node.can_sample = None, True
     assert await node.has_file_after(0)
+
+
+async def test_a_sample_that_keeps_failing_is_logged_once(node: Node) -> None:
+    node.can_sample = False
+    with capture_logs() as logs:
+        for _ in range(3):
+            await node.has_file_after(1)
+    assert [each["why"] for each in logs if "sample" in each["event"]] == ["the disk fails"]
 
 
 async def test_marked_data_gets_the_file_once_it_is_detached(node: Node, tmp_path: Path) -> None:
