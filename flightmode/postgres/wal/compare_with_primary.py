@@ -36,6 +36,7 @@ _SCAN_S: Final = 2.0
 _FOLLOW_S: Final = 0.3
 _ASK_EVERY_S: Final = 0.5
 _STORE_EVERY_S: Final = 5.0
+_WARN_EVERY_S: Final = 600.0
 
 
 class WalComparison:
@@ -50,7 +51,7 @@ class WalComparison:
         self._task: asyncio.Task[None] | None = None
         self._lost_until: Lsn | None = None
         """A finding counts even while its mark can't be written."""
-        self._last_failure = ""
+        self._warned_s = -math.inf
         self._forget_samples()
 
     def _forget_samples(self) -> None:
@@ -90,11 +91,11 @@ class WalComparison:
             try:
                 system, size = seen.data.system_identifier, seen.retention.segment_bytes
                 await self._sample(system, seen.history, seen.replayed, size, is_compared=is_compared)
-                self._sampled_at, self._last_failure = at, ""
+                self._sampled_at = at
             except (PostgresError, OSError) as failure:
-                if str(failure) != self._last_failure:
+                if time.monotonic() - self._warned_s >= _WARN_EVERY_S:
+                    self._warned_s = time.monotonic()
                     _log.warning("could not sample the standby's WAL", why=str(failure))
-                self._last_failure = str(failure)
         # A primary that streams but can't answer may be out of connections, so it gets few more.
         was_asked = pid is not None and pid == self._asked_pid
         pause_s = _STORE_EVERY_S if was_asked and self._lost_until is None else _ASK_EVERY_S

@@ -2,14 +2,17 @@
 
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from pathlib import Path
 from time import monotonic
 from typing import Final
 
+import structlog
+
 from flightmode.errors import PostgresError
 from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
+
+_log = structlog.get_logger("postgres.passfile")
 
 _FIRST_SAMPLE_S: Final = 5.0
 """How long a recovering server waits for the file.  It may need its primary to become consistent."""
@@ -24,6 +27,7 @@ class PassfileRestorer:
         self._path, self._disk, self._write = path, disk, write
         self._first_look_s = math.inf
         self._checked_s = -math.inf
+        self._has_warned = False
         self.has_written = False
         self.may_write = False
         """A look has allowed the file.  Until then, only a start, a copy or a rewind writes it."""
@@ -44,8 +48,15 @@ class PassfileRestorer:
         self.may_write |= may_connect
         if may_connect and now_s - self._checked_s >= _CHECK_EVERY_S:
             self._checked_s = now_s
-            # The next check tries again.
-            with suppress(PostgresError, OSError):
-                if not self.has_written or not await self._disk.read("its password file", self._path.exists):
-                    await self._write()
-                    self.has_written = True
+            await self._write_if_missing()
+
+    async def _write_if_missing(self) -> None:
+        """After a failure, the next check tries again."""
+        try:
+            if not self.has_written or not await self._disk.read("its password file", self._path.exists):
+                await self._write()
+                self.has_written, self._has_warned = True, False
+        except (PostgresError, OSError) as failure:
+            if not self._has_warned:
+                _log.warning("could not restore the password file", why=str(failure))
+            self._has_warned = True

@@ -128,7 +128,9 @@ async def test_a_stand_in_outlives_the_deletion(node: Node, tmp_path: Path, run:
 
 async def test_a_failed_write_is_repeated(node: Node, tmp_path: Path) -> None:
     (tmp_path / "rewind").write_text("")
-    assert not await node.has_file_after(0)
+    with capture_logs() as logs:
+        assert [await node.has_file_after(1) for _ in range(2)] == [False, False]
+    assert sum("password file" in each["event"] for each in logs) == 1
     (tmp_path / "rewind").write_text("secret")
     assert await node.has_file_after(1)
 
