@@ -75,12 +75,12 @@ class CompletionJob:
                 self._require_consent(plan, survey)
             assert plan.base is not None and plan.base_copy is not None
             if plan.base_copy == THIS_NODE and not plan.pieces:
-                await self._compare_copies(plan, compared)
+                await self._compare_copies(standby, plan, compared)
                 return plan, standby.end
             try:
                 unreadable = await self.copies.fetch_wal(plan)
                 if unreadable is None:
-                    await self._compare_copies(plan, compared)
+                    await self._compare_copies(standby, plan, compared)
                     return plan, await self._prepare_base(standby, plan)
                 self._failed.append(unreadable[0])
                 self._causes.append(unreadable[1])
@@ -90,8 +90,10 @@ class CompletionJob:
                 if sum(isinstance(each, tuple) for each in self._failed) >= _MOST_BASES:
                     self.order = replace(self.order, may_rebuild=False)
 
-    async def _compare_copies(self, plan: LongestHistory, copies: Sequence[Copy | SilentCopy]) -> None:
-        ends = list_ends_to_compare(plan, copies)
+    async def _compare_copies(
+        self, standby: StandbyWal, plan: LongestHistory, copies: Sequence[Copy | SilentCopy]
+    ) -> None:
+        ends = list_ends_to_compare(standby, plan, copies)
         self._differing = {copy: end for copy, end in ends.items() if await self.copies.has_other_wal(plan, copy, end)}
 
     async def _prepare_base(self, standby: StandbyWal, plan: LongestHistory) -> Lsn:

@@ -74,13 +74,19 @@ def _remove_failed(copy: Copy, failed: Sequence[Piece | tuple[str, Base]]) -> Co
     return replace(copy, wal=wal, bases=tuple(each for each in copy.bases if (copy.name, each) not in failed))
 
 
-def list_ends_to_compare(plan: LongestHistory, copies: Iterable[Copy | SilentCopy]) -> dict[str, Lsn]:
-    """Return where each copy ends or forks within the plan.  Only the bytes show that the plan has its commits."""
-    ends = {}
+def list_ends_to_compare(
+    standby: StandbyWal, plan: LongestHistory, copies: Iterable[Copy | SilentCopy]
+) -> dict[str, Lsn]:
+    """Return where each copy ends or forks within the plan.  Only the bytes show that the plan has its commits.
+
+    A rebuild has no WAL between the standby's end and its backup.  The standby's files have older bytes there.
+    """
+    own_end, ends = find_shared_end(standby.history, plan.history, standby.end), {}
+    begin = plan.pieces[0].begin if plan.pieces else plan.end
     for copy in (each for each in copies if isinstance(each, Copy)):
         shared = find_shared_end(copy.history, plan.history, copy.end)
         held = [min(each.end, shared) for each in copy.wal if each.begin < min(each.end, shared)]
-        if held and max(held) <= plan.end:
+        if held and (max(held) <= own_end or begin < max(held) <= plan.end):
             ends[copy.name] = max(held)
     return ends
 

@@ -10,7 +10,8 @@ import pytest
 from flightmode.agent.other_copies import WitnessAndStorages
 from flightmode.decide.plan_completion import list_ends_to_compare
 from flightmode.errors import ArchiveError
-from flightmode.model.wal.longest_history import Copy, WalRange, build_node_copy, find_longest_history
+from flightmode.model.backups.witness_wal import StandbyWal
+from flightmode.model.wal.longest_history import Base, Copy, WalRange, build_node_copy, find_longest_history
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.postgres.wal.read_samples_setup import SIZE, build_page
@@ -86,5 +87,18 @@ async def test_nothing_is_fetched_for_a_segment_that_the_standby_has_recycled(tm
     ],
 )
 def test_a_copy_is_compared_at_its_end_or_its_fork(history: TimelineHistory, end: int, compared: int | None) -> None:
-    ends = list_ends_to_compare(find_longest_history([build_node_copy("this node", history, Lsn(end))]), [STORED])
+    plan = find_longest_history([build_node_copy("this node", history, Lsn(end))])
+    ends = list_ends_to_compare(StandbyWal("7", history, Lsn(end), history), plan, [STORED])
     assert ends.get("first") == compared
+
+
+@pytest.mark.parametrize(
+    ("own_end", "backup", "is_compared"), [(0, 8, True), (-8, 8, False), (-8, 0, False), (-16, -8, True)]
+)
+def test_a_rebuild_compares_no_copy_that_ends_between_the_standby_and_the_backup(
+    own_end: int, backup: int, is_compared: bool
+) -> None:
+    """The positions count from the copy's end."""
+    start, standby = Lsn(END + backup), StandbyWal("7", FIRST, Lsn(END + own_end), FIRST)
+    second = Copy("second", FIRST, (WalRange(start, Lsn(END + SIZE)),), (Base(start, start, "full"),))
+    assert ("first" in list_ends_to_compare(standby, find_longest_history([second]), [STORED])) == is_compared
