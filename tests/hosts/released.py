@@ -16,6 +16,8 @@ from hosts.image import CACHE, made_once
 ROOT = Path(__file__).parents[2]
 RELEASED = sorted(path.stem for path in (ROOT / "tests" / "house" / "released").glob("*.txt"))
 """The released commits."""
+_FOR_DEBIANS_PYTHON = {"soupsieve==4.1.6": "soupsieve==2.10"}
+"""e7cd0cbe has a pin that needs Python 3.11.5, and Debian 12 has 3.11.2."""
 
 
 def environment_of(commit: str) -> dict[str, str]:
@@ -24,14 +26,16 @@ def environment_of(commit: str) -> dict[str, str]:
     The release gets the versions of its dependencies that it was tested with.
     """
     built = made_once(CACHE, f"release-{commit}", lambda draft: _build(commit, draft))
-    (wheel,) = built.glob("flightmode-*.whl")
-    pins = ("--constraint", str(built / "constraints.txt"))
-    site = made_once(
-        CACHE,
-        f"release-{commit}-{sys.implementation.cache_tag}",
-        lambda draft: _pip("install", "--target", str(draft), *pins, str(wheel)),
-    )
+    site = made_once(CACHE, f"release-{commit}-{sys.implementation.cache_tag}", lambda draft: _install(built, draft))
     return {**os.environ, "PYTHONPATH": str(site)}
+
+
+def _install(built: Path, into: Path) -> None:
+    (wheel,) = built.glob("flightmode-*.whl")
+    pins = (_FOR_DEBIANS_PYTHON.get(each, each) for each in (built / "constraints.txt").read_text().splitlines())
+    with tempfile.NamedTemporaryFile("w") as file:
+        print(*pins, sep="\n", file=file, flush=True)
+        _pip("install", "--target", str(into), "--constraint", file.name, str(wheel))
 
 
 def _build(commit: str, into: Path) -> None:
