@@ -18,7 +18,7 @@ from flightmode.decide.plan_completion import (
     list_ends_to_compare,
     plan_completion,
 )
-from flightmode.errors import ArchiveError, NoRoomForCopy, StandbyIncomplete
+from flightmode.errors import ArchiveError, FlightmodeError, NoRoomForCopy, StandbyIncomplete
 from flightmode.errors.base import ErrorCase, LossPreview
 from flightmode.model.backups.witness_wal import StandbyWal
 from flightmode.model.cluster.action import CompleteStandby
@@ -67,45 +67,65 @@ class CompletionJob:
     async def _prepare_best_plan(self, standby: StandbyWal, survey: CopySurvey) -> tuple[LongestHistory, Lsn]:
         """Fetch and check all that a plan needs, and plan again without what fails.  It changes no data."""
         # Only a forced failover may rebuild.  A booted leader's own bytes are the newest, and nobody attends it.
-        compared = survey.copies if self.order.may_rebuild else ()
+        compared = (*survey.copies, *self.order.nodes) if self.order.may_rebuild else ()
         while True:
             plan, self._differing = plan_completion(self.order, standby, survey, self._failed), {}
-            # A person who gives commits up must see the whole loss, and only the fetch shows a damaged file.
-            if not self.order.drops_commits:
-                self._require_consent(plan, survey)
-            assert plan.base is not None and plan.base_copy is not None
+            self._refuse_early(plan, survey)
             if plan.base_copy == THIS_NODE and not plan.pieces:
-                await self._compare_copies(standby, plan, compared)
-                return plan, standby.end
-            try:
-                unreadable = await self.copies.fetch_wal(plan)
-                if unreadable is None:
-                    await self._compare_copies(standby, plan, compared)
-                    return plan, await self._prepare_base(standby, plan)
-                self._failed.append(unreadable[0])
-                self._causes.append(unreadable[1])
-            except (StandbyIncomplete, ArchiveError, NoRoomForCopy, OSError) as failure:
-                self._failed.append((plan.base_copy, plan.base))
-                self._causes.append(str(failure) if isinstance(failure, OSError) else failure.message)
-                if sum(isinstance(each, tuple) for each in self._failed) >= _MOST_BASES:
-                    self.order = replace(self.order, may_rebuild=False)
+                return await self._compare_copies(standby, plan, compared), standby.end
+            if (goal := await self._attempt(plan, self._fetch_wal(standby, plan))) is None:
+                continue
+            plan = await self._compare_copies(standby, plan, compared)
+            self._refuse_early(plan, survey)
+            if plan.base_copy == THIS_NODE or await self._attempt(plan, self._restore_backup(plan, goal)) is not None:
+                return plan, goal
 
-    async def _compare_copies(
-        self, standby: StandbyWal, plan: LongestHistory, copies: Sequence[Copy | SilentCopy]
-    ) -> None:
-        ends = list_ends_to_compare(standby, plan, copies)
-        self._differing = {copy: end for copy, end in ends.items() if await self.copies.has_other_wal(plan, copy, end)}
+    def _refuse_early(self, plan: LongestHistory, survey: CopySurvey) -> None:
+        # A person who gives commits up must see the whole loss, and only the fetch shows a damaged file.
+        if not self.order.drops_commits:
+            self._require_consent(plan, survey)
 
-    async def _prepare_base(self, standby: StandbyWal, plan: LongestHistory) -> Lsn:
-        """Return the position that the replay must reach."""
+    async def _attempt(self, plan: LongestHistory, step: Awaitable[Lsn | None]) -> Lsn | None:
+        """Return what the step returns.  None: it has failed, and the next plan has another base."""
+        assert plan.base is not None and plan.base_copy is not None
+        try:
+            return await step
+        except (StandbyIncomplete, ArchiveError, NoRoomForCopy, OSError) as failure:
+            self._failed.append((plan.base_copy, plan.base))
+            self._causes.append(_describe_failure(failure))
+            if sum(isinstance(each, tuple) for each in self._failed) >= _MOST_BASES:
+                self.order = replace(self.order, may_rebuild=False)
+            return None
+
+    async def _fetch_wal(self, standby: StandbyWal, plan: LongestHistory) -> Lsn | None:
+        """Return the position that the replay must reach.  None: a piece can't be read, and the next plan lacks it."""
+        if (unreadable := await self.copies.fetch_wal(plan)) is not None:
+            self._failed.append(unreadable[0])
+            self._causes.append(unreadable[1])
+            return None
         goal = await self.copies.check_wal(plan)
-        if plan.base_copy != THIS_NODE:
-            await self.copies.restore_backup(plan, goal)
-        elif (differing := await self.copies.find_differing_segment(standby, plan)) is not None:
+        if plan.base_copy == THIS_NODE and (differing := await self.copies.find_differing_segment(standby, plan)):
             # Two histories share a timeline, and no position shows which commits were acknowledged.
             self.order = replace(self.order, may_rebuild=False)
             raise StandbyIncomplete(f"the WAL of {plan.pieces[0].copy} differs from this node's in {differing}")
         return goal
+
+    async def _restore_backup(self, plan: LongestHistory, goal: Lsn) -> Lsn:
+        await self.copies.restore_backup(plan, goal)
+        return goal
+
+    async def _compare_copies(
+        self, standby: StandbyWal, plan: LongestHistory, copies: Sequence[Copy | SilentCopy]
+    ) -> LongestHistory:
+        """Note the copies that have other bytes.  Return the plan with each copy as unknown that can't be compared."""
+        for copy, end in list_ends_to_compare(standby, plan, copies).items():
+            try:
+                if await self.copies.has_other_wal(plan, copy, end):
+                    self._differing[copy.name] = end
+            except (FlightmodeError, OSError) as failure:
+                why = f"its WAL before {end} could not be compared: {_describe_failure(failure)}"
+                plan = replace(plan, unknown=(*plan.unknown, SilentCopy(copy.name, why)))
+        return plan
 
     def _require_consent(self, plan: LongestHistory, survey: CopySurvey) -> None:
         dropped, unknown = self._list_losses(plan, survey), describe_unknown(plan.unknown)
@@ -160,6 +180,10 @@ class CompletionJob:
         if WITNESS_COPY in (*(each.copy for each in plan.left_out), *self._differing):
             return "its WAL could not be added"
         return next((each.why for each in plan.unknown if each.name == WITNESS_COPY), survey.witness_damage)
+
+
+def _describe_failure(failure: FlightmodeError | OSError) -> str:
+    return failure.message if isinstance(failure, FlightmodeError) else str(failure)
 
 
 def _build_preview(plan: LongestHistory, end: Lsn) -> LossPreview:

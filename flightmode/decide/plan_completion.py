@@ -21,7 +21,7 @@ from flightmode.model.wal.longest_history import (
     find_shared_end,
     list_dropped,
 )
-from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.model.wal.timeline import TimelineHistory
 
 
@@ -76,18 +76,19 @@ def _remove_failed(copy: Copy, failed: Sequence[Piece | tuple[str, Base]]) -> Co
 
 def list_ends_to_compare(
     standby: StandbyWal, plan: LongestHistory, copies: Iterable[Copy | SilentCopy]
-) -> dict[str, Lsn]:
+) -> dict[Copy, Lsn]:
     """Return where each copy ends or forks within the plan.  Only the bytes show that the plan has its commits.
 
-    A rebuild has no WAL between the standby's end and its backup.  The standby's files have older bytes there.
+    A rebuild replaces the standby's data, so the standby then counts as a copy.
     """
-    own_end, ends = find_shared_end(standby.history, plan.history, standby.end), {}
-    begin = plan.pieces[0].begin if plan.pieces else plan.end
-    for copy in (each for each in copies if isinstance(each, Copy)):
+    replaced = [] if plan.base_copy == THIS_NODE else [build_node_copy(THIS_NODE, standby.history, standby.end)]
+    silent, ends = {each.name for each in plan.unknown}, {}
+    for copy in (each for each in (*copies, *replaced) if isinstance(each, Copy) and each.name not in silent):
         shared = find_shared_end(copy.history, plan.history, copy.end)
-        held = [min(each.end, shared) for each in copy.wal if each.begin < min(each.end, shared)]
-        if held and (max(held) <= own_end or begin < max(held) <= plan.end):
-            ends[copy.name] = max(held)
+        held = (*copy.wal, *(WalRange(NOWHERE, each.stop) for each in copy.bases if each.backup is None))
+        end = max((min(each.end, shared) for each in held if each.begin < shared), default=NOWHERE)
+        if NOWHERE < end <= plan.end:
+            ends[copy] = end
     return ends
 
 

@@ -206,10 +206,10 @@ class OtherCopies(Protocol):
     async def find_differing_segment(self, standby: StandbyWal, plan: LongestHistory) -> str | None:
         """Return a fetched segment whose bytes before the standby's end are not the standby's."""
 
-    async def has_other_wal(self, plan: LongestHistory, copy: str, end: Lsn) -> bool:
-        """Whether a copy's last bytes before `end` differ from the fetched plan's, or else from the standby's.
+    async def has_other_wal(self, plan: LongestHistory, copy: Copy, end: Lsn) -> bool:
+        """Whether a copy's last bytes before `end` differ from the fetched plan's, or else from its base's.
 
-        False also if they can't be read.
+        Raises FlightmodeError or OSError if it can't tell.
         """
 
     async def add_wal(self, standby: StandbyWal, plan: LongestHistory, goal: Lsn) -> None:

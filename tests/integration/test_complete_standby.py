@@ -23,7 +23,9 @@ from flightmode.model.backups.witness_wal import FetchedWal
 from flightmode.model.cluster.action import CompleteStandby
 from flightmode.model.cluster.cluster_state import StandbyCompletion
 from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.wal.longest_history import build_node_copy
 from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.postgres.datadir.preserve_wal_across_rewind import saved_wal_dir
 from flightmode.postgres.wal import add_to_standby
 from flightmode.process import run_program
@@ -206,7 +208,7 @@ async def test_a_shorter_witness_with_other_commits_is_a_loss(bed: Bed, switches
 
 
 @pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
-async def test_a_shorter_storage_is_a_loss_only_if_it_shows_other_bytes(
+async def test_a_shorter_storage_is_a_loss_if_it_shows_other_bytes_and_unknown_if_none(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def hang(*_: object) -> None:
@@ -224,7 +226,28 @@ async def test_a_shorter_storage_is_a_loss_only_if_it_shows_other_bytes(
     monkeypatch.setattr(other_copies, "_COMPARE_S", 0.1)
     for failure in (ArchiveError("a wrong checksum"), hang):
         monkeypatch.setattr(archive, "fetch_segment", AsyncMock(side_effect=failure))
-        assert (await bed.complete(asks_witness=False, stops_at_any_loss=True)).dropped == ()
+        with pytest.raises(StandbyIncomplete, match="It is unknown what first has: its WAL before") as refusal:
+            await bed.complete(asks_witness=False, stops_at_any_loss=True)
+        assert (await bed.complete(asks_witness=False, preview=refusal.value.preview)).silent == ("first",)
+
+
+async def test_a_shorter_node_is_compared_too(bed: Bed) -> None:
+    async def complete_beside(name: str, node: Node) -> StandbyCompletion:
+        other = build_node_copy(name, TimelineHistory(1), (await node.observe()).position)
+        return await bed.complete(asks_witness=False, nodes=(other,))
+
+    lhr = await bed.machine.standby("lhr", bed.ams)
+    await caught_up(lhr, bed.ams)
+    await lhr.server.detach()
+    await lhr.until("its receiver is gone", lambda seen: seen.receiver is None)
+    await reset_primary(bed, 2)
+    await write(bed.ams, 1)
+    await bed.fra.start(PostgresRole.STANDBY)
+    done = await complete_beside("lhr", lhr)
+    assert (done.dropped, done.silent) == ((), ())
+    assert (await complete_beside("nowhere", lhr)).silent == ("nowhere",)
+    with pytest.raises(StandbyIncomplete, match="would lose commits: ams has other WAL"):
+        await complete_beside("ams", bed.ams)
 
 
 @pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
@@ -258,9 +281,11 @@ async def test_a_storage_that_lags_is_no_loss_whatever_became_of_its_last_segmen
     bed.storages["first"], own = lambda: archive, wal_dir(bed.fra) / name
     for kept in (bed.size, used, 0):
         own.write_bytes(own.read_bytes()[:kept].ljust(bed.size, b"r"))
-        assert (await bed.complete(asks_witness=False, stops_at_any_loss=True)).dropped == ()
+        done = await bed.complete(asks_witness=False)
+        assert (done.dropped, done.silent) == ((), () if kept else ("first",))
     own.unlink()
-    assert (await bed.complete(asks_witness=False, stops_at_any_loss=True)).dropped == ()
+    done = await bed.complete(asks_witness=False)
+    assert (done.dropped, done.silent) == ((), ("first",))
 
 
 async def test_a_witness_that_ends_just_after_a_fork_is_no_loss(bed: Bed) -> None:

@@ -86,11 +86,19 @@ def _cut_padding(segment: Path, end: int, size: int) -> int:
 
 
 def do_samples_differ(own: Path, other: Path, end: int, size: int) -> bool:
-    """Whether two files of a segment both have WAL before `end`, and it differs.  Raises OSError."""
-    if not (end := min(_cut_padding(each, end, size) for each in (own, other))):
-        return False
-    ours, theirs = (_read_bytes(each, _find_begin(end, size), end, size) for each in (own, other))
-    return bool(ours and theirs) and ours != theirs
+    """Whether two files of a segment have other WAL before `end`.  Raises OSError, DataUnreadable."""
+    if end := min(_cut_padding(each, end, size) for each in (own, other)):
+        ours, theirs = (_read_bytes(each, _find_begin(end, size), end, size) for each in (own, other))
+        if ours and theirs:
+            return ours != theirs
+    raise DataUnreadable("one of the two no longer has that segment")
+
+
+async def fetch_peer_segment(config: PostgresConfig, member: str, name: str, length: int, within_s: float) -> bytes:
+    """Return the start of a segment in another node's pg_wal.  Empty: it is gone.  Raises SourceNotReady."""
+    if member not in (each.name for each in config.peers):
+        raise SourceNotReady(f"this node's flightmode.toml lacks {member}")
+    return await _fetch_piece(config, member, (name, 0, length), tries=1, within_s=within_s)
 
 
 def take_sample(data_dir: Path, system: str, history: TimelineHistory, end: int, size: int) -> WalSample | None:
@@ -141,16 +149,20 @@ async def match_wal(config: PostgresConfig, standby: str, own: Copy, history: Ti
 
 
 async def _fetch_piece(
-    config: PostgresConfig, member: str, place: tuple[str, int, int], tries: int = _MATCH_TRIES
+    config: PostgresConfig,
+    member: str,
+    place: tuple[str, int, int],
+    tries: int = _MATCH_TRIES,
+    within_s: float = _MATCH_S,
 ) -> bytes:
     # Just after a boot, the agent has not written pgpass yet.
     password = await run_in_thread(read_password, config, OWN[REWIND])
     try:
         async with connect_to_peer(config, member, REWIND, password=password) as source:
-            ((content,),) = await fetch_rows(source, _PIECE, place, within_s=_MATCH_S)
+            ((content,),) = await fetch_rows(source, _PIECE, place, within_s=within_s)
     except SourceNotReady:
         if tries == 1:
             raise
         await asyncio.sleep(1)
-        return await _fetch_piece(config, member, place, tries - 1)
+        return await _fetch_piece(config, member, place, tries - 1, within_s)
     return content or b""

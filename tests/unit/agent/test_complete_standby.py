@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -13,14 +14,14 @@ from flightmode.agent import other_copies
 from flightmode.agent.complete_standby import CompletionJob
 from flightmode.agent.other_copies import WitnessAndStorages
 from flightmode.cli.commands import failover
-from flightmode.errors import RequestRefused, StandbyIncomplete, WitnessWalUnavailable
+from flightmode.errors import ArchiveError, RequestRefused, StandbyIncomplete, WitnessWalUnavailable
 from flightmode.errors.base import ErrorCase, LossPreview
 from flightmode.model.backups.backup_archive import WalSegment
 from flightmode.model.backups.witness_wal import FetchedWal, FetchedWalEnd, ListedLog, StandbyWal
 from flightmode.model.cluster.action import CompleteStandby
 from flightmode.model.cluster.cluster_state import StandbyCompletion
 from flightmode.model.wal.copy_survey import CopySurvey
-from flightmode.model.wal.longest_history import Base, Copy, Piece, SilentCopy, WalRange
+from flightmode.model.wal.longest_history import Base, Copy, Piece, SilentCopy, WalRange, build_node_copy
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
@@ -222,7 +223,7 @@ async def test_a_copy_that_gives_wal_is_compared_after_the_fetch() -> None:
     copies = AsyncMock()
     copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey(held)
     copies.fetch_wal.return_value = copies.find_differing_segment.return_value = None
-    copies.has_other_wal.side_effect = lambda _plan, copy, _end: copies.fetch_wal.called and copy == "the witness"
+    copies.has_other_wal.side_effect = lambda _plan, copy, _end: copies.fetch_wal.called and copy == held[0]
     with pytest.raises(StandbyIncomplete, match=f"commits: the witness has other WAL before {ends['the witness']}$"):
         await CompletionJob(CompleteStandby(1, "ams", may_rebuild=True), copies, Mock(), Mock()).run()
 
@@ -248,6 +249,51 @@ async def test_a_rebuild_compares_before_the_restore_moves_the_fetched_wal() -> 
     witness = Copy("the witness", STANDBY.history, (WalRange(begin, Lsn(begin + 8)),))
     copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey((witness, stored))
     copies.fetch_wal.return_value, copies.check_wal.return_value = None, stored.end
-    copies.has_other_wal.side_effect = lambda _, copy, _end: copy == witness.name and not copies.restore_backup.called
+    copies.has_other_wal.side_effect = lambda _, copy, _end: copy == witness and not copies.restore_backup.called
     with pytest.raises(StandbyIncomplete, match="the witness has other WAL"):
         await CompletionJob(CompleteStandby(1, "ams", may_rebuild=True), copies, AsyncMock(), AsyncMock()).run()
+    copies.restore_backup.assert_not_called()
+
+
+@pytest.mark.parametrize("failure", [ArchiveError("it broke off"), OSError("it broke off")], ids=repr)
+@pytest.mark.parametrize("name", ["the witness", "the storage", "lhr"])
+@pytest.mark.parametrize("adds_wal", [True, False])
+async def test_a_copy_that_cannot_be_compared_is_named_before_the_promotion(
+    name: str, failure: Exception, adds_wal: bool
+) -> None:
+    async def compare(_plan: object, copy: Copy, _end: Lsn) -> bool:
+        if copy.name == name:
+            raise failure
+        return False
+
+    ends = {"the witness": STANDBY.end, "the storage": Lsn(SIZE), "the second": END if adds_wal else Lsn(SIZE)}
+    held = tuple(Copy(each, STANDBY.history, (WalRange(Lsn(0), end),)) for each, end in ends.items())
+    copies = AsyncMock(has_other_wal=compare)
+    copies.await_replay.side_effect = lambda goal=STANDBY.end: replace(STANDBY, end=goal)
+    copies.survey.return_value, copies.check_wal.return_value = CopySurvey(held), END
+    copies.fetch_wal.return_value = copies.find_differing_segment.return_value = None
+    order = CompleteStandby(1, "ams", may_rebuild=True, nodes=(build_node_copy("lhr", STANDBY.history, Lsn(SIZE)),))
+    said = f"It is unknown what {name} has: its WAL before .* could not be compared: it broke off"
+    for asked in (replace(order, stops_at_any_loss=True), replace(order, preview=LossPreview(STANDBY.end, ()))):
+        with pytest.raises(StandbyIncomplete, match=said) as no:
+            await CompletionJob(asked, copies, Mock(), Mock()).run()
+        assert (no.value.case, no.value.preview.silent) == (ErrorCase.COPY_SILENT, (name,))
+    copies.add_wal.assert_not_called()
+    done = await CompletionJob(replace(order, preview=no.value.preview), copies, Mock(), Mock()).run()
+    assert (done.silent, done.dropped) == ((name,), ())
+    assert re.fullmatch(said, *done.unknown)
+
+
+@pytest.mark.parametrize(("end", "is_asked"), [(8, True), (7, False)])
+async def test_the_command_asks_again_about_a_copy_that_only_the_comparison_names(
+    monkeypatch: pytest.MonkeyPatch, end: int, is_asked: bool
+) -> None:
+    """A repeated command would stop at the silent witness again, before any comparison."""
+    previews = (LossPreview(8, ("the witness",)), LossPreview(end, ("the witness", "first")))
+    refusals = [RequestRefused("FM617: unknown", case=ErrorCase.COPY_SILENT, preview=each) for each in previews]
+    monkeypatch.setattr(failover, "submit_and_print", submit := AsyncMock(side_effect=[*refusals, {}]))
+    monkeypatch.setattr(failover, "confirm_cluster_name", confirm := Mock())
+    with nullcontext() if is_asked else pytest.raises(RequestRefused):
+        await failover._submit_failover(Mock(), OperatorRequest("/failover", {}, 1.0), "shop", json=False)
+    assert confirm.call_count == 1 + is_asked
+    assert submit.call_args.args[1].body["preview"]["silent"] == previews[is_asked].silent
