@@ -8,8 +8,8 @@ A disk may have forgotten flushed WAL, or may have been reset to a snapshot.  On
     only a storage knows a timeline    a person says whether this cluster wrote it
 """
 
-from dataclasses import replace
-from typing import Final, NamedTuple
+from dataclasses import dataclass, replace
+from typing import Final
 
 from flightmode.decide.ask_about_storages import ask_about_storages, find_trust_request
 from flightmode.decide.builders import SOON_S, make_decision
@@ -50,7 +50,8 @@ _AFTER_LOSS_S: Final = 60.0
 _LOOK_S: Final = 0.1
 
 
-class _JudgedStorages(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class _JudgedStorages:
     strange: list[Copy]
     """These follow another cluster's history."""
     doubted: list[Copy]

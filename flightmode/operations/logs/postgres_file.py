@@ -12,16 +12,18 @@ import zlib
 import zoneinfo
 from collections import deque
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone, tzinfo
 from functools import cache
-from typing import IO, BinaryIO, NamedTuple
+from typing import IO, BinaryIO
 
 _TIME = re.compile(rb'(?:\{.*"timestamp": ")?(\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:\.\d+)?) ?([A-Z]+|[+-]\d+)')
 """The start of a line of PostgreSQL, or the time in a line of our own services."""
 _POLL_MS = 300
 
 
-class FileLine(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class FileLine:
     """A complete line."""
 
     offset: int

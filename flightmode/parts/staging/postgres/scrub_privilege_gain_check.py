@@ -10,7 +10,8 @@ import asyncio
 import os
 import re
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from dataclasses import dataclass
+from typing import Final
 
 from flightmode.errors import RequestWrong
 from flightmode.parts.staging.postgres.password_verifier import matches_password
@@ -57,7 +58,8 @@ _PASSWORD: Final = re.compile(
 _QUOTES_AND_SPACES: Final = re.compile(r"""['"\s]""")
 
 
-class RoleRight(NamedTuple):
+@dataclass(frozen=True, slots=True, order=True)
+class RoleRight:
     """Something that a role has, with the two words that a statement needs to give it."""
 
     what: str
@@ -68,7 +70,8 @@ class RoleRight(NamedTuple):
     """A password's verifier, or a setting's value.  It is a secret."""
 
 
-class RoleSnapshot(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class RoleSnapshot:
     """The roles' rights, and the stored functions that have not run, with their databases."""
 
     rights: frozenset[RoleRight]

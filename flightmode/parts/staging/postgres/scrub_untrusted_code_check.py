@@ -6,7 +6,8 @@ the calls of each function, and only a superuser can stop that.
 """
 
 import asyncio
-from typing import Final, NamedTuple
+from dataclasses import dataclass
+from typing import Final
 
 from flightmode.errors import RequestWrong
 from flightmode.postgres.settings import STAND_IN, PostgresConfig
@@ -62,7 +63,8 @@ _RAN: Final = (
 )
 
 
-class UntrustedCode(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class UntrustedCode:
     """Code of a role that may not read all tables of its database."""
 
     catalog: str | None

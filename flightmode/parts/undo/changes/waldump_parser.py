@@ -7,8 +7,9 @@ gigabyte of WAL has ten million of them.
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Final, NamedTuple
+from typing import Final
 
 from flightmode.model.wal.lsn import Lsn
 from flightmode.parts.undo.changes.table_name_history import CatalogEdit, CatalogHistory
@@ -36,7 +37,8 @@ Written = dict[tuple[bytes, bytes], int]
 """How many records a transaction wrote, by pg_waldump's words for the operation and the file."""
 
 
-class CommittedTransaction(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class CommittedTransaction:
     """A transaction in pg_waldump's words.  Most are never looked at, so it is parsed on demand."""
 
     xids: list[bytes]

@@ -1,11 +1,13 @@
 """A statement of the scrub file excuses only the rights that it gives."""
 
+from dataclasses import replace
+
 import pytest
 
 from flightmode.parts.staging.postgres.scrub_privilege_gain_check import RoleRight, find_unexplained_right
 
 MEMBER = RoleRight("a membership", "shop", "bank", "1 2 f", "")
-ADMIN = MEMBER._replace(state="1 2 t")
+ADMIN = replace(MEMBER, state="1 2 t")
 CREATEDB = RoleRight("an attribute", "shop", "createdb", "1", "true")
 OWNER = RoleRight("a database", "shop", "bank", "", "")
 SETTING = RoleRight("a setting", "shop", "search_path", "0", "shop")
