@@ -70,7 +70,9 @@ class CompletionJob:
         compared = (*survey.copies, *self.order.nodes) if self.order.may_rebuild else ()
         while True:
             plan, self._differing = plan_completion(self.order, standby, survey, self._failed), {}
-            self._refuse_early(plan, survey)
+            # A refusal must name the copies that can't be compared too, so mere silence waits for the comparison.
+            if not compared or self._list_losses(plan, survey):
+                self._refuse_early(plan, survey)
             if plan.base_copy == THIS_NODE and not plan.pieces:
                 return await self._compare_copies(standby, plan, compared), standby.end
             if (goal := await self._attempt(plan, self._fetch_wal(standby, plan))) is None:

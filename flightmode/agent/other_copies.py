@@ -283,6 +283,9 @@ class WitnessAndStorages:
         name = segment_in_history(copy.history, number, self._size).file_name(self._size)
         if copy.name == THIS_NODE:
             return config.data_dir / "pg_wal" / name
+        # A storage may also list a file of another history under that name.
+        if copy.name in self._stored and not any(each.begin < end <= each.end for each in copy.wal):
+            raise DataUnreadable(f"{copy.name} does not have {name}")
         fetched = self._locate_files(copy.name) / name
         # The survey has fetched the witness's last segment.
         if copy.name in self._copies and (copy.name not in self._stored or await run_in_thread(fetched.exists)):
@@ -291,19 +294,14 @@ class WitnessAndStorages:
         try:
             async with limit_time(_COMPARE_S):
                 if copy.name in self._stored:
-                    await self._fetch_stored(copy.name, name, spare)
+                    archive, catalog = self._stored[copy.name]
+                    await archive.fetch_segment(name, spare, catalog.files[name].checksum)
                 else:
                     content = await fetch_peer_segment(config, copy.name, name, end - number * self._size, _COMPARE_S)
                     await run_in_thread(spare.write_bytes, content)
         except TimeoutError:
             raise DataUnreadable(f"{copy.name} did not give {name} within {_COMPARE_S:g} s") from None
         return spare
-
-    async def _fetch_stored(self, storage: str, name: str, into: Path) -> None:
-        archive, catalog = self._stored[storage]
-        if name not in catalog.files:
-            raise DataUnreadable(f"{storage} does not have {name}")
-        await archive.fetch_segment(name, into, catalog.files[name].checksum)
 
     async def add_wal(self, standby: StandbyWal, plan: LongestHistory, goal: Lsn) -> None:
         # This raises if the server has been promoted or attached meanwhile.

@@ -86,7 +86,9 @@ def list_ends_to_compare(
     for copy in (each for each in (*copies, *replaced) if isinstance(each, Copy) and each.name not in silent):
         shared = find_shared_end(copy.history, plan.history, copy.end)
         held = (*copy.wal, *(WalRange(NOWHERE, each.stop) for each in copy.bases if each.backup is None))
-        end = max((min(each.end, shared) for each in held if each.begin < shared), default=NOWHERE)
+        # A copy that has shown only WAL after its fork may hold more before it.
+        fork = shared if shared < copy.end else NOWHERE
+        end = max((min(each.end, shared) for each in held if each.begin < shared), default=fork)
         if NOWHERE < end <= plan.end:
             ends[copy] = end
     return ends

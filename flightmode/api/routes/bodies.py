@@ -74,7 +74,7 @@ class ShownLoss(StrictBody):
     """What a forced failover would lose."""
 
     end: int = Field(ge=0, lt=1 << 63, description="The WAL position that the node can reach, in bytes.")
-    silent: list[str] = Field(description="The copies that do not answer.")
+    silent: list[str] = Field(description="The silent copies: they don't answer, or can't be compared.")
 
 
 class Failover(StrictBody):
@@ -125,7 +125,7 @@ class CompletionAnswer(ApiAnswer):
     witness_unused: str | None = Field(description="Why it did not use the witness; null: it has all of its WAL.")
     old_data: str | None = Field(None, description="Where its old data is kept; null: it was not rebuilt.")
     dropped: list[str] = Field([], description="What reachable copies have beyond `position`.")
-    unknown: list[str] = Field([], description="A sentence for each copy that did not answer.")
+    unknown: list[str] = Field([], description="A sentence for each copy that did not answer, or can't be compared.")
 
 
 class OutcomeAnswer(ApiAnswer):

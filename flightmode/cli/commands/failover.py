@@ -60,7 +60,7 @@ def failover(
     alive, the command is refused.
     The node first gets what the witness and the backups have, if necessary by a rebuild that keeps its old data.
     If a reachable copy has commits that it can't get, the command names them and promotes nothing.
-    If a copy does not answer, the command names it before it promotes, and asks again unless you gave --yes.
+    If a copy does not answer or can't be compared, the command names it first, and asks again unless you gave --yes.
     First make sure that the old machine is off. If it is only cut off from etcd, it still
     acknowledges commits, and the cluster loses all of them.
     During a pause, the command promotes a node that has every commit. Then nothing is lost.
@@ -136,7 +136,7 @@ async def _confirm_and_submit(
 ) -> dict[str, object]:
     """Ask again about a loss that a repeated command could not show either.
 
-    No preview replays WAL, and that of a waiting leader fetches none.  One that names a silent copy compares no other.
+    No preview replays WAL, and that of a waiting leader fetches none.
     """
     shown = []
     while True:
@@ -148,18 +148,10 @@ async def _confirm_and_submit(
         try:
             return await _submit_named_loss(cluster, request, named, json=json)
         except FlightmodeError as later:
-            if later.preview is None or later.preview in shown or not _is_found_late(later, refusal):
+            is_found_late = later.case == ErrorCase.REPLAY_SHORT or LeaderLacksWal.code in later.message
+            if not is_found_late or later.preview is None or later.preview in shown:
                 raise
             refusal = later
-
-
-def _is_found_late(later: FlightmodeError, confirmed: FlightmodeError) -> bool:
-    if later.case == ErrorCase.REPLAY_SHORT or LeaderLacksWal.code in later.message:
-        return True
-    if later.case != ErrorCase.COPY_SILENT or later.preview is None or confirmed.preview is None:
-        return False
-    # A shorter plan means that a copy with more WAL has just fallen silent.  It may be back in a moment.
-    return confirmed.preview.covers_end(later.preview.end)
 
 
 async def _submit_named_loss(

@@ -1,7 +1,6 @@
 """Each database node's duty `hold`: retains WAL until it is archived.
 
 The next leader archives what this one has not, so it must still have that WAL.
-The last archived segment stays too, because a forced failover compares it with the storage's.
 """
 
 from typing import Final, Protocol
@@ -33,7 +32,7 @@ class RetainWalDuty:
             return
         # A report of another term may be from before a restore, which reuses WAL positions.
         is_new = stored.term in (0, context.state.term)
-        await self._server.retain_wal(Lsn(max(NOWHERE, stored.until - 1)) if is_new else NOWHERE)
+        await self._server.retain_wal(stored.until if is_new else NOWHERE)
 
 
 class ReleaseWalDuty:

@@ -284,16 +284,34 @@ async def test_a_copy_that_cannot_be_compared_is_named_before_the_promotion(
     assert re.fullmatch(said, *done.unknown)
 
 
-@pytest.mark.parametrize(("end", "is_asked"), [(8, True), (7, False)])
-async def test_the_command_asks_again_about_a_copy_that_only_the_comparison_names(
-    monkeypatch: pytest.MonkeyPatch, end: int, is_asked: bool
-) -> None:
-    """A repeated command would stop at the silent witness again, before any comparison."""
-    previews = (LossPreview(8, ("the witness",)), LossPreview(end, ("the witness", "first")))
-    refusals = [RequestRefused("FM617: unknown", case=ErrorCase.COPY_SILENT, preview=each) for each in previews]
-    monkeypatch.setattr(failover, "submit_and_print", submit := AsyncMock(side_effect=[*refusals, {}]))
-    monkeypatch.setattr(failover, "confirm_cluster_name", confirm := Mock())
-    with nullcontext() if is_asked else pytest.raises(RequestRefused):
-        await failover._submit_failover(Mock(), OperatorRequest("/failover", {}, 1.0), "shop", json=False)
-    assert confirm.call_count == 1 + is_asked
-    assert submit.call_args.args[1].body["preview"]["silent"] == previews[is_asked].silent
+async def test_a_failed_restore_never_replaces_the_data() -> None:
+    begin, copies = Lsn(3 * SIZE), AsyncMock()
+    stored = Copy("the storage", STANDBY.history, (WalRange(begin, Lsn(4 * SIZE)),), (Base(begin, begin, "full"),))
+    copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey((stored,))
+    copies.fetch_wal.return_value, copies.check_wal.return_value = None, stored.end
+    copies.has_other_wal.return_value, copies.restore_backup.side_effect = False, ArchiveError("it broke off")
+    with pytest.raises(StandbyIncomplete, match="The cause: it broke off"):
+        await CompletionJob(CompleteStandby(1, "ams", may_rebuild=True), copies, AsyncMock(), AsyncMock()).run()
+    copies.swap_data_dir.assert_not_called()
+
+
+@pytest.mark.parametrize("adds_wal", [True, False])
+async def test_one_preview_names_the_silent_and_the_uncompared_copies(adds_wal: bool) -> None:
+    """The command confirms only once, and a repeated command would get the same preview."""
+    ends = {"first": END if adds_wal else Lsn(SIZE), "second": Lsn(SIZE // 2)}
+    held = (Copy(name, STANDBY.history, (WalRange(Lsn(0), end),)) for name, end in ends.items())
+
+    async def compare(_plan: object, copy: Copy, _end: Lsn) -> bool:
+        if copy.name == "second":
+            raise ArchiveError("it is gone")
+        return False
+
+    copies, order = AsyncMock(has_other_wal=compare), CompleteStandby(1, "ams", may_rebuild=True)
+    copies.await_replay.side_effect = lambda goal=STANDBY.end: replace(STANDBY, end=goal)
+    copies.survey.return_value = CopySurvey((SilentCopy("the witness", "it is down"), *held))
+    copies.check_wal.return_value = END
+    copies.fetch_wal.return_value = copies.find_differing_segment.return_value = None
+    with pytest.raises(StandbyIncomplete) as shown:
+        await CompletionJob(replace(order, stops_at_any_loss=True), copies, Mock(), Mock()).run()
+    done = await CompletionJob(replace(order, named_loss=shown.value.message), copies, Mock(), Mock()).run()
+    assert done.silent == ("the witness", "second")

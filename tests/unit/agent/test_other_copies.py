@@ -8,11 +8,20 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from flightmode.agent import other_copies
 from flightmode.agent.other_copies import WitnessAndStorages
 from flightmode.decide.plan_completion import list_ends_to_compare
 from flightmode.errors import ArchiveError, DataUnreadable, FlightmodeError
 from flightmode.model.backups.witness_wal import StandbyWal
-from flightmode.model.wal.longest_history import Base, Copy, SilentCopy, WalRange, build_node_copy, find_longest_history
+from flightmode.model.wal.longest_history import (
+    Base,
+    Copy,
+    LongestHistory,
+    SilentCopy,
+    WalRange,
+    build_node_copy,
+    find_longest_history,
+)
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.postgres.wal.read_samples_setup import SIZE, build_page
@@ -112,9 +121,59 @@ async def test_a_rebuild_compares_the_standby_with_the_storage_of_its_backup(tmp
     """The backup is newer than the standby, so the plan has no WAL where the standby ends."""
     copies = build_comparison(tmp_path, OTHER if differs else OWN).func.__self__
     stored = replace(STORED, wal=(WalRange(Lsn(SIZE), Lsn(5 * SIZE)),), bases=(Base(Lsn(END + 8), Lsn(END + 8), "a"),))
+    copies._copies["first"] = stored
     standby, plan = StandbyWal("7", FIRST, Lsn(2 * SIZE + len(OWN)), FIRST), find_longest_history([stored])
     ((own, end),) = list_ends_to_compare(standby, plan, ()).items()
     assert (own.name, end) == ("this node", standby.end)
     assert await copies.has_other_wal(plan, own, end) == differs
     with pytest.raises(DataUnreadable, match="first does not have"):
-        await copies.has_other_wal(plan, own, Lsn(SIZE + 8))
+        await copies.has_other_wal(plan, own, Lsn(8))
+
+
+def build_rebuild(room: Path, stored: bytes, wal: tuple[WalRange, ...]) -> tuple[WitnessAndStorages, LongestHistory]:
+    """The backup begins after the segment NAME."""
+    copies = build_comparison(room, stored).func.__self__
+    copies._copies["first"] = replace(STORED, wal=wal, bases=(Base(Lsn(END + 8), Lsn(END + 8), "a"),))
+    return copies, find_longest_history([copies._copies["first"]])
+
+
+@pytest.mark.parametrize("differs", [True, False])
+async def test_a_rebuild_compares_another_node_up_to_the_end_of_a_segment(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, differs: bool
+) -> None:
+    async def fetch(_config: object, member: str, name: str, length: int, _within_s: float) -> bytes:
+        assert (member, name) == ("lhr", NAME)
+        return (OTHER if differs else OWN).ljust(SIZE, b"r")[:length]
+
+    monkeypatch.setattr(other_copies, "fetch_peer_segment", fetch)
+    copies, plan = build_rebuild(tmp_path, OWN, (WalRange(Lsn(SIZE), Lsn(5 * SIZE)),))
+    assert await copies.has_other_wal(plan, build_node_copy("lhr", FIRST, END), END) == differs
+
+
+async def test_a_stored_segment_must_match_its_checksum(tmp_path: Path) -> None:
+    """Otherwise a damaged file would count as other WAL."""
+    compare = build_comparison(tmp_path, OWN)
+    await compare()
+    archive, catalog = compare.func.__self__._stored["first"]
+    assert archive.fetch_segment.call_args.args[2] is catalog.files[NAME].checksum
+
+
+def test_a_storage_is_compared_where_its_wal_ends_and_not_its_backup() -> None:
+    stored, end = replace(STORED, bases=(Base(END, Lsn(END + 8), "a"),)), Lsn(END + 16)
+    plan = find_longest_history([build_node_copy("this node", FIRST, end)])
+    assert list_ends_to_compare(StandbyWal("7", FIRST, end, FIRST), plan, [stored]) == {stored: END}
+
+
+@pytest.mark.parametrize("stored", [OWN, OTHER], ids=["from before a reset", "of a clone"])
+async def test_a_foreign_segment_does_not_stand_for_the_backup(tmp_path: Path, stored: bytes) -> None:
+    """The storage lists the file, but `build_storage_copy` leaves it out: it is not of the backup's history."""
+    copies, plan = build_rebuild(tmp_path, stored, (WalRange(Lsn(SIZE), Lsn(2 * SIZE)), WalRange(END, Lsn(5 * SIZE))))
+    end = Lsn(2 * SIZE + len(OWN))
+    with pytest.raises(DataUnreadable):
+        await copies.has_other_wal(plan, build_node_copy("this node", FIRST, end), end)
+
+
+def test_a_copy_that_shows_only_wal_after_its_fork_is_not_passed_over() -> None:
+    second = TimelineHistory(2, (TimelineSwitch(1, Lsn(SIZE - 8)),))
+    plan = find_longest_history([build_node_copy("this node", second, END)])
+    assert list_ends_to_compare(StandbyWal("7", second, END, second), plan, [WITNESS]) == {WITNESS: SIZE - 8}

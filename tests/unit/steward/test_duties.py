@@ -213,7 +213,7 @@ async def test_wal_is_held_while_what_is_stored_is_told_of_another_term(stage: S
     await stage.world.leads("ams", 2)
     stage.world.now += 2
     await looks(fra)
-    assert held == [(await stage.stored()).until - 1, NOWHERE], "the last archived segment stays too"
+    assert held == [(await stage.stored()).until, NOWHERE]
     stage.world.now += 2
     await looks(fra)
     assert held[-1] > NOWHERE
