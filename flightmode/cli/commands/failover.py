@@ -136,7 +136,7 @@ async def _confirm_and_submit(
 ) -> dict[str, object]:
     """Ask again about a loss that a repeated command could not show either.
 
-    No preview replays WAL, and that of a waiting leader fetches none.
+    No preview replays WAL or restores a backup, and that of a waiting leader fetches none.
     """
     shown = []
     while True:
@@ -148,10 +148,18 @@ async def _confirm_and_submit(
         try:
             return await _submit_named_loss(cluster, request, named, json=json)
         except FlightmodeError as later:
-            is_found_late = later.case == ErrorCase.REPLAY_SHORT or LeaderLacksWal.code in later.message
-            if not is_found_late or later.preview is None or later.preview in shown:
+            if later.preview is None or later.preview in shown or not _is_found_late(later, refusal):
                 raise
             refusal = later
+
+
+def _is_found_late(later: FlightmodeError, confirmed: FlightmodeError) -> bool:
+    if later.case == ErrorCase.REPLAY_SHORT or LeaderLacksWal.code in later.message:
+        return True
+    if later.case != ErrorCase.COPY_SILENT or later.preview is None or confirmed.preview is None:
+        return False
+    # A shorter plan means that a copy with more WAL has just fallen silent.  It may be back in a moment.
+    return confirmed.preview.covers_end(later.preview.end)
 
 
 async def _submit_named_loss(

@@ -91,7 +91,7 @@ def do_samples_differ(own: Path, other: Path, end: int, size: int) -> bool:
         ours, theirs = (_read_bytes(each, _find_begin(end, size), end, size) for each in (own, other))
         if ours and theirs:
             return ours != theirs
-    raise DataUnreadable("this copy or the new primary no longer has that segment")
+    raise DataUnreadable("that segment is gone, or was not fetched")
 
 
 async def fetch_peer_segment(config: PostgresConfig, member: str, name: str, length: int, within_s: float) -> bytes:

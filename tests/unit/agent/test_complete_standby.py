@@ -21,7 +21,15 @@ from flightmode.model.backups.witness_wal import FetchedWal, FetchedWalEnd, List
 from flightmode.model.cluster.action import CompleteStandby
 from flightmode.model.cluster.cluster_state import StandbyCompletion
 from flightmode.model.wal.copy_survey import CopySurvey
-from flightmode.model.wal.longest_history import Base, Copy, Piece, SilentCopy, WalRange, build_node_copy
+from flightmode.model.wal.longest_history import (
+    Base,
+    Copy,
+    LongestHistory,
+    Piece,
+    SilentCopy,
+    WalRange,
+    build_node_copy,
+)
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
@@ -315,3 +323,49 @@ async def test_one_preview_names_the_silent_and_the_uncompared_copies(adds_wal: 
         await CompletionJob(replace(order, stops_at_any_loss=True), copies, Mock(), Mock()).run()
     done = await CompletionJob(replace(order, named_loss=shown.value.message), copies, Mock(), Mock()).run()
     assert done.silent == ("the witness", "second")
+
+
+async def test_the_command_asks_again_about_a_copy_that_only_the_plan_after_a_failed_restore_names(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """No preview restores a backup, so a repeated command would show the first plan again."""
+    begin, copies = Lsn(3 * SIZE), AsyncMock()
+    stored = Copy("first", STANDBY.history, (WalRange(Lsn(0), Lsn(4 * SIZE)),), (Base(begin, begin, "full"),))
+
+    def compare(plan: LongestHistory, copy: Copy, _end: Lsn) -> bool:
+        if copy.name == "lhr" and plan.base_copy == "this node":
+            raise ArchiveError("this node no longer has that segment")
+        return False
+
+    copies.await_replay.side_effect = lambda goal=STANDBY.end: replace(STANDBY, end=goal)
+    copies.survey.return_value = CopySurvey((SilentCopy("the witness", "it is down"), stored), rebuild_bytes=SIZE)
+    copies.fetch_wal.return_value = copies.find_differing_segment.return_value = None
+    copies.check_wal.return_value, copies.has_other_wal.side_effect = stored.end, compare
+    copies.restore_backup.side_effect = StandbyIncomplete("this node's disk lacks 9 MB for a rebuild from the backups")
+    order = CompleteStandby(1, "ams", may_rebuild=True, nodes=(build_node_copy("lhr", STANDBY.history, Lsn(8)),))
+
+    async def submit(_cluster: object, request: OperatorRequest, **_options: bool) -> dict[str, object]:
+        shown = request.body.get("preview")
+        asked = replace(order, stops_at_any_loss=not shown, preview=shown and LossPreview(**shown))
+        try:
+            return {"silent": (await CompletionJob(asked, copies, Mock(), Mock()).run()).silent}
+        except StandbyIncomplete as no:
+            raise RequestRefused(f"{no.code}: {no.message}", case=no.case, preview=no.preview) from None
+
+    monkeypatch.setattr(failover, "submit_and_print", submit)
+    monkeypatch.setattr(failover, "confirm_cluster_name", confirm := Mock())
+    done = await failover._submit_failover(Mock(), OperatorRequest("/failover", {}, 1.0), "shop", json=False)
+    assert (done["silent"], confirm.call_count) == (("the witness", "lhr"), 2)
+
+
+@pytest.mark.parametrize(("case", "end"), [(ErrorCase.COPY_SILENT, 7), (ErrorCase.LOSES_COMMITS, 8)])
+async def test_the_command_does_not_go_on_after_a_shorter_plan_or_a_new_loss(
+    monkeypatch: pytest.MonkeyPatch, case: ErrorCase, end: int
+) -> None:
+    first = RequestRefused("FM617: no", case=ErrorCase.COPY_SILENT, preview=LossPreview(8, ("the witness",)))
+    later = RequestRefused("FM617: no", case=case, preview=LossPreview(end, ("the witness", "first")))
+    monkeypatch.setattr(failover, "submit_and_print", AsyncMock(side_effect=[first, later, {}]))
+    with pytest.raises(RequestRefused):
+        await failover._submit_failover(
+            Mock(), OperatorRequest("/failover", {"drop_commits": True}, 1.0), None, json=False
+        )
