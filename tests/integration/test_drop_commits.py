@@ -72,11 +72,12 @@ async def lose_lone_leader(here: Live) -> Damage:
     return damage
 
 
-async def refuse_and_drop(here: Live, node: str, damage: Damage, advice: str) -> None:
+async def refuse_and_drop(here: Live, node: str, damage: Damage) -> None:
     refused = await here.types(*_FORCE, node)
     print(refused.err)
     assert refused.status != 0
-    assert advice in " ".join(refused.err.split())
+    assert "add --drop-commits" in " ".join(refused.err.split())
+    assert "Going on" not in refused.err, "the first preview shows the loss"
     assert await here.sql(node, "SELECT pg_is_in_recovery()") == [(True,)]
 
     forced = await here.done(*_FORCE, node, "--drop-commits")
@@ -106,13 +107,12 @@ async def test_a_leader_that_was_reset_waits_until_a_person_drops_the_commits() 
         snapshot.rename(data)
         await here.cluster.power_on("ams")
         print((await here.tells("FM634", exits=1)).out)
-        await refuse_and_drop(here, "ams", damage, "add --drop-commits")
+        await refuse_and_drop(here, "ams", damage)
 
 
 async def test_a_forced_failover_drops_only_the_commits_that_it_cannot_get() -> None:
     async with live(LoopbackLab, backups=True) as here:
-        advice = "flightmode failover --to fra --accept-data-loss --drop-commits"
-        await refuse_and_drop(here, "fra", await lose_lone_leader(here), advice)
+        await refuse_and_drop(here, "fra", await lose_lone_leader(here))
 
 
 async def test_a_forced_claimant_that_has_booted_waits_until_the_storage_is_repaired() -> None:
