@@ -65,6 +65,7 @@ async def test_with_real_apt_an_update_counts_once_its_turn_has_left_it(
         assert (await machine.check_pending_updates()).updates == 0
         (units / "state/periodic").mkdir()
         after_turn = content("ams", UPDATE_CONDITION).partition("ExecStartPost=-")[2]
-        argv = shlex.split(after_turn.replace("/var/lib/apt", f"{units}/state"))
+        # systemd reads `$$` as one dollar sign.
+        argv = shlex.split(after_turn.replace("/var/lib/apt", f"{units}/state").replace("$$", "$"))
         await asyncio.to_thread(subprocess.run, argv, check=True)
         assert (await machine.check_pending_updates()).updates == 1
