@@ -1,5 +1,5 @@
 """The contract of a repository, tested in memory and with pgBackRest: on a directory, on a real S3,
-and over SFTP if this pgBackRest supports it.
+and over SFTP with Debian 13's pgBackRest.
 
 Every test runs beside a real PostgreSQL.
 """
@@ -31,11 +31,12 @@ from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch, history_file_name
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
-from flightmode.repository import timeline_lineage_file
+from flightmode.repository import run_pgbackrest, timeline_lineage_file
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import KEY, PASSPHRASE, ArchiveConfig
 from flightmode.repository.port import BackupArchive
 from flightmode.repository.upload_small_file import upload
+from hosts import pgbackrest
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, Node, need
@@ -140,7 +141,7 @@ def sftp() -> Iterator[SftpServer]:
         *(pytest.param(x, marks=pytest.mark.slow) for x in ("directory", "s3", "sftp")),
     ]
 )
-async def scene(request: pytest.FixtureRequest) -> AsyncIterator[Scene]:
+async def scene(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Scene]:
     need("15")
     async with Machine("15") as machine:
         place = Backup(kind=BackupStorageKind.DIRECTORY, path=str(machine.base / "repository"))
@@ -152,6 +153,7 @@ async def scene(request: pytest.FixtureRequest) -> AsyncIterator[Scene]:
         if request.param == "sftp":
             server = request.getfixturevalue("sftp")
             place = server.section(machine.base.name)
+            monkeypatch.setitem(run_pgbackrest._ENVIRONMENT, "PATH", f"{pgbackrest.BIN_DIR}:/usr/bin")
         home = machine.base / "ams" / "backup"
         primary = await machine.primary("ams")
         if server is not None:

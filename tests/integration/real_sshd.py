@@ -14,11 +14,11 @@ from flightmode.remote.ssh import SshHost, SshLogin
 from flightmode.remote.ssh_pool import close_masters
 from tests.wait import WAIT_S, until_blocking
 
-_UNPACKED = ROOT / "openssh-server"
+UNPACKED_SSHD = ROOT / "openssh-server"
 _IN_NAMESPACE = 'mount --bind passwd /etc/passwd && mount -t tmpfs run /run && mkdir -m 755 /run/sshd && exec "$@"'
 """sshd needs a user and a directory, and root gets another home."""
 needs_sshd = pytest.mark.skipif(
-    os.geteuid() != 0 or not _UNPACKED.exists(), reason="needs root, and the sshd that `./dev prepare` unpacks"
+    os.geteuid() != 0 or not UNPACKED_SSHD.exists(), reason="needs root, and the sshd that `./dev prepare` unpacks"
 )
 
 
@@ -42,11 +42,11 @@ class SshBed:
         return process
 
     def start_sshd(self, *settings: str) -> None:
-        home, libraries = self.home, next(_UNPACKED.glob("usr/lib/*-linux-gnu"))
+        home, libraries = self.home, next(UNPACKED_SSHD.glob("usr/lib/*-linux-gnu"))
         settings += (f"ListenAddress 127.0.0.1:{self.port}", f"HostKey {home}/host", "PidFile none", "StrictModes no")
         settings += ("AuthorizedKeysFile allowed", f"TrustedUserCAKeys {home}/ca.pub", "AcceptEnv LC_*")
         settings += ("AuthenticationMethods publickey", "LogLevel VERBOSE", "KexAlgorithms curve25519-sha256")
-        sshd = [f"{_UNPACKED}/usr/sbin/sshd", "-De", "-f/dev/null", *(f"-o{self.fill(x)}" for x in settings)]
+        sshd = [f"{UNPACKED_SSHD}/usr/sbin/sshd", "-De", "-f/dev/null", *(f"-o{self.fill(x)}" for x in settings)]
         argv = ["unshare", "-m", "sh", "-c", _IN_NAMESPACE, "-", "env", f"LD_LIBRARY_PATH={libraries}", *sshd]
         self.sshd = self._start(argv, "sshd.log", "Server listening")
 

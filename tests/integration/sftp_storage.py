@@ -20,9 +20,10 @@ from typing import Final, Self
 from bench.harness.ports import free_port
 from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.repository.pgbackrest_settings import SSH_KEY
+from hosts import pgbackrest
+from tests.integration.real_sshd import UNPACKED_SSHD
 
 _SERVES_S: Final = 20.0
-_BIN: Final = f"{os.environ['PATH']}:/usr/sbin"
 
 
 @cache
@@ -34,9 +35,8 @@ def knows_sftp() -> bool:
 
 def missing_for_sftp() -> str | None:
     """Return why this machine can't run SFTP tests, or None if it can."""
-    if shutil.which("sshd", path=_BIN) is None:
-        return "openssh-server is needed"
-    return None if knows_sftp() else "this pgBackRest knows no SFTP: Debian 13's does"
+    is_prepared = UNPACKED_SSHD.exists() and (pgbackrest.BIN_DIR / "pgbackrest").exists()
+    return None if is_prepared else "needs the sshd and the pgBackRest that `./dev prepare` unpacks"
 
 
 class SftpServer:
@@ -86,12 +86,12 @@ class SftpServer:
         return Path(shutil.copy(self.home / "client", secrets_dir / SSH_KEY))
 
     def __enter__(self) -> Self:
-        sshd = shutil.which("sshd", path=_BIN)
-        assert sshd is not None
+        sshd, libraries = UNPACKED_SSHD / "usr/sbin/sshd", next(UNPACKED_SSHD.glob("usr/lib/*-linux-gnu"))
         root = os.geteuid() == 0
         with (self.home / "log").open("ab") as log:
             self._process = subprocess.Popen(
                 [sshd, "-D", "-e", "-f", str(self.home / "sshd_config")],
+                env={"LD_LIBRARY_PATH": str(libraries)},
                 stdout=log,
                 stderr=log,
                 user=self._user.pw_uid if root else None,

@@ -10,10 +10,6 @@ from tests.tiers.shards import Shard
 
 _IN: Final = "tests/integration/"
 EXPECTED_SKIPS: Final[Mapping[str, tuple[str, ...]]] = {
-    "tests/contract/test_repository.py": (
-        "openssh-server is needed",
-        "this pgBackRest knows no SFTP: Debian 13's does",
-    ),
     f"{_IN}proxy/test_state.py": ("this server does not read it",),
     f"{_IN}proxy/test_tools.py": ("pg_restore 18 sets what a server of 15 does not have",),
     f"{_IN}test_fence_levels.py": ("there is no freezer of cgroup version 1 here",),
