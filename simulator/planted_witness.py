@@ -182,8 +182,8 @@ _BY_PLAN = (
             (
                 (
                     "decide/plan_completion.py",
-                    "build_node_copy(THIS_NODE, standby.history, standby.end)",
-                    "build_node_copy(THIS_NODE, standby.history, survey.copies[0].wal[0].begin)",
+                    "own = build_node_copy(THIS_NODE, standby.history, standby.end)",
+                    "own = build_node_copy(THIS_NODE, standby.history, survey.copies[0].wal[0].begin)",
                 ),
                 ("agent/complete_standby.py", "elif goal > standby.end:", "else:"),
             ),
