@@ -110,7 +110,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         marks = {mark.name for mark in item.iter_markers()}
         tier = tier_of(file, marks)
         item.add_marker(tier)
-        if tier == EXTENDED and is_parallel(file, marks, set(getattr(item, "fixturenames", ()))):
+        fixtures = set(getattr(item, "fixturenames", ()))
+        if tier == EXTENDED and is_parallel(file, marks, fixtures, item.path.read_text()):
             item.add_marker(PARALLEL)
         item.user_properties += [("file", file), ("tier", tier)]
     if hasattr(config, "workerinput"):

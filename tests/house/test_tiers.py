@@ -44,7 +44,23 @@ def test_folder_and_marks_decide_the_tier(file: str, marks: set[str], tier: str)
 def test_clusters_and_limits_of_time_never_run_beside_other_tests(
     file: str, marks: set[str], fixtures: set[str], parallel: bool
 ) -> None:
-    assert is_parallel(file, marks, fixtures) == parallel
+    assert is_parallel(file, marks, fixtures, "from tests.integration.live_cluster import Live\n") == parallel
+
+
+@pytest.mark.parametrize(
+    ("name", "marks", "parallel"),
+    [
+        ("proxy/test_drivers", {"slow"}, True),
+        ("proxy/test_drivers", {"timing"}, False),
+        ("test_backups", {"slow"}, False),
+        ("test_lab", {"slow"}, False),
+        ("test_etcd_upkeep", {"slow"}, False),
+        ("test_entry", {"slow"}, False),
+    ],
+)
+def test_a_file_that_imports_no_cluster_runs_beside_others(name: str, marks: set[str], parallel: bool) -> None:
+    file = f"tests/integration/{name}.py"
+    assert is_parallel(file, marks, set(), (Path(__file__).parents[2] / file).read_text()) == parallel
 
 
 def test_each_collected_test_is_in_exactly_one_tier(request: pytest.FixtureRequest) -> None:

@@ -105,7 +105,7 @@ def test_waiting_commits_go_on_at_the_new_names_but_only_after_the_flush(rig: Wa
             rig.ams.kill()
 
 
-@slow
+@pytest.mark.timing
 def test_a_silent_witness_does_not_hold_a_fast_shutdown(rig: WalRig) -> None:
     rig.write_order(rig.ams)
     rig.await_flush(rig.ams)

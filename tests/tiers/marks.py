@@ -24,6 +24,10 @@ _NOT_IN_CORE = frozenset(
 """`./dev test` does not install these programs."""
 _OF_SINGLE_SERVERS = frozenset({"machine", "bench", "leader", "pair", "scene", "shop", "steward", "storages"})
 """These fixtures start no agent, so nothing takes a starved server for a dead one."""
+_CLUSTER_IMPORT = re.compile(
+    r"^from (flightmode\.demo\.(lab|cluster)|tests\.integration\.(live_cluster|etcd_cluster|entry_bed))\b", re.MULTILINE
+)
+"""Agents, etcd's members and HAProxy take a starved peer for a dead one."""
 
 
 def tier_of(file: str, marks: Set[str]) -> str:
@@ -39,11 +43,15 @@ def may_have_core_tests(file: str, source: str) -> bool:
     return tier_of(file, set(marks)) == CORE
 
 
-def is_parallel(file: str, marks: Set[str], fixtures: Set[str]) -> bool:
-    """Whether an extended test may run beside others: it only computes, or uses single servers."""
-    folders = (SIMULATION, "tests/unit/", "tests/integration/proxy/replay/")
+def is_parallel(file: str, marks: Set[str], fixtures: Set[str], source: str) -> bool:
+    """Whether an extended test may run beside others: it only computes, or uses single servers.
+
+    `source` is the text of its file.
+    """
+    folders = (SIMULATION, "tests/unit/", "tests/house/", "tests/integration/proxy/replay/")
     is_small = file.startswith(folders) or bool(fixtures & _OF_SINGLE_SERVERS)
-    return is_small and not marks & {"timing", "hosts"}
+    has_no_cluster = file.startswith("tests/integration/") and not _CLUSTER_IMPORT.search(source)
+    return (is_small or has_no_cluster) and not marks & {"timing", "hosts"}
 
 
 def file_of(test_id: str) -> str:

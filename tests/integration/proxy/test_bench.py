@@ -14,7 +14,7 @@ ROOT = Path(__file__).resolve().parents[3]
 OURS = (ROOT / "rust/proxy/Cargo.toml").exists()
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.slow,
+    pytest.mark.timing,
     pytest.mark.timeout(240),
     pytest.mark.skipif(
         not all(map(shutil.which, ("pgbouncer", "haproxy", "strace"))),
