@@ -24,7 +24,7 @@ from flightmode.store.etcd_messages import build_range_request, build_watch_requ
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.app_setup import APPS, NAMES, Face
 from tests.unit.api.apps import make_app
-from tests.wait import WAIT_S, until
+from tests.wait import NEVER_S, WAIT_S, until
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 GET = b"GET /deeds HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -40,6 +40,8 @@ class Node:
     store: MemoryStore = field(default_factory=lambda: MemoryStore(MemoryCluster()))
     news: asyncio.Queue[bytes] = field(default_factory=asyncio.Queue)
     opened: list[asyncio.StreamWriter] = field(default_factory=list)
+    server: ApiServer = field(init=False)
+    serving: asyncio.Task[None] = field(init=False)
 
     async def read(self) -> bytes:
         return b"{}"
@@ -54,6 +56,13 @@ class Node:
         writer.write(data)
         self.opened.append(writer)
         return reader, writer
+
+    async def open_watch(self) -> Streams:
+        wish = json.dumps(build_watch_request(keys.cluster_prefix("main"), 1)).encode() + b"\n"
+        head = b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
+        watch = await self.sends("web", head + b"%x\r\n%b\r\n" % (len(wish), wish))
+        await hears(watch, b" 200 ")
+        return watch
 
 
 @pytest.fixture
@@ -70,13 +79,13 @@ async def node(tmp_path: Path) -> AsyncIterator[Node]:
     here = Node(tmp_path, listening.getsockname()[1])
     app = make_app(Face(), here.store, "main", access, here)
     tls = server_context(tmp_path, client_required=False)
-    server = ApiServer(app, listening, tls, knows=access.is_known_certificate)
-    serving = asyncio.create_task(server.run())
+    here.server = ApiServer(app, listening, tls, knows=access.is_known_certificate)
+    here.serving = asyncio.create_task(here.server.run())
     yield here
     for each in here.opened:
         each.transport.abort()
-    server.stop()
-    await asyncio.wait_for(serving, WAIT_S)
+    here.server.stop()
+    await asyncio.wait_for(here.serving, WAIT_S)
 
 
 async def hears(streams: Streams, text: bytes) -> bytes:
@@ -101,13 +110,27 @@ async def test_of_two_certificates_with_one_name_only_the_listed_one_is_admitted
     assert b" 403 " in await hears(await node.sends("lost", GET), b"ask the owner for a new one")
 
 
+async def test_a_stop_ends_a_watch_without_an_error_and_still_answers_a_request(
+    node: Node, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(node.server._config, "timeout_graceful_shutdown", NEVER_S)
+    watch = await node.open_watch()
+    wish = json.dumps(build_range_request(keys.cluster_prefix("main"))).encode()
+    head = b"POST /v3/kv/range HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n"
+    read = await node.sends("web", head % len(wish))
+    await hears(read, b" 100 ")
+    node.server.stop()
+    await is_closed(watch)
+    read[1].write(wish)
+    await hears(read, b" 200 ")
+    await asyncio.wait_for(node.serving, WAIT_S)
+    assert [each.message for each in caplog.records if each.levelname == "ERROR"] == []
+
+
 async def test_stalled_connections_are_closed_and_working_ones_are_not(
     node: Node, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    wish = json.dumps(build_watch_request(keys.cluster_prefix("main"), 1)).encode() + b"\n"
-    head = b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
-    watch = await node.sends("web", head + b"%x\r\n%b\r\n" % (len(wish), wish))
-    await hears(watch, b" 200 ")
+    watch = await node.open_watch()
     kept = await node.sends("web", GET)
     await hears(kept, b"[]")
     # From here on the limit is short.  Both connections are used once more under it.

@@ -61,7 +61,7 @@ class ApiServer:
     async def run(self) -> None:
         """Serve until stopped.
 
-        Open connections then get one second, but the port is freed at once.
+        Open requests then get one second, but the port is freed at once.
         If accepting fails, this raises the failure, so that the agent replaces the process.
         """
         serving = asyncio.ensure_future(self._server.serve(sockets=[]))
@@ -182,6 +182,14 @@ class PeerProtocol(H11Protocol):
         if self._deadline is not None:
             self._deadline.cancel()
             self._deadline = None
+
+    def shutdown(self) -> None:
+        """End a watch at once.  uvicorn would wait for its end in vain, and then log a traceback."""
+        asked: RequestResponseCycle | None = self.cycle
+        if asked is not None and asked.response_started and not asked.response_complete:
+            self.hang_up()
+        else:
+            super().shutdown()
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
