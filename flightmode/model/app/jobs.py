@@ -152,9 +152,10 @@ class JobRunWithOutput:
 
 @dataclass(frozen=True, slots=True)
 class CachedJobRuns:
-    """The leader's copy of one job's runs, which its API serves.  The newest comes first."""
+    """The leader's copy of one job's runs: the answer of GET /jobs/{job}."""
 
     runs: tuple[JobRunWithOutput, ...] = ()
+    """The runs, the newest first."""
 
 
 def runs_file_name(job: str) -> str:

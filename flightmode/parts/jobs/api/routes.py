@@ -28,12 +28,6 @@ class JobsAnswer(ApiAnswer):
     )
 
 
-class RunsAnswer(ApiAnswer):
-    """The answer of GET /jobs/{job}."""
-
-    runs: tuple[dict[str, Any], ...] = Field(description="The runs, the newest first.")
-
-
 _LIST_JOBS: Final = GET(
     "/jobs",
     "jobs",
@@ -47,7 +41,7 @@ _LIST_JOB_RUNS: Final = GET(
     "job_runs",
     "The last runs of one job, with their output. Only the leader's answer is current.",
     {200: "The runs.", 404: "This node has no runs of such a job."},
-    RunsAnswer,
+    CachedJobRuns,
     admits=OWNER,
 )
 
@@ -76,8 +70,7 @@ class JobRoutes:
         )
         if stored is None:
             raise HTTPException(404, "this node has no runs of such a job")
-        answer = RunsAnswer(runs=tuple(map(codec.to_data, stored.runs)))
-        return JSONResponse(answer.model_dump(mode="json"))
+        return JSONResponse(codec.to_data(stored))
 
 
 def _load_stored_runs(path: Path) -> CachedJobRuns | None:
