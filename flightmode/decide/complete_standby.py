@@ -169,7 +169,7 @@ def _describe_completion(view: View, completion: StandbyCompletion) -> str:
         said.append("A backup has no logical replication slots: if you had any, see `flightmode explain FM648`.")
     if completion.added_bytes and completion.sources:
         said.append(f"It got {completion.added_bytes:,} bytes of WAL from {' and '.join(completion.sources)}.")
-    # No copy may have got what the leader wrote after a reset.
+    # What the leader wrote after a reset may be in none of the copies.
     said.append(f"But if {leader} was reset to a snapshot while this node was away, its commits since may be lost.")
     said += (f"Given up with --drop-commits: {each}." for each in completion.dropped)
     said += (f"{each}." for each in completion.unknown)

@@ -136,7 +136,8 @@ async def _confirm_and_submit(
 ) -> dict[str, object]:
     """Ask again about a loss that a repeated command could not show either.
 
-    No preview replays WAL or restores a backup, and that of a waiting leader fetches none.
+    No preview replays WAL, and only one with `--drop-commits` restores a backup.
+    That of a waiting leader fetches nothing.
     """
     shown = []
     while True:
