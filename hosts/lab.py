@@ -38,9 +38,11 @@ FORWARD = Path("/proc/sys/net/ipv4/ip_forward")
 class Hosts:
     """Made by `with`; leaving it removes every trace."""
 
-    def __init__(self, names: Sequence[str], disks: Mapping[str, Disk] | None = None) -> None:
-        """`disks`: what each host starts from; by default the bare image."""
-        self._names = tuple(names)
+    def __init__(
+        self, names: Sequence[str], disks: Mapping[str, Disk] | None = None, number: int | None = None
+    ) -> None:
+        """`disks`: what each host starts from; by default the bare image.  `number`: the run's, if it is free."""
+        self._names, self._number = tuple(names), number
         self._disks = disks or dict.fromkeys(names, Disk((image(),)))
         self._machines: dict[str, Machine] = {}
         self._without_power: set[str] = set()
@@ -69,7 +71,7 @@ class Hosts:
 
     def __enter__(self) -> Self:
         remove_dead_runs(kinds={KIND: remove})
-        self._record = LabRunRecord.claim_free_number(KIND)
+        self._record = LabRunRecord.claim_free_number(KIND, self._number)
         self._record.hosts = self._names
         self._record.save()
         self._wiring = LabNetwork(self._record.number, self._names)
@@ -101,7 +103,7 @@ class Hosts:
             for machine in tuple(self._machines.values()):
                 machine.boot_if_it_reboots()
 
-    def _machine(self, name: str) -> Machine:
+    def _machine(self, name: str, saved: Path | None = None) -> Machine:
         kind = VirtualMachine if self._disks[name].has_kernel else Machine
         made = kind(
             name,
@@ -112,6 +114,10 @@ class Hosts:
             self.key.with_suffix(".pub").read_text(),
             tuple(self._cgroups.command_prefix(name)),
         )
+        if saved is not None:
+            # Not as a layer: an overlay can't rename a layer's folder, as an agent does with its data.
+            made.written.parent.mkdir(parents=True)
+            run("cp", "-a", str(saved), str(made.written))
         made.prepare()
         return made
 
@@ -139,12 +145,12 @@ class Hosts:
             # The network namespace outlives the host, but a real kernel forgets its firewall.
             run("ip", "netns", "exec", machine.namespace, "nft", "flush", "ruleset")
 
-    def replace(self, name: str) -> None:
-        """A fresh host of that name and address: an empty disk, other host keys."""
+    def replace(self, name: str, saved: Path | None = None) -> None:
+        """A fresh host of that name and address: with an empty disk and other host keys, or with a saved disk."""
         old = self._machines[name]
         old.erase()
         run("rm", "-rf", "--one-file-system", str(old.home))
-        self._machines[name] = self._machine(name)
+        self._machines[name] = self._machine(name, saved)
 
     def ssh(self, name: str, command: str, *, within_s: float = 120.0) -> str:
         """What a command printed, run as root there.  Raises HostsFailed."""

@@ -80,9 +80,9 @@ class Machine:
         (keys / "authorized_keys").write_text(self.public_key)
         (self.root / "etc" / "hostname").write_text(f"{self.name}\n")
         (self.root / "etc" / "hosts").write_text(f"127.0.0.1 localhost\n127.0.1.1 {self.name}\n{_NO_REGISTRIES}")
-        for kind in ("ed25519",):
-            key = self.root / "etc" / "ssh" / f"ssh_host_{kind}_key"
-            run("ssh-keygen", "-q", "-t", kind, "-N", "", "-C", self.name, "-f", str(key))
+        key = self.root / "etc/ssh/ssh_host_ed25519_key"
+        if not key.exists():
+            run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", self.name, "-f", str(key))
         if self.disk.syncs:
             # The image tells dpkg not to flush.
             (self.root / "etc/dpkg/dpkg.cfg.d/hosts").unlink(missing_ok=True)

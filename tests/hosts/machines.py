@@ -34,7 +34,6 @@ from hosts.installation import installation
 from hosts.lab import Hosts
 from hosts.logs import keep_logs
 from hosts.machine import Disk
-from hosts.prebuilt import copy_library
 from hosts.release_layer import release_layer
 from tests.wait import until, until_blocking
 
@@ -253,11 +252,12 @@ def founder(
     *,
     bare: Collection[str] = (),
     release: bool = True,
+    number: int | None = None,
 ) -> Iterator[Founder]:
     """Boot hosts that already have the slow installations, and yield their operator.
 
     `more`: extra hosts beyond the initial cluster.  `bare`: hosts that start from the bare image
-    anyway.  `release`: whether the other hosts have this release in /opt/flightmode.
+    anyway.  `release`: whether the other hosts have this release in /opt/flightmode.  `number`: see `Hosts`.
     """
     installed, layers = installation(), (image_with_packages(suite=suite),)
     if release and suite == SUITE:
@@ -265,19 +265,8 @@ def founder(
     disks = {
         name: Disk((image(suite=suite),)) if name in bare else Disk(layers, syncs=False) for name in (*MACHINES, *more)
     }
-    with booted(disks) as hosts:
+    with booted(disks, number) as hosts:
         yield Founder(hosts, hosts.scratch_dir / "cluster", installed.environment())
-
-
-@contextmanager
-def running_cluster(more: tuple[str, ...] = ()) -> Iterator[Founder]:
-    """Yield the operator of a new cluster that has the default settings and the database `ledger`."""
-    with founder(more=more) as me:
-        copy_library(me.hosts)
-        me.begins()
-        me.does("provision")
-        me.make_database()
-        yield me
 
 
 @contextmanager
@@ -288,9 +277,9 @@ def bare_founder() -> Iterator[Founder]:
 
 
 @contextmanager
-def booted(disks: Mapping[str, Disk]) -> Iterator[Hosts]:
+def booted(disks: Mapping[str, Disk], number: int | None = None) -> Iterator[Hosts]:
     """Boot hosts with these disks.  A failure keeps their logs, and its message says where."""
-    with Hosts(tuple(disks), disks) as hosts:
+    with Hosts(tuple(disks), disks, number) as hosts:
         try:
             hosts.boot()
             yield hosts

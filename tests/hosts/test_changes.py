@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from tests.hosts.machines import APP, NODES, Founder, acknowledged, missing, running_cluster, told, writing
+from tests.hosts.machines import APP, NODES, Founder, acknowledged, missing, told, writing
+from tests.hosts.running_cluster import running_cluster
 
 pytestmark = [
     pytest.mark.hosts,

@@ -9,7 +9,8 @@ from flightmode.config.schema import NodeSettings
 from flightmode.config.text.edit import replace_node
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.model.cluster.member import NodeKind
-from tests.hosts.machines import FLIGHTMODE, Founder, acknowledged, missing, running_cluster, told, writing
+from tests.hosts.machines import FLIGHTMODE, Founder, acknowledged, missing, told, writing
+from tests.hosts.running_cluster import running_cluster
 from tests.wait import until
 
 pytestmark = [

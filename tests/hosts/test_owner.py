@@ -12,7 +12,8 @@ import pytest
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.pki import extract_public_keys
-from tests.hosts.machines import APP, NODES, Founder, acknowledged, missing, running_cluster, told, writing
+from tests.hosts.machines import APP, NODES, Founder, acknowledged, missing, told, writing
+from tests.hosts.running_cluster import running_cluster
 from tests.unit.statuses import status_of
 
 pytestmark = [

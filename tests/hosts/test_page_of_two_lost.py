@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from tests.hosts.machines import NODES, Founder, acknowledged, missing, running_cluster, told, writing
+from tests.hosts.machines import NODES, Founder, acknowledged, missing, told, writing
+from tests.hosts.running_cluster import running_cluster
 from tests.hosts.tutorial import blocks
 
 pytestmark = [

@@ -8,7 +8,8 @@ import psycopg
 import pytest
 
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from tests.hosts.machines import APP, NODES, Founder, acknowledged, missing, running_cluster, told, writing
+from tests.hosts.machines import APP, NODES, Founder, acknowledged, missing, told, writing
+from tests.hosts.running_cluster import running_cluster
 
 pytestmark = [
     pytest.mark.hosts,

@@ -65,12 +65,13 @@ class LabRunRecord:
         return process_start_ticks(pid) != ticks
 
     @classmethod
-    def claim_free_number(cls, kind: str) -> Self:
-        """Take a free number.  O_EXCL: two runs that start together get different ones."""
+    def claim_free_number(cls, kind: str, first: int | None = None) -> Self:
+        """Take a free number, from `first` on.  O_EXCL: two runs that start together get different ones."""
         records_dir().mkdir(mode=0o700, parents=True, exist_ok=True)
         me, parent = os.getpid(), os.environ.get(PARENT, _ON_DISK)
+        first = me if first is None else first
         for step in range(RUNS):
-            record = cls((me + step) % RUNS, kind, (me, process_start_ticks(me) or 0), parent=parent)
+            record = cls((first + step) % RUNS, kind, (me, process_start_ticks(me) or 0), parent=parent)
             try:
                 os.close(os.open(record.path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
             except FileExistsError:

@@ -117,7 +117,7 @@ class LabNetwork:
 
 
 class NamespaceLab:
-    """A lab whose hosts have their own network and can lose power.  Implements `switch_port_name.Lab`."""
+    """A lab whose hosts have their own network and can lose power.  Implements `lab_interface.Lab`."""
 
     partitions = True
     kind = "namespaces"
