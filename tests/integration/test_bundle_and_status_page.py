@@ -3,7 +3,6 @@
 import asyncio
 import json
 import re
-import socket
 import subprocess
 import time
 from collections.abc import AsyncIterator
@@ -14,6 +13,7 @@ from urllib.request import urlopen
 import psycopg
 import pytest
 
+from bench.harness.ports import free_port
 from flightmode.config.status_page import StatusPage
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.config_files import chown_to_node_user
@@ -84,8 +84,7 @@ async def check_prometheus(live: Live, room: Path) -> None:
     jobs = await command("monitoring", "scrape", "--config", str(live.toml))
     (room / "rules.yml").write_text((await command("monitoring", "rules")).out)
     (room / "prometheus.yml").write_text(jobs.out.replace("15s", "2s") + "rule_files: [rules.yml]")
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    address = f"127.0.0.1:{free_port()}"
     words = ["--config.file=prometheus.yml", "--storage.tsdb.path=data"]
     server = await asyncio.create_subprocess_exec(
         PROMTOOL.with_name("prometheus"), *words, f"--web.listen-address={address}", cwd=room

@@ -4,7 +4,6 @@ Small scripts stand in for systemd.  The story on hosts has the real one.
 """
 
 import asyncio
-import socket
 import subprocess
 import tempfile
 import urllib.request
@@ -15,6 +14,7 @@ from pathlib import Path
 import pytest
 from uv import find_uv_bin
 
+from bench.harness.ports import free_port
 from flightmode.config import parse_config
 from flightmode.errors import BuildFailed, DeployBusy, MigrationFailed, ReleaseUnhealthy
 from flightmode.model.app.app_paths import WEB_UNIT
@@ -95,8 +95,7 @@ class Bed:
 
 
 def machine_in(base: Path, name: str) -> Scratch:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        machine = Scratch(base / name, free.getsockname()[1])
+    machine = Scratch(base / name, free_port())
     machine.environment |= {"PORT": str(machine.port), "SHARED": str(base / "shared")}
     machine.environment |= {"XDG_CONFIG_DIRS": str(base), "PIP_CONFIG_FILE": f"{base}/pip.conf"}
     machine.program("bin/systemd-run", SYSTEMD_RUN)

@@ -14,6 +14,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from bench.harness.ports import free_port
 from flightmode.parts.app.operations.check_release import pack_probe, parse_facts
 from flightmode.parts.app.release_probe.facts import ReleaseProbeRequest
 from flightmode.parts.app.rules.release_findings import ReleaseSetup, judge_release
@@ -60,8 +61,7 @@ app = Starlette()
 
 def start_server() -> Iterator[str]:
     """Yield the URL of an ordinary user."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     with room("fm-probe-") as base:
         run("initdb", "--pgdata", base / "data", "--no-sync", "--auth=trust", "--username=postgres", "-E", "UTF8")
         run("pg_ctl", "start", "-D", base / "data", "-l", base / "log", "-o", f"-p {port} -k {base}")

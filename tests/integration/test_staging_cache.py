@@ -3,7 +3,6 @@
 import asyncio
 import os
 import signal
-import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from bench.harness.ports import free_port
 from flightmode.config import parse_config
 from flightmode.model.app.cache import QUEUE_DATABASE
 from flightmode.parts.app.operations.staging_install_scripts import render_cache_command
@@ -21,8 +21,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 async def test_a_full_staging_cache_drops_pages_and_no_job(tmp_path: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     # Without -I, PYTHONPATH may choose the checkout.
     command = render_cache_command(parse_config(WITH_CACHE), port, sys.executable).replace(" -I ", " ")
     server = await asyncio.create_subprocess_shell(
