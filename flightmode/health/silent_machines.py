@@ -63,8 +63,10 @@ def _hears_proxy(facts: HealthFacts, name: str | None) -> bool:
 
 
 def _hears_entry(facts: HealthFacts, name: str | None) -> bool:
-    entry = facts.evidence.entry
-    return entry is not None and any(x.report.machine == name and x.ago_s < SILENT_S for x in entry.seen.entries)
+    """On a silent node, only a report that came clearly after its agent's last one is a sign of life."""
+    entry, silent_s = facts.evidence.entry, facts.silent_s(name or "")
+    within_s = SILENT_S if silent_s is None else min(SILENT_S, silent_s - facts.policy.member_fresh_s)
+    return entry is not None and any(x.report.machine == name and x.ago_s < within_s for x in entry.seen.entries)
 
 
 def _shows_dead_app_machine(facts: HealthFacts, found: Finding) -> bool:

@@ -28,7 +28,9 @@ from tests.unit.views import NOW_S, STATE, member, seen, store, view
 NODES = Shop.of("ams", "fra")
 
 
-def without(name: str, shop: Shop, state: ClusterState = STATE, *more: Finding) -> tuple[Finding, ...]:
+def without(
+    name: str, shop: Shop, state: ClusterState = STATE, *more: Finding, for_s: float = 90
+) -> tuple[Finding, ...]:
     """Return the findings of a cluster with entries, workers and a cache, in which that node is silent."""
     alive = [each for each in ALL if each != name]
     cache = [kind.build_finding("no answer", name) for kind in (CacheAlone, SentinelSilent) if name in ALL]
@@ -39,7 +41,7 @@ def without(name: str, shop: Shop, state: ClusterState = STATE, *more: Finding) 
     expected = replace(shop.evidence.expected, hooks=hooks, app_machines=(name,), workers=("mail",))
     overview = replace(shop.seen, probes=tuple(each for each in shop.seen.probes if each.node != name))
     records = [replace(member(each), streaming=False) if name == state.leader else member(each) for each in ALL]
-    etcd = store(*(seen(each, 90) if each.name == name else seen(each) for each in records), state=state)
+    etcd = store(*(seen(each, for_s) if each.name == name else seen(each) for each in records), state=state)
     evidence = replace(shop.evidence, expected=expected, entry=SiteFacts(overview))
     return findings_at(view(alive[-1], store=etcd, survey=votes(*alive)), NOW_S, evidence)
 
@@ -129,6 +131,14 @@ def test_a_machine_that_still_reports_is_not_to_be_started_and_keeps_its_faults(
     assert "console" not in found["FM669"]
     assert "Its proxy still reports" in found["FM669"]
     assert "Start it in your provider's console" in fold_findings(STANDBY_OFF)[0].what
+
+
+@pytest.mark.parametrize(("ago_s", "is_folded"), [(19.5, True), (18, True), (17.1, True), (5, False), (0, False)])
+def test_only_a_report_after_the_agent_fell_silent_shows_a_living_entry(ago_s: float, is_folded: bool) -> None:
+    shop = NODES.fails(A2).publishes(A1)
+    heard = tuple(replace(x, ago_s=ago_s) if x.report.machine == "fra" else x for x in shop.seen.entries)
+    found = without("fra", replace(shop, seen=replace(shop.seen, entries=heard)), SOLO, for_s=18)
+    assert [each.silent_machine for each in found if each.code == "FM741"] == ["fra" if is_folded else None]
 
 
 def test_the_dashboard_shows_one_finding_and_no_command_for_the_dead_machine() -> None:
