@@ -41,7 +41,7 @@ class Hosts:
     def __init__(
         self, names: Sequence[str], disks: Mapping[str, Disk] | None = None, number: int | None = None
     ) -> None:
-        """`disks`: what each host starts from; by default the bare image.  `number`: the run's, if it is free."""
+        """`disks`: what each host starts from; by default the bare image.  `number`: the preferred run number."""
         self._names, self._number = tuple(names), number
         self._disks = disks or dict.fromkeys(names, Disk((image(),)))
         self._machines: dict[str, Machine] = {}

@@ -11,7 +11,7 @@ from hosts.commands import run
 from hosts.lab import Hosts
 
 RUN_NUMBER = 0
-"""Labs that use snapshots ask for this number.  If it is taken, they get the next one."""
+"""Labs that use snapshots ask for this number.  If it is taken, they get the next one, with its own snapshot."""
 
 
 def save_disks(hosts: Hosts, names: Sequence[str], snapshot: Path) -> None:

@@ -2,14 +2,14 @@
 
 import hashlib
 import shutil
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import date
 from functools import partial
 from pathlib import Path
 
-from hosts.image import made_once
-from hosts.installation import CHECKOUT, installation
+from hosts.image import CACHE, MARK, made_once
+from hosts.installation import CHECKOUT
 from hosts.prebuilt import copy_library
 from hosts.snapshot import RUN_NUMBER, load_disks, save_disks
 from tests.hosts.machines import MACHINES, Founder, founder
@@ -22,10 +22,10 @@ _PRIMARY = "ams"
 def running_cluster(more: tuple[str, ...] = ()) -> Iterator[Founder]:
     """Yield the operator of a healthy cluster that has the default settings and the database `ledger`.
 
-    The story that makes the snapshot boots from it too, so no story depends on their order.
+    The story that makes the snapshot boots from it too, so the order of the stories doesn't matter.
     """
     with founder(more=more, number=RUN_NUMBER) as me:
-        snapshot = made_once(installation().home, _name_snapshot(me), partial(_make_snapshot, me))
+        snapshot = _obtain_snapshot(me)
         shutil.copytree(snapshot / "cluster", me.home, symlinks=True)
         load_disks(me.hosts, snapshot / "disks")
         me.until_whole()
@@ -36,17 +36,22 @@ def running_cluster(more: tuple[str, ...] = ()) -> Iterator[Founder]:
         yield me
 
 
-def _name_snapshot(me: Founder) -> str:
-    """Name all that it depends on, beside the release.  With the date, no story meets a cluster that has aged."""
+def _obtain_snapshot(me: Founder) -> Path:
+    """Keep one snapshot for each run number, for an hour at most.  Only this lab has that number now."""
     makers = (*sorted(CHECKOUT.glob("hosts/*.py")), Path(__file__).with_name("machines.py"), Path(__file__))
-    facts = (date.today(), me.home, [each.read_text() for each in makers])
-    return f"cluster-{hashlib.sha256(repr(facts).encode()).hexdigest()[:12]}"
+    layers = [(each, (each / MARK).stat().st_mtime) for each in me.hosts.machines[_PRIMARY].disk.layers]
+    facts = (time.strftime("%F %H"), me.home, layers, [each.read_text() for each in makers])
+    cache, name = CACHE / "snapshots" / me.hosts.entrance, hashlib.sha256(repr(facts).encode()).hexdigest()[:12]
+    if cache.exists() and not (cache / name).exists():
+        shutil.rmtree(cache)
+    return made_once(cache, name, partial(_make_snapshot, me))
 
 
 def _make_snapshot(me: Founder, draft: Path) -> None:
     copy_library(me.hosts)
     me.begins()
     me.does("provision")
+    assert "nothing to do" in me.does("config", "apply", "--plan").out, "the reboot would hide this"
     me.make_database()
     save_disks(me.hosts, MACHINES, draft / "disks")
     shutil.move(me.home, draft / "cluster")

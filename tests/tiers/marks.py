@@ -25,7 +25,9 @@ _NOT_IN_CORE = frozenset(
 _OF_SINGLE_SERVERS = frozenset({"machine", "bench", "leader", "pair", "scene", "shop", "steward", "storages"})
 """These fixtures start no agent, so nothing takes a starved server for a dead one."""
 _CLUSTER_IMPORT = re.compile(
-    r"^from (flightmode\.demo\.(lab|cluster)|tests\.integration\.(live_cluster|etcd_cluster|entry_bed))\b", re.MULTILINE
+    r"^from (flightmode\.demo\.(lab|cluster)"
+    r"|tests\.integration\.(live_cluster|etcd_cluster|guarded_etcd|entry_bed))\b",
+    re.MULTILINE,
 )
 """Agents, etcd's members and HAProxy take a starved peer for a dead one."""
 

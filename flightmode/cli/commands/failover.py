@@ -137,7 +137,7 @@ async def _confirm_and_submit(
     """Ask again about a loss that a repeated command could not show either.
 
     No preview replays WAL, and only one with `--drop-commits` restores a backup.
-    That of a waiting leader fetches nothing.
+    A waiting leader's preview fetches nothing.
     """
     shown = []
     while True:

@@ -72,6 +72,8 @@ class LabRunRecord:
         first = me if first is None else first
         for step in range(RUNS):
             record = cls((first + step) % RUNS, kind, (me, process_start_ticks(me) or 0), parent=parent)
+            if record.scratch_dir.exists():  # A reboot takes a run's record, but leaves its directory.
+                continue
             try:
                 os.close(os.open(record.path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
             except FileExistsError:
