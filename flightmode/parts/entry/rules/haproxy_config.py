@@ -30,6 +30,11 @@ from flightmode.parts.entry.rules.haproxy_client_limits import (
     render_connection_cap,
     render_request_cap,
 )
+from flightmode.parts.entry.rules.haproxy_probe_answers import (
+    render_check_rules,
+    render_probe_rules,
+    render_probe_sections,
+)
 from flightmode.parts.entry.rules.haproxy_quoting import quote_socket, quote_word
 from flightmode.parts.entry.rules.haproxy_routes_to_nginx import (
     BODIES,
@@ -78,9 +83,6 @@ _OF_CDNS: Final = ("CF-Connecting-IP", "True-Client-IP", "Fastly-Client-IP")
 _CHALLENGE: Final = r"^/\.well-known/acme-challenge/[A-Za-z0-9_-]{1,128}$"
 _CHECKED: Final = "check fastinter 500ms downinter 1s fall 2 rise 2 observe layer4 error-limit 1 on-error mark-down"
 """A failed connection marks the server down at once.  Only then does a retry go to a backup."""
-_ANSWERS_PROBES: Final = f"""
-    http-request return status 200 if health !staging {{ nbsrv({APPS}) gt 0 }}
-    http-request return status 503 if health !staging"""
 _WORKS: Final = "200-399,401-499"
 """The answers of an ordinary page that works.  After another, the other machines are preferred."""
 _RUNS: Final = "200-599"
@@ -241,7 +243,6 @@ def _render_https_frontend(plan: HaproxyPlan) -> str:
     alpn = "http/1.1" if is_withdrawn else "h2,http/1.1"
     # During maintenance, customers must not get through to a health path that is the home page.
     only_probes = " probe" if site.probe_path == "/" else ""
-    answers_probes = "" if site.has_health_page else _ANSWERS_PROBES
     return f"""frontend https
     {_render_binds(plan, site.https_port, f"ssl crt {_quote_state_file(plan, plan.certificate)} alpn {alpn}")}
     maxconn {_HTTPS_CONNECTIONS}
@@ -257,7 +258,7 @@ def _render_https_frontend(plan: HaproxyPlan) -> str:
     {_render_header_rules(plan)}
     {render_staging_acl(settings.staging, plan.closed_names, site.domains)}
     acl probe req.fhdr(user-agent) -m beg Flightmode-probe
-    acl health pathq -m str -- {quote_word(site.probe_path)}{answers_probes}
+    acl health pathq -m str -- {quote_word(site.probe_path)}{render_probe_rules(site, APPS)}
     use_backend {STAGING_BACKEND} if staging
     {UNSIZED_ACLS}
     use_backend {BODIES} if has_body !sized !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
@@ -441,6 +442,7 @@ def _render_peer_frontend(plan: HaproxyPlan) -> str:
         f"acl listed ssl_c_s_dn(cn) -m str {_require_safe_word(entry_common_name(each.name))}" for each in site.machines
     )
     app = _format_host_port(settings.app_host, site.port)
+    admit_first_check, route_first_check = render_check_rules(site)
     return f"""# The other entries reach only this machine's application, so no request can loop.
 frontend peers
     {_render_binds(plan, site.peer_port, tls)}
@@ -449,13 +451,13 @@ frontend peers
     timeout http-keep-alive 120s
     {listed}{_render_revocations(settings)}
     acl check req.hdr({_CHECK_HEADER}) -m found
-    acl staging req.hdr({_CHECK_HEADER}) -m str {STAGING_MARK}
+    acl staging req.hdr({_CHECK_HEADER}) -m str {STAGING_MARK}{admit_first_check}
     http-request return status {site.health_status} \
 if listed check !staging {{ srv_is_up({LOCAL}) }}
     http-request return status 503 if check !staging
     http-request deny deny_status 403 unless listed
     # What comes back from nginx must not go to another entry again.
-    http-request set-header {RETURN_HEADER} local unless staging
+    http-request set-header {RETURN_HEADER} local unless staging{route_first_check}
     use_backend {STAGING_HERE} if staging
     {render_files_route(settings)}
     default_backend local
@@ -467,4 +469,4 @@ backend local
     timeout check {round(site.timeout_s * 1000)}ms
     {_render_health_check(settings, _RUNS)}
     server app {app} {_CHECKED} inter 5s pool-max-conn 0
-"""
+{render_probe_sections(site, _router_socket(settings), app)}"""
