@@ -26,6 +26,7 @@ from flightmode.parts.app.operations import deploy_scripts
 from flightmode.parts.app.operations.deploy_rules import DeployRecord
 from flightmode.parts.app.operations.one_off_scripts import LEASE_S
 from flightmode.parts.app.provision.units import RUN_SCRIPT, render_app_units
+from flightmode.remote.ssh_master import SILENT_LINK_S
 from flightmode.store import codec
 from hosts.image import SUITE, image_with_packages
 from hosts.installation import installation
@@ -252,7 +253,7 @@ def test_the_command_ends_when_the_network_falls_silent(laptop: Laptop) -> None:
     with laptop.start_sleeper() as sleeper:
         hosts.cut("fra")
         try:
-            assert b"FM843" in sleeper.communicate(timeout=WAIT_S)[1]
+            assert b"FM843" in sleeper.communicate(timeout=SILENT_LINK_S + WAIT_S)[1]
             assert sleeper.returncode == 125
             until_blocking(lambda: subprocess.call(inside) == 0, "the command has ended")
             elsewhere = laptop.type("run", "--", "hostname")
