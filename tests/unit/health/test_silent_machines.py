@@ -173,3 +173,11 @@ def test_a_proxy_that_may_only_be_too_old_keeps_its_advice(code: str, remedies: 
     proxy = StatusProcess(machine="web", name="proxy", release=None, state="unknown")
     status = FullStatus(findings=(Finding(code, silent_machine="web"),), processes=(proxy,))
     assert [remedy for *_, remedy in describe_unexplained_processes(status)] == remedies
+
+
+@pytest.mark.parametrize(("ago_s", "mark"), [(19, None), (21, "fra")])
+def test_an_entry_that_outlived_its_agent_counts_as_silent_after_the_usual_time(ago_s: float, mark: str | None) -> None:
+    shop = NODES.fails(A2).publishes(A1)
+    heard = tuple(replace(x, ago_s=ago_s) if x.report.machine == "fra" else x for x in shop.seen.entries)
+    found = without("fra", replace(shop, seen=replace(shop.seen, entries=heard)), SOLO, for_s=600)
+    assert [each.silent_machine for each in found if each.code == "FM741"] == [mark]
