@@ -17,7 +17,10 @@ from flightmode.health.finding import Finding, Level
 from flightmode.health.worker_finding_codes import WorkersUnseen
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.web.entry import REPORT_EVERY_S
 
+_ALIVE_S: Final = 2 * REPORT_EVERY_S
+"""An address counts as dead after this long.  So an older report may be from before its machine died."""
 _START_IT: Final = "Start it in your provider's console: it rejoins by itself"
 _LEADS: Final = tuple(x.code for x in (lacks.PrimaryLost, lacks.MachineDown, DeadAddress, EntryDown, lacks.ProxySilent))
 """The first of these that a machine has speaks for the rest, and gives the advice."""
@@ -58,15 +61,13 @@ def advise_on_silent_node(facts: HealthFacts, name: str) -> str:
     return _START_IT
 
 
-def _hears_proxy(facts: HealthFacts, name: str | None) -> bool:
-    return any(each.proxy == name and each.ago_s < SILENT_S for each in facts.evidence.proxies)
+def _hears_proxy(facts: HealthFacts, name: str | None, within_s: float = SILENT_S) -> bool:
+    return any(each.proxy == name and each.ago_s < within_s for each in facts.evidence.proxies)
 
 
 def _hears_entry(facts: HealthFacts, name: str | None) -> bool:
-    """On a silent node, only a report that came clearly after its agent's last one is a sign of life."""
-    entry, silent_s = facts.evidence.entry, facts.silent_s(name or "")
-    within_s = SILENT_S if silent_s is None else min(SILENT_S, silent_s - facts.policy.member_fresh_s)
-    return entry is not None and any(x.report.machine == name and x.ago_s < within_s for x in entry.seen.entries)
+    entry = facts.evidence.entry
+    return entry is not None and any(x.report.machine == name and x.ago_s < _ALIVE_S for x in entry.seen.entries)
 
 
 def _shows_dead_app_machine(facts: HealthFacts, found: Finding) -> bool:
@@ -74,7 +75,7 @@ def _shows_dead_app_machine(facts: HealthFacts, found: Finding) -> bool:
     if found.code not in _OF_A_DEAD_ENTRY or found.remedy not in (DeadAddress.hint, EntryDown.hint):
         return False
     name = found.node or ""
-    is_heard = _hears_proxy(facts, name) or _hears_entry(facts, name)
+    is_heard = _hears_proxy(facts, name, _ALIVE_S) or _hears_entry(facts, name)
     return facts.policy.find_node(name) is None and facts.evidence.listened_s >= SILENT_S and not is_heard
 
 

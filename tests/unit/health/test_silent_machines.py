@@ -18,7 +18,7 @@ from flightmode.model.monitoring.status import FullStatus, StatusProcess
 from flightmode.operations.checks.not_green_reasons import describe_unexplained_processes
 from flightmode.parts.app.rules.worker_findings import check_workers
 from flightmode.parts.dashboard.api.live_view import DashboardFacts, ViewerRights, render_parts
-from flightmode.parts.entry.rules.site_facts import SiteFacts
+from flightmode.parts.entry.rules.site_facts import DEAD_S, SiteFacts
 from tests.unit.alert.watch import ALONE, Watch
 from tests.unit.health.flight_setup import GOOD, NOW, against, busy
 from tests.unit.health.needs_setup import ALL, PAUSED, SOLO, votes
@@ -28,9 +28,7 @@ from tests.unit.views import NOW_S, STATE, member, seen, store, view
 NODES = Shop.of("ams", "fra")
 
 
-def without(
-    name: str, shop: Shop, state: ClusterState = STATE, *more: Finding, for_s: float = 90
-) -> tuple[Finding, ...]:
+def without(name: str, shop: Shop, state: ClusterState = STATE, *more: Finding) -> tuple[Finding, ...]:
     """Return the findings of a cluster with entries, workers and a cache, in which that node is silent."""
     alive = [each for each in ALL if each != name]
     cache = [kind.build_finding("no answer", name) for kind in (CacheAlone, SentinelSilent) if name in ALL]
@@ -41,7 +39,7 @@ def without(
     expected = replace(shop.evidence.expected, hooks=hooks, app_machines=(name,), workers=("mail",))
     overview = replace(shop.seen, probes=tuple(each for each in shop.seen.probes if each.node != name))
     records = [replace(member(each), streaming=False) if name == state.leader else member(each) for each in ALL]
-    etcd = store(*(seen(each, for_s) if each.name == name else seen(each) for each in records), state=state)
+    etcd = store(*(seen(each, 90) if each.name == name else seen(each) for each in records), state=state)
     evidence = replace(shop.evidence, expected=expected, entry=SiteFacts(overview))
     return findings_at(view(alive[-1], store=etcd, survey=votes(*alive)), NOW_S, evidence)
 
@@ -133,12 +131,14 @@ def test_a_machine_that_still_reports_is_not_to_be_started_and_keeps_its_faults(
     assert "Start it in your provider's console" in fold_findings(STANDBY_OFF)[0].what
 
 
-@pytest.mark.parametrize(("ago_s", "is_folded"), [(19.5, True), (18, True), (17.1, True), (5, False), (0, False)])
-def test_only_a_report_after_the_agent_fell_silent_shows_a_living_entry(ago_s: float, is_folded: bool) -> None:
-    shop = NODES.fails(A2).publishes(A1)
-    heard = tuple(replace(x, ago_s=ago_s) if x.report.machine == "fra" else x for x in shop.seen.entries)
-    found = without("fra", replace(shop, seen=replace(shop.seen, entries=heard)), SOLO, for_s=18)
-    assert [each.silent_machine for each in found if each.code == "FM741"] == ["fra" if is_folded else None]
+@pytest.mark.parametrize(("shop", "name"), [(NODES, "fra"), (SHOP, "web2")])
+@pytest.mark.parametrize(("ago_s", "is_down"), [(19.5, True), (DEAD_S, True), (9, False)])
+def test_a_report_from_before_an_address_died_is_no_sign_of_life(
+    shop: Shop, name: str, ago_s: float, is_down: bool
+) -> None:
+    found = without(name, shop.fails(A2, DEAD_S).publishes(A1).reports(name, ago_s=ago_s).proxy(name, ago_s))
+    assert [each.silent_machine for each in found if each.code == "FM741"] == [name if is_down else None]
+    assert any("flightmode-haproxy" in each.remedy for each in fold_findings(found)) != is_down
 
 
 def test_the_dashboard_shows_one_finding_and_no_command_for_the_dead_machine() -> None:
@@ -173,11 +173,3 @@ def test_a_proxy_that_may_only_be_too_old_keeps_its_advice(code: str, remedies: 
     proxy = StatusProcess(machine="web", name="proxy", release=None, state="unknown")
     status = FullStatus(findings=(Finding(code, silent_machine="web"),), processes=(proxy,))
     assert [remedy for *_, remedy in describe_unexplained_processes(status)] == remedies
-
-
-@pytest.mark.parametrize(("ago_s", "mark"), [(19, None), (21, "fra")])
-def test_an_entry_that_outlived_its_agent_counts_as_silent_after_the_usual_time(ago_s: float, mark: str | None) -> None:
-    shop = NODES.fails(A2).publishes(A1)
-    heard = tuple(replace(x, ago_s=ago_s) if x.report.machine == "fra" else x for x in shop.seen.entries)
-    found = without("fra", replace(shop, seen=replace(shop.seen, entries=heard)), SOLO, for_s=600)
-    assert [each.silent_machine for each in found if each.code == "FM741"] == [mark]
