@@ -50,7 +50,7 @@ async def restart_and_probe(bed: Bed, *machines: str) -> set[int]:
     return {each.status for each in await asyncio.gather(*probes)}
 
 
-@pytest.mark.timing
+@pytest.mark.slow
 async def test_a_new_haproxy_passes_a_probe_only_if_an_application_answers(tmp_path: Path) -> None:
     async with bed_of(tmp_path, 2, health_path="/home%20page", has_health_page=False) as bed:
         await bed.apps["web1"].stop()
@@ -69,3 +69,19 @@ async def test_a_new_haproxy_passes_a_probe_only_if_an_application_answers(tmp_p
 
         await bed.apps["web1"].start()
         assert await restart_and_probe(bed, "web1", "web2") == {200}
+
+
+@pytest.mark.slow
+async def test_a_probe_waits_for_the_first_answer_of_an_application_and_for_no_later_one(tmp_path: Path) -> None:
+    async with bed_of(tmp_path, 1, health_path="/home", has_health_page=False) as bed:
+        app, path = bed.apps["web1"], bed.entries.site.probe_path
+        app.is_busy = True
+        await asyncio.to_thread(bed.entries["web1"].stop)
+        await asyncio.to_thread(bed.entries["web1"].start_haproxy)
+        await bed.until_up("web1")
+        probe = asyncio.create_task(bed.ask("web1", path))
+        assert (await asyncio.wait([probe], timeout=1))[0] == set()
+        app.release.set()
+        assert (await probe).status == 200
+        app.release.clear()
+        assert (await bed.ask("web1", path)).status == 200

@@ -442,7 +442,7 @@ def _render_peer_frontend(plan: HaproxyPlan) -> str:
         f"acl listed ssl_c_s_dn(cn) -m str {_require_safe_word(entry_common_name(each.name))}" for each in site.machines
     )
     app = _format_host_port(settings.app_host, site.port)
-    admit_first_check, route_first_check = render_check_rules(site)
+    admit_first_check, route_first_check = render_check_rules(site, LOCAL)
     return f"""# The other entries reach only this machine's application, so no request can loop.
 frontend peers
     {_render_binds(plan, site.peer_port, tls)}

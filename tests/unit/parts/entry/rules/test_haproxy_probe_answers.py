@@ -5,8 +5,6 @@ from flightmode.model.web.entry_controller_settings import EntrySettings
 from flightmode.model.web.haproxy import HaproxyPlan, HaproxySetup
 from flightmode.parts.entry.rules.haproxy_config import render_haproxy_config
 
-IS_NEW = "{ date,sub(proc.started) 0:3 }"
-
 
 def rules_of(section: str, start: str) -> list[str]:
     machines = (EntryMachine("a", "2001:db8::a", ()),)
@@ -18,22 +16,25 @@ def rules_of(section: str, start: str) -> list[str]:
 
 def test_a_forwarded_probe_skips_no_rule_but_its_answers() -> None:
     allow, *skipped = rules_of("frontend https", "http-request")[-3:]
-    assert allow == f"http-request allow if health !staging METH_GET {IS_NEW}"
+    assert (
+        allow.removeprefix("http-request allow if ")
+        == "health !staging METH_GET { nbsrv(apps) gt 0 } !{ var(proc.any_answered) -m found }"
+    )
     assert all(" if health !staging" in each for each in skipped)
     assert rules_of("frontend https", "use_backend")[0] == "use_backend first-probes if health !staging"
-    assert rules_of("global", "set-var") == ["set-var proc.started date"]
 
 
 def test_only_a_listed_entry_that_is_not_revoked_gets_its_check_through() -> None:
     assert rules_of("frontend peers", "http-request")[:2] == [
         "http-request deny deny_status 403 if revoked",
-        f"http-request allow if listed check !staging {IS_NEW}",
+        "http-request allow if listed check !staging { srv_is_up(local/app) } !{ var(proc.own_answered) -m found }",
     ]
     assert rules_of("frontend peers", "use_backend")[0] == "use_backend first-checks if check !staging"
 
 
 def test_the_page_is_asked_for_but_never_shown() -> None:
     assert rules_of("backend first-probes", "http-request set-pathq") == ["http-request set-pathq '/a%%20b?&'"]
-    failure, success = rules_of("backend first-probes", "http-response")
+    failure, note, success = rules_of("backend first-probes", "http-response")
     assert failure.startswith("http-response return status 503 if ")
-    assert [success] == rules_of("backend first-checks", "http-response") == ["http-response return status 200"]
+    assert (note, success) == ("http-response set-var(proc.any_answered) bool(true)", "http-response return status 200")
+    assert rules_of("backend first-checks", "http-response") == [note, note.replace("any", "own"), success]
