@@ -20,7 +20,7 @@ from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.model.web.entry import REPORT_EVERY_S
 
 _ALIVE_S: Final = 2 * REPORT_EVERY_S
-"""An address counts as dead after this long.  So an older report may be from before its machine died."""
+"""A living machine has a younger report.  An address can count as dead long before `SILENT_S` is over."""
 _START_IT: Final = "Start it in your provider's console: it rejoins by itself"
 _LEADS: Final = tuple(x.code for x in (lacks.PrimaryLost, lacks.MachineDown, DeadAddress, EntryDown, lacks.ProxySilent))
 """The first of these that a machine has speaks for the rest, and gives the advice."""

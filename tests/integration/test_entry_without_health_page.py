@@ -1,13 +1,14 @@
 """Real HAProxy in front of applications that have only ordinary pages."""
 
 import asyncio
-import socket
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from flightmode.parts.entry.steward.https_probe import HttpsProbe
 from tests.integration.entry_bed import Bed, bed_of
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 
 @pytest.mark.slow
@@ -37,51 +38,47 @@ async def test_a_page_that_fails_everywhere_takes_no_machine_out(tmp_path: Path)
         )
 
 
-async def restart_and_probe(bed: Bed, *machines: str) -> set[int]:
-    """Start these entries together, and return all that web1 answers to probes in its first five seconds."""
-    for entry in bed.entries:
-        await asyncio.to_thread(entry.stop)
-        await asyncio.to_thread(entry.start_nginx)
-    await asyncio.gather(*(asyncio.to_thread(bed.entries[name].start_haproxy) for name in machines))
-    probes = []
-    for _ in range(50):
-        probes.append(asyncio.create_task(bed.ask("web1", bed.entries.site.probe_path)))
-        await asyncio.sleep(0.1)
-    return {each.status for each in await asyncio.gather(*probes)}
+async def restart_with_hung_app(bed: Bed, machine: str) -> None:
+    """Leave that entry with a new HAProxy, whose first check of its application has not ended."""
+    bed.apps[machine].is_busy = True
+    bed.apps[machine].release.clear()
+    await asyncio.to_thread(bed.entries[machine].stop)
+    await asyncio.to_thread(bed.entries[machine].start_haproxy)
 
 
-@pytest.mark.slow
-async def test_a_new_haproxy_passes_a_probe_only_if_an_application_answers(tmp_path: Path) -> None:
-    async with bed_of(tmp_path, 2, health_path="/home%20page", has_health_page=False) as bed:
-        await bed.apps["web1"].stop()
-        bed.apps["web2"].is_healthy = False
-        await asyncio.to_thread(bed.entries["web1"].stop)
-        await asyncio.to_thread(bed.entries["web1"].start_haproxy)
-        assert (await bed.ask("web1", bed.entries.site.probe_path)).status == 200
-        assert bed.apps["web2"].seen == []
-
-        await bed.apps["web2"].stop()
-        assert await restart_and_probe(bed, "web1", "web2") == {503}
-
-        await asyncio.to_thread(bed.entries["web2"].stop)
-        with socket.create_server((bed.entries["web2"].address, bed.entries.site.peer_port)):
-            assert await restart_and_probe(bed, "web1") == {503}, "the other entry is silent"
-
-        await bed.apps["web1"].start()
-        assert await restart_and_probe(bed, "web1", "web2") == {200}
+async def passes(bed: Bed, probe: HttpsProbe) -> bool:
+    result = await probe(bed.entries["web1"].address, False)
+    assert result is not None
+    return result.is_healthy
 
 
-@pytest.mark.slow
-async def test_a_probe_waits_for_the_first_answer_of_an_application_and_for_no_later_one(tmp_path: Path) -> None:
+async def test_a_new_haproxy_keeps_a_healthy_address_healthy_and_heals_no_other(tmp_path: Path) -> None:
     async with bed_of(tmp_path, 1, health_path="/home", has_health_page=False) as bed:
-        app, path = bed.apps["web1"], bed.entries.site.probe_path
-        app.is_busy = True
-        await asyncio.to_thread(bed.entries["web1"].stop)
-        await asyncio.to_thread(bed.entries["web1"].start_haproxy)
-        await bed.until_up("web1")
-        probe = asyncio.create_task(bed.ask("web1", path))
-        assert (await asyncio.wait([probe], timeout=1))[0] == set()
-        app.release.set()
-        assert (await probe).status == 200
-        app.release.clear()
-        assert (await bed.ask("web1", path)).status == 200
+        bed.apps["web1"].is_healthy = False
+        with closing(HttpsProbe(bed.entries.site, lambda: None, WAIT_S)) as probe:
+            await restart_with_hung_app(bed, "web1")
+            assert not await passes(bed, probe)
+            bed.apps["web1"].release.set()
+            await until(lambda: passes(bed, probe), "even a failing page counts")
+
+            await restart_with_hung_app(bed, "web1")
+            assert [await passes(bed, probe) for _ in range(2)] == [True, True]
+
+            await asyncio.to_thread(bed.entries["web1"].stop)
+            assert not await passes(bed, probe)
+            await restart_with_hung_app(bed, "web1")
+            assert not await passes(bed, probe)
+
+
+@pytest.mark.slow
+async def test_an_entry_believes_another_only_after_that_has_checked_its_application(tmp_path: Path) -> None:
+    async with bed_of(tmp_path, 2, health_path="/home", has_health_page=False) as bed:
+        await bed.apps["web1"].stop()
+        for machine in ("web2", "web1"):
+            await restart_with_hung_app(bed, machine)
+        await bed.until_up("web1", "web2")
+        with closing(HttpsProbe(bed.entries.site, lambda: None, WAIT_S)) as probe:
+            assert not await passes(bed, probe)
+            assert (await bed.ask("web1")).app == "web2"
+            bed.apps["web2"].release.set()
+            await until(lambda: passes(bed, probe), "the other application counts")

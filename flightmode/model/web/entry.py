@@ -21,6 +21,8 @@ _PREFIX: Final = "entry."
 _WILDCARD: Final = "*."
 PROBE_LABEL: Final = "flightmode-probe"
 """It takes the place of the `*` wherever a request needs a host."""
+UNCHECKED_HEADER: Final = "x-flightmode-unchecked"
+"""In the answer to a probe: HAProxy is new, and only assumes that an application runs."""
 
 
 def mark_as_probe(path: str) -> str:

@@ -25,15 +25,11 @@ from flightmode.errors import HaproxyRefuses
 from flightmode.model.web.entry import EntryMachine, EntryRequests, entry_common_name, mark_as_probe
 from flightmode.model.web.entry_controller_settings import EntrySettings
 from flightmode.model.web.haproxy import ROUTER_SOCKET, HaproxyPlan
+from flightmode.parts.entry.rules import haproxy_probe_answers as probe_answers
 from flightmode.parts.entry.rules.haproxy_client_limits import (
     REQUESTS_SECTION,
     render_connection_cap,
     render_request_cap,
-)
-from flightmode.parts.entry.rules.haproxy_probe_answers import (
-    render_check_rules,
-    render_probe_rules,
-    render_probe_sections,
 )
 from flightmode.parts.entry.rules.haproxy_quoting import quote_socket, quote_word
 from flightmode.parts.entry.rules.haproxy_routes_to_nginx import (
@@ -186,7 +182,7 @@ global
     tune.maxrewrite {_HEADER_BYTES}
     ssl-default-bind-options ssl-min-ver TLSv1.2
     ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20
-    ssl-load-extra-files none
+    ssl-load-extra-files none{probe_answers.render_variables(site)}
 
 defaults
     mode http
@@ -258,7 +254,7 @@ def _render_https_frontend(plan: HaproxyPlan) -> str:
     {_render_header_rules(plan)}
     {render_staging_acl(settings.staging, plan.closed_names, site.domains)}
     acl probe req.fhdr(user-agent) -m beg Flightmode-probe
-    acl health pathq -m str -- {quote_word(site.probe_path)}{render_probe_rules(site, APPS)}
+    acl health pathq -m str -- {quote_word(site.probe_path)}{probe_answers.render_probe_answers(site, APPS)}
     use_backend {STAGING_BACKEND} if staging
     {UNSIZED_ACLS}
     use_backend {BODIES} if has_body !sized !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
@@ -397,7 +393,7 @@ def _render_app_backends(plan: HaproxyPlan, switches: EntryRequests) -> str:
     srvtcpka-idle 4s
     srvtcpka-intvl 2s
     timeout check 5s
-    {_render_health_check(settings, _WORKS)}
+    {_render_health_check(settings, _WORKS)}{probe_answers.render_any_check_passed(settings.site)}
     {lines}
 """
 
@@ -442,7 +438,7 @@ def _render_peer_frontend(plan: HaproxyPlan) -> str:
         f"acl listed ssl_c_s_dn(cn) -m str {_require_safe_word(entry_common_name(each.name))}" for each in site.machines
     )
     app = _format_host_port(settings.app_host, site.port)
-    admit_first_check, route_first_check = render_check_rules(site, LOCAL)
+    is_up = f"listed check !staging {{ srv_is_up({LOCAL}) }}"
     return f"""# The other entries reach only this machine's application, so no request can loop.
 frontend peers
     {_render_binds(plan, site.peer_port, tls)}
@@ -451,13 +447,12 @@ frontend peers
     timeout http-keep-alive 120s
     {listed}{_render_revocations(settings)}
     acl check req.hdr({_CHECK_HEADER}) -m found
-    acl staging req.hdr({_CHECK_HEADER}) -m str {STAGING_MARK}{admit_first_check}
-    http-request return status {site.health_status} \
-if listed check !staging {{ srv_is_up({LOCAL}) }}
+    acl staging req.hdr({_CHECK_HEADER}) -m str {STAGING_MARK}{probe_answers.render_unchecked_peer_answer(site, is_up)}
+    http-request return status {site.health_status} if {is_up}
     http-request return status 503 if check !staging
     http-request deny deny_status 403 unless listed
     # What comes back from nginx must not go to another entry again.
-    http-request set-header {RETURN_HEADER} local unless staging{route_first_check}
+    http-request set-header {RETURN_HEADER} local unless staging
     use_backend {STAGING_HERE} if staging
     {render_files_route(settings)}
     default_backend local
@@ -467,6 +462,6 @@ if listed check !staging {{ srv_is_up({LOCAL}) }}
 backend local
     http-request del-header {RETURN_HEADER}
     timeout check {round(site.timeout_s * 1000)}ms
-    {_render_health_check(settings, _RUNS)}
+    {_render_health_check(settings, _RUNS)}{probe_answers.render_own_check_passed(site)}
     server app {app} {_CHECKED} inter 5s pool-max-conn 0
-{render_probe_sections(site, _router_socket(settings), app)}"""
+"""

@@ -1,57 +1,52 @@
 """How HAProxy answers probes for an application that has no health page.
 
 It answers from its own checks.  But after each start or reload, it counts a server as up until its first check fails.
-That would put an entry without any application into DNS.  So a new HAProxy forwards probes, until an application
-has answered one.
+That must not put an entry into DNS.  So its answers have `UNCHECKED_HEADER` until a check has passed.
+The header changes no route, because a slow page may need long for that check.
 """
 
 from typing import Final
 
-from flightmode.model.web.entry import EntrySite, mark_as_probe
-from flightmode.parts.entry.rules.haproxy_quoting import quote_word
+from flightmode.model.web.entry import UNCHECKED_HEADER, EntrySite
 
-_ANY_ANSWERED: Final = "proc.any_answered"
-_OWN_ANSWERED: Final = "proc.own_answered"
+_ANY_PASSED: Final = "proc.any_passed"
+_OWN_PASSED: Final = "proc.own_passed"
 """These variables last as long as the process.  The other entries ask only about this machine's application."""
+# HAProxy adds no header to an answer without a body.
+_UNCHECKED: Final = f"http-request return status 200 content-type text/plain string unchecked hdr {UNCHECKED_HEADER} 1"
 
 
-def render_probe_rules(site: EntrySite, apps: str) -> str:
+def render_variables(site: EntrySite) -> str:
+    """Return the lines of the section `global`."""
+    return _render_lines(site, f"set-var {_ANY_PASSED} int(0)", f"set-var {_OWN_PASSED} int(0)")
+
+
+def render_probe_answers(site: EntrySite, apps: str) -> str:
     """Return the rules for the nodes' probes.  `apps` is the backend of the applications."""
-    if site.has_health_page:
-        return ""
-    return f"""
-    http-request allow if health !staging METH_GET {{ nbsrv({apps}) gt 0 }} !{{ var({_ANY_ANSWERED}) -m found }}
-    http-request return status 200 if health !staging {{ nbsrv({apps}) gt 0 }}
-    http-request return status 503 if health !staging
-    use_backend first-probes if health !staging"""
-
-
-def render_check_rules(site: EntrySite, local: str) -> tuple[str, str]:
-    """Return the rule that lets another entry's check through to the server `local`, and the one that routes it."""
-    if site.has_health_page:
-        return "", ""
-    is_unproven = f"{{ srv_is_up({local}) }} !{{ var({_OWN_ANSWERED}) -m found }}"
-    return (
-        f"\n    http-request allow if listed check !staging {is_unproven}",
-        "\n    use_backend first-checks if check !staging",
+    is_up = f"health !staging {{ nbsrv({apps}) gt 0 }}"
+    return _render_lines(
+        site,
+        f"{_UNCHECKED} if {is_up} {{ var({_ANY_PASSED}) -m int 0 }}",
+        f"http-request return status 200 if {is_up}",
+        "http-request return status 503 if health !staging",
     )
 
 
-def render_probe_sections(site: EntrySite, router: str, app: str) -> str:
-    """Return the backends of these rules.  `router` and `app` are addresses."""
-    if site.has_health_page:
-        return ""
-    return f"""
-backend first-probes
-    http-request set-pathq {quote_word(mark_as_probe(site.health_path).replace("%", "%%"))}
-    http-response return status 503 if {{ status 502:504 }}
-    http-response set-var({_ANY_ANSWERED}) bool(true)
-    http-response return status 200
-    server router {router} pool-max-conn 0
+def render_unchecked_peer_answer(site: EntrySite, is_up: str) -> str:
+    """Return the rule that goes before the usual answer to another entry's check, which has the condition `is_up`."""
+    return _render_lines(site, f"{_UNCHECKED} if {is_up} {{ var({_OWN_PASSED}) -m int 0 }}")
 
-backend first-checks
-    http-response set-var({_ANY_ANSWERED}) bool(true)
-    http-response set-var({_OWN_ANSWERED}) bool(true)
-    http-response return status {site.health_status}
-    server app {app} pool-max-conn 0
-"""
+
+def render_any_check_passed(site: EntrySite) -> str:
+    """Return the last step of a check that another entry may answer.  An unchecked answer does not count."""
+    is_checked = f"res.hdr_cnt({UNCHECKED_HEADER}),not"
+    return _render_lines(site, f"http-check set-var({_ANY_PASSED}) {is_checked},or({_ANY_PASSED})")
+
+
+def render_own_check_passed(site: EntrySite) -> str:
+    """Return the last steps of the check of this machine's application."""
+    return _render_lines(site, *(f"http-check set-var({each}) int(1)" for each in (_ANY_PASSED, _OWN_PASSED)))
+
+
+def _render_lines(site: EntrySite, *lines: str) -> str:
+    return "" if site.has_health_page else "".join(f"\n    {each}" for each in lines)

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
-from flightmode.model.web.entry import EntrySite
+from flightmode.model.web.entry import UNCHECKED_HEADER, EntrySite
 from flightmode.operations.clients.https import HttpStream, InvalidHttp
 from flightmode.parts.entry.rules.probe_streaks import EVERY_S, ProbeResult
 from flightmode.steward.website_probe import describe_request_error
@@ -33,11 +33,14 @@ class _Connection:
     stream: HttpStream
     is_verified: bool
     probes: int = 0
+    is_unchecked: bool = False
+    """Whether the last answer had `UNCHECKED_HEADER`."""
 
     async def fetch_status(self, site: EntrySite) -> int:
         self.probes += 1
         headers = [("Host", site.host), ("User-Agent", "Flightmode-probe")]
-        status, _ = await self.stream.send_request("GET", site.probe_path, headers)
+        status, answered = await self.stream.send_request("GET", site.probe_path, headers)
+        self.is_unchecked = UNCHECKED_HEADER in answered
         return status
 
     async def is_reusable(self) -> bool:
@@ -61,10 +64,16 @@ class HttpsProbe:
         self._lax = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._lax.check_hostname, self._lax.verify_mode = False, ssl.CERT_NONE
         self._open: dict[str, _Connection] = {}
+        self._passed: set[str] = set()
 
     async def __call__(self, address: str, verifies: bool) -> ProbeResult | None:
-        """Return the result, or None if this machine has no route to that kind of address."""
+        """Return the result, or None if this machine has no route to that kind of address.
+
+        An unchecked answer keeps a healthy address healthy through a reload, but makes no other one healthy.
+        """
         is_reached = keeps = False
+        was_healthy = address in self._passed
+        self._passed.discard(address)
         try:
             if not _has_route(address):
                 return None
@@ -76,6 +85,9 @@ class HttpsProbe:
                     status = await connection.fetch_status(self._site)
             if status != self._site.health_status:
                 return ProbeResult(False, f"HTTP {status}", True)
+            if self._open[address].is_unchecked and not was_healthy:
+                return ProbeResult(False, "no application has answered its checks yet", True)
+            self._passed.add(address)
             keeps = await self._open[address].is_reusable()
             return ProbeResult(True)
         except InvalidHttp:
