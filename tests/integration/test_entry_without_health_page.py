@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.model.web.entry import UNCHECKED_HEADER
 from flightmode.parts.entry.steward.https_probe import HttpsProbe
-from tests.integration.entry_bed import Bed, bed_of
+from tests.integration.entry_bed import Bed, bed_of, controller_of
 from tests.wait import WAIT_S, until
 
 
@@ -82,3 +83,36 @@ async def test_an_entry_believes_another_only_after_that_has_checked_its_applica
             assert (await bed.ask("web1")).app == "web2"
             bed.apps["web2"].release.set()
             await until(lambda: passes(bed, probe), "the other application counts")
+
+
+@pytest.mark.parametrize("is_hung", [False, True])
+async def test_only_a_checked_answer_of_another_entry_counts(tmp_path: Path, is_hung: bool) -> None:
+    async with bed_of(tmp_path, 2, health_path="/home", has_health_page=False) as bed:
+        await bed.until_up("web1", "web1", "web2")
+        if is_hung:
+            # web2 then knows that an application answers, but that is web1's.
+            await restart_with_hung_app(bed, "web2")
+            await until(
+                lambda: bed.ask("web2", bed.entries.site.probe_path),
+                "web2 has checked web1",
+                holds=lambda got: UNCHECKED_HEADER not in got.headers,
+            )
+        await bed.apps["web1"].stop()
+        await restart_with_hung_app(bed, "web1")
+        bed.controllers["web1"] = controller_of(bed.entries["web1"])  # The old one remembers web2 as up.
+        await bed.until_up("web1", "web2")
+        with closing(HttpsProbe(bed.entries.site, lambda: None, WAIT_S)) as probe:
+            assert [await passes(bed, probe) for _ in range(2)] == [not is_hung] * 2
+
+
+async def test_an_unchecked_answer_of_another_entry_undoes_no_check(tmp_path: Path) -> None:
+    async with bed_of(tmp_path, 2, health_path="/home", has_health_page=False) as bed:
+        bed.apps["web1"].is_healthy = False
+        await asyncio.to_thread(bed.entries["web2"].stop)
+        await restart_with_hung_app(bed, "web1")
+        bed.apps["web1"].release.set()
+        with closing(HttpsProbe(bed.entries.site, lambda: None, WAIT_S)) as probe:
+            await until(lambda: passes(bed, probe), "its own application counts")
+        await restart_with_hung_app(bed, "web2")
+        await bed.until_up("web1", "web2")
+        assert UNCHECKED_HEADER not in (await bed.ask("web1", bed.entries.site.probe_path)).headers
