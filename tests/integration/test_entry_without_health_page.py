@@ -116,3 +116,28 @@ async def test_an_unchecked_answer_of_another_entry_undoes_no_check(tmp_path: Pa
         await restart_with_hung_app(bed, "web2")
         await bed.until_up("web1", "web2")
         assert UNCHECKED_HEADER not in (await bed.ask("web1", bed.entries.site.probe_path)).headers
+
+
+async def test_a_reload_fails_no_probe(tmp_path: Path) -> None:
+    async with bed_of(tmp_path, 1, health_path="/home", has_health_page=False) as bed:
+        with closing(HttpsProbe(bed.entries.site, lambda: None, WAIT_S)) as probe:
+            await until(lambda: passes(bed, probe), "the first check has passed")
+            bed.apps["web1"].is_busy = True
+            bed.ship("web1", retry_after_s=31)
+            assert not (await bed.controllers["web1"].reconcile_once()).problem
+            assert [await passes(bed, probe) for _ in range(2)] == [True, True]
+
+
+@pytest.mark.slow
+async def test_a_check_from_before_an_outage_heals_no_address(tmp_path: Path) -> None:
+    async with bed_of(tmp_path, 2, health_path="/home", has_health_page=False) as bed:
+        with closing(HttpsProbe(bed.entries.site, lambda: None, WAIT_S)) as probe:
+            await until(lambda: passes(bed, probe), "the first check has passed")
+            await bed.apps["web1"].stop()
+            await asyncio.to_thread(bed.entries["web2"].stop)
+            await until(lambda: passes(bed, probe), "no application is left", equals=False)
+            await restart_with_hung_app(bed, "web2")
+            await bed.until_up("web1", "web2")
+            assert not await passes(bed, probe)
+            await bed.apps["web1"].start()
+            await until(lambda: passes(bed, probe), "a new check has passed")

@@ -11,7 +11,7 @@ from flightmode.model.web.entry import UNCHECKED_HEADER, EntrySite
 
 _ANY_PASSED: Final = "proc.any_passed"
 _OWN_PASSED: Final = "proc.own_passed"
-"""These variables last as long as the process.  The other entries ask only about this machine's application."""
+"""The other entries ask only about this machine's application.  A failed probe clears the first variable."""
 # HAProxy adds no header to an answer without a body.
 _UNCHECKED: Final = f"http-request return status 200 content-type text/plain string unchecked hdr {UNCHECKED_HEADER} 1"
 
@@ -28,6 +28,7 @@ def render_probe_answers(site: EntrySite, apps: str) -> str:
         site,
         f"{_UNCHECKED} if {is_up} {{ var({_ANY_PASSED}) -m int 0 }}",
         f"http-request return status 200 if {is_up}",
+        f"http-request set-var({_ANY_PASSED}) int(0) if health !staging",
         "http-request return status 503 if health !staging",
     )
 

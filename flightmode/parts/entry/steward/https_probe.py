@@ -104,7 +104,7 @@ class HttpsProbe:
             self._close_connection(address)
 
     async def _probe_open_connection(self, address: str, verifies: bool) -> int | None:
-        """Ask on the open connection.  None: there is none, or the entry has closed it."""
+        """Ask on the open connection.  None: only a new connection can tell."""
         connection = self._open.get(address)
         if connection is None or connection.is_verified != verifies:
             return None
@@ -112,9 +112,11 @@ class HttpsProbe:
             plain.setblocking(False)
             await asyncio.get_running_loop().sock_connect(plain, (address, self._site.https_port))
         try:
-            return await connection.fetch_status(self._site)
+            status = await connection.fetch_status(self._site)
         except _FAILURES:
             return None
+        # After a reload of HAProxy 2.6, the old worker counts no server as up.
+        return None if status == 503 and not self._site.has_health_page else status
 
     async def _connect(self, address: str, verifies: bool) -> _Connection:
         self._close_connection(address)
