@@ -52,8 +52,9 @@ ALL_NOTICE_S = 60.0
 """By then, each part of the cluster has noticed that a machine is off."""
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def laptop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewLaptop]:
+    """Each story gets its own, because a used one has the hosts' binaries in its cache."""
     made = install_laptop(tmp_path_factory.mktemp("laptop"))
     with unlocked_key(made):
         yield made
