@@ -66,8 +66,10 @@ def _hears_proxy(facts: HealthFacts, name: str | None, within_s: float = SILENT_
 
 
 def _hears_entry(facts: HealthFacts, name: str | None) -> bool:
+    """An entry reports late while it waits for an HAProxy that hangs."""
     entry = facts.evidence.entry
-    return entry is not None and any(x.report.machine == name and x.ago_s < _ALIVE_S for x in entry.seen.entries)
+    reports = (each for each in entry.seen.entries if each.report.machine == name) if entry else ()
+    return any(each.ago_s < (_ALIVE_S if each.report.is_running else SILENT_S) for each in reports)
 
 
 def _shows_dead_app_machine(facts: HealthFacts, found: Finding) -> bool:

@@ -7,7 +7,7 @@ import pytest
 from flightmode.api.routes.build_status_response import strip_finding
 from flightmode.api.state.health_findings import findings_at
 from flightmode.health.cache_finding_codes import CacheAlone, SentinelSilent
-from flightmode.health.facts import CheckStage, HealthHooks
+from flightmode.health.facts import SILENT_S, CheckStage, HealthHooks
 from flightmode.health.finding import Finding
 from flightmode.health.finding_codes import CustomersUnseen, DiskNearlyFull, ProxySilent
 from flightmode.health.silent_machines import fold_findings
@@ -139,6 +139,13 @@ def test_a_report_from_before_an_address_died_is_no_sign_of_life(
     found = without(name, shop.fails(A2, DEAD_S).publishes(A1).reports(name, ago_s=ago_s).proxy(name, ago_s))
     assert [each.silent_machine for each in found if each.code == "FM741"] == [name if is_down else None]
     assert any("flightmode-haproxy" in each.remedy for each in fold_findings(found)) != is_down
+
+
+@pytest.mark.parametrize(("shop", "name"), [(NODES, "fra"), (SHOP, "web2")])
+@pytest.mark.parametrize(("ago_s", "is_down"), [(12.5, False), (SILENT_S, True)])
+def test_an_entry_whose_haproxy_hangs_may_report_late(shop: Shop, name: str, ago_s: float, is_down: bool) -> None:
+    hung = shop.fails(A2).publishes(A1).reports(name, ago_s=ago_s, is_running=False, apps=()).proxy(name, 60)
+    assert [each.silent_machine for each in without(name, hung) if each.code == "FM741"] == [name if is_down else None]
 
 
 def test_the_dashboard_shows_one_finding_and_no_command_for_the_dead_machine() -> None:
