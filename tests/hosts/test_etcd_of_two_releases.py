@@ -14,6 +14,7 @@ from flightmode.provision.rollout.reconcile_etcd_members import (
     list_members,
     promote_learners,
 )
+from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
 from hosts.pgdg import unpacked
@@ -39,7 +40,7 @@ async def test_every_mix_of_members_keeps_the_keys_and_takes_writes_under_each_l
             pytest.skip("this machine's etcd is not Debian 12's")
         monkeypatch.setattr(etcd_cluster, "ETCD", str(newer / "usr/bin/etcd"))
         store = EtcdStore(etcd.endpoints(), etcd.client_tls(), clock=time.monotonic)
-        config, written = config_of(etcd), set[str]()
+        config, written = config_of(etcd), {keys.seat(name) for name in NODES}
 
         async def is_removed(name: str) -> bool:
             number = find_member_id(await list_members(store.members), name)
