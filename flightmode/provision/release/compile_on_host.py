@@ -33,8 +33,11 @@ from flightmode.remote.port import RemoteHost
 BUILDS = "/var/cache/flightmode-build"
 JOB_MB = 700
 """The memory that one compiler process may need.  With less, it needs swap."""
-LEAST_MB = 300
-"""The free memory that it needs beside swap."""
+LEAST_MB = 200
+"""The free memory that it needs beside swap.  A serving node of 1 GB has about 240 MB.
+
+The unit then gets 150 MB.  The whole build fits into that and the swap file: it holds up to 500 MB.
+"""
 _SPARED_MB = 50
 """The part of the free memory that the compiler leaves to the host's other work."""
 DISK_MB = 2048

@@ -187,6 +187,12 @@ def test_the_host_with_the_most_memory_compiles_and_the_primary_only_if_it_must(
         choose(small, full)
 
 
+def test_a_serving_node_of_1_gb_can_compile() -> None:
+    """It has this much free memory in tests/hosts/test_real_kernel.py."""
+    node = BuildHost("ams", TRIXIE, 2, 243, 0, 17600, is_primary=True)
+    assert (node.lacks_swap, node.reason_cannot_compile) == (True, "")
+
+
 def test_the_witness_and_an_application_s_machine_compile_only_for_their_own_role() -> None:
     node = BuildHost("ams", INTEL, 1, JOB_MB, 0, 9000)
     full = replace(node, disk_mb=0)
