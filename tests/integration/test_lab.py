@@ -7,7 +7,7 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import Awaitable
 from pathlib import Path
 
 import pytest
@@ -52,22 +52,10 @@ me.recv(100)
 """
 
 
-_ECHOES: list[asyncio.subprocess.Process] = []
-
-
-@pytest.fixture(autouse=True)
-async def wait_for_echoes() -> AsyncIterator[None]:
-    """Keep the loop open until it has seen each echo end.  Otherwise asyncio warns in a later test."""
-    yield
-    while _ECHOES:
-        await _ECHOES.pop().wait()
-
-
 async def echo_on(lab: Lab, host: str) -> asyncio.subprocess.Process:
     log = lab.scratch_dir / f"{host}.log"
     address = lab.hosts[host].address
     process = await lab.spawn(host, [sys.executable, "-c", ECHO, address], log=log)
-    _ECHOES.append(process)
     await until(lambda: "ready" in log.read_text())
     return process
 
@@ -142,6 +130,14 @@ async def test_nothing_is_left_when_the_lab_is_closed_by_an_error(make: type[Loo
     assert run_id not in [record.run_id for record in list_records()]
     cgroup = LabCgroups(run_id, ()).root
     assert cgroup is None or not cgroup.exists()
+
+
+@labs
+async def test_a_closed_lab_has_seen_its_programs_end(make: type[LoopbackLab]) -> None:
+    async with make(["ams"]) as lab:
+        running = await echo_on(lab, "ams")
+        starting = await lab.spawn("ams", ["sleep", "600"], log=lab.scratch_dir / "log")
+    assert (running.returncode, starting.returncode) == (-signal.SIGKILL, -signal.SIGKILL)
 
 
 @labs

@@ -1,7 +1,7 @@
 """The interface to a lab: hosts that can be started, cut off and switched off.
 
-`namespaces.NamespaceLab` needs root, and gives each host a network namespace and a cgroup.
-`loopback.LoopbackLab` works for any user, with addresses 127.x.y.z, but has no partitions.
+`NamespaceLab` needs root, and gives each host a network namespace and a cgroup.
+`LoopbackLab` works for any user, with addresses 127.x.y.z, but has no partitions.
 """
 
 import asyncio

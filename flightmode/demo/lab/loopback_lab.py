@@ -14,7 +14,7 @@ from typing import Self
 from flightmode.demo.lab.cleanup_record import MARK, LabRunRecord
 from flightmode.demo.lab.kill_processes import find_marked_pids, kill_until_none
 from flightmode.demo.lab.lab_interface import LabHost
-from flightmode.demo.lab.spawn import spawn
+from flightmode.demo.lab.spawn import reap_processes, spawn
 from flightmode.errors import RehearsalFailed
 
 
@@ -25,6 +25,7 @@ class LoopbackLab:
 
     def __init__(self, names: Sequence[str]) -> None:
         self._names = tuple(names)
+        self._spawned: list[asyncio.subprocess.Process] = []
 
     @property
     def hosts(self) -> Mapping[str, LabHost]:
@@ -55,6 +56,8 @@ class LoopbackLab:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+        if not self._record.kept:
+            await reap_processes(self._spawned)
 
     def command_prefix(self, host: str) -> list[str]:
         return ["env", f"{MARK}={self._record.run_id}/{host}"]
@@ -62,7 +65,9 @@ class LoopbackLab:
     async def spawn(
         self, host: str, argv: Sequence[str], *, log: Path, env: Mapping[str, str] | None = None
     ) -> asyncio.subprocess.Process:
-        return await spawn([*self.command_prefix(host), *argv], log=log, env=env)
+        process = await spawn([*self.command_prefix(host), *argv], log=log, env=env)
+        self._spawned.append(process)
+        return process
 
     async def isolate_host(self, host: str) -> None:
         raise no_partitions_error()

@@ -27,7 +27,7 @@ from flightmode.demo.lab.cleanup_record import MARK, LabRunRecord
 from flightmode.demo.lab.kill_processes import find_marked_pids, is_alive, kill_until_none
 from flightmode.demo.lab.lab_interface import LabHost
 from flightmode.demo.lab.run_commands import run, run_all, run_in_thread
-from flightmode.demo.lab.spawn import spawn
+from flightmode.demo.lab.spawn import reap_processes, spawn
 from flightmode.errors import RehearsalFailed
 
 FIREWALL = """
@@ -125,6 +125,7 @@ class NamespaceLab:
 
     def __init__(self, names: Sequence[str]) -> None:
         self._names = tuple(names)
+        self._spawned: list[asyncio.subprocess.Process] = []
 
     @staticmethod
     def unavailable_reason() -> str | None:
@@ -174,6 +175,8 @@ class NamespaceLab:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+        if not self._record.kept:
+            await reap_processes(self._spawned)
 
     def command_prefix(self, host: str) -> list[str]:
         return [
@@ -184,7 +187,9 @@ class NamespaceLab:
     async def spawn(
         self, host: str, argv: Sequence[str], *, log: Path, env: Mapping[str, str] | None = None
     ) -> asyncio.subprocess.Process:
-        return await spawn([*self.command_prefix(host), *argv], log=log, env=env)
+        process = await spawn([*self.command_prefix(host), *argv], log=log, env=env)
+        self._spawned.append(process)
+        return process
 
     async def isolate_host(self, host: str) -> None:
         await self._block_traffic(self._wiring.host_block_element(host))

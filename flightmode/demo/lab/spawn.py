@@ -1,9 +1,12 @@
-"""Starts the programs of a lab host."""
+"""Starts the programs of a lab host, and waits for their end."""
 
 import asyncio
 import os
-from collections.abc import Mapping, Sequence
+import signal
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
+
+from flightmode.demo.lab.kill_processes import is_alive, send_signal
 
 
 async def spawn(argv: Sequence[str], *, log: Path, env: Mapping[str, str] | None) -> asyncio.subprocess.Process:
@@ -21,3 +24,14 @@ async def spawn(argv: Sequence[str], *, log: Path, env: Mapping[str, str] | None
             env=None if env is None else {**os.environ, **env},
             start_new_session=True,
         )
+
+
+async def reap_processes(processes: Iterable[asyncio.subprocess.Process]) -> None:
+    """Wait until the event loop has seen each process end.  asyncio warns if the loop closes before that.
+
+    This also kills a process that has only just started.  It is not on its host yet, so the teardown misses it.
+    """
+    for process in processes:
+        if process.returncode is None and is_alive(process.pid):
+            send_signal(process.pid, signal.SIGKILL)
+        await process.wait()
