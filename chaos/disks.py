@@ -12,7 +12,7 @@ import shutil
 import struct
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from flightmode.demo.lab.run_commands import run
@@ -156,11 +156,7 @@ def _wait_until_detached(image: Path) -> None:
 
     A dead file system still writes its old blocks.  They would corrupt the next mount of the image.
     """
-    until_s = time.monotonic() + _UNMOUNT_S
-    while devices := run(["losetup", "--associated", str(image)]).strip():
-        if time.monotonic() > until_s:
-            raise RehearsalFailed(f"a process still uses the dead disk: {devices}")
-        time.sleep(0.02)
+    _retry(lambda: run(["losetup", "--associated", str(image)]).strip(), "a process still uses the dead disk")
 
 
 def _mounted_below(scratch: Path) -> list[Path]:
@@ -173,13 +169,20 @@ def _unmount(home: Path) -> None:
 
     An exiting process or a directory listing can hold it briefly.
     """
-    until_s = time.monotonic() + _UNMOUNT_S
-    while True:
+
+    def try_umount() -> str:
         done = subprocess.run(["umount", str(home)], capture_output=True, text=True, check=False)
-        if done.returncode == 0:
-            return
+        return f"status {done.returncode}: {done.stderr.strip()}" if done.returncode else ""
+
+    _retry(try_umount, f"cannot unmount {home}")
+
+
+def _retry(attempt: Callable[[], str], failure: str) -> None:
+    """Repeat `attempt` until it returns no obstacle.  Raises RehearsalFailed with the last one."""
+    until_s = time.monotonic() + _UNMOUNT_S
+    while obstacle := attempt():
         if time.monotonic() > until_s:
-            raise RehearsalFailed(f"cannot unmount {home}: {done.stderr.strip()}")
+            raise RehearsalFailed(f"{failure}: {obstacle}")
         time.sleep(0.02)
 
 
