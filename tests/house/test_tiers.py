@@ -202,6 +202,14 @@ def test_a_run_succeeds_only_if_every_part_passed_tests(
     assert capsys.readouterr().out.splitlines()[-1] == last_line
 
 
+def test_a_report_names_a_test_as_pytest_selects_it(tmp_path: Path) -> None:
+    file = tmp_path / "test_shop.py"
+    file.write_text("def test_alone(): pass\nclass TestShop:\n    def test_it(self): pass\n")
+    part = runner.Part("shop", ("--disable-plugin-autoload", "-c", "/dev/null", str(file)))
+    assert runner.run([part], ["-p", "no:cacheprovider"], reports=tmp_path) == 0
+    assert [each.name for each in durations.outcomes_in(tmp_path / "shop.xml")] == ["test_alone", "TestShop::test_it"]
+
+
 def test_a_failure_beside_another_part_fails_the_run(tmp_path: Path) -> None:
     parts = []
     for name, is_filler in (("main", False), ("filler", True)):

@@ -25,6 +25,7 @@ class Outcome:
 
     file: str
     name: str
+    """What follows the file in the test's id, such as `TestShop::test_it`."""
     tier: str
     seconds: float
     result: str
@@ -51,13 +52,19 @@ def outcomes_in(report: Path) -> list[Outcome]:
         found.append(
             Outcome(
                 about.get("file", ""),
-                case.attrib["name"],
+                _read_test_name(case),
                 about.get("tier", ""),
                 float(case.attrib["time"]),
                 "failed" if tags & {"failure", "error"} else result,
             )
         )
     return found
+
+
+def _read_test_name(case: ElementTree.Element) -> str:
+    """JUnit's `classname` joins the module and the test's classes by dots."""
+    classes = [each for each in case.get("classname", "").split(".") if each.startswith("Test")]
+    return "::".join([*classes, case.attrib["name"]])
 
 
 def updated(old: Seconds, outcomes: Iterable[Outcome], root: Path) -> Seconds:
