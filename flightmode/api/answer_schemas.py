@@ -23,6 +23,7 @@ from flightmode.health.outside_heartbeat_rules import HeartbeatPing
 from flightmode.health.reported_facts import DependencyState, ReportedReadings
 from flightmode.model.app.jobs import CachedJobRuns
 from flightmode.model.monitoring.first_aid import FirstAidState
+from flightmode.model.monitoring.resource_limits import LimitsAnswer
 from flightmode.model.monitoring.status import (
     Status,
     StatusAppMachine,
@@ -64,6 +65,7 @@ _PUBLIC_NAMES: Final[dict[type, str]] = {
     FirstAidState: "AidAnswer",
     HeartbeatPing: "PingStatus",
     HourlyPeak: "HourStatus",
+    LimitsAnswer: "LimitsAnswer",
     MachineReadings: "ReadingStatus",
     OwnerFlight: "FlightStatus",
     ReplacedDir: "OldDataStatus",
@@ -91,6 +93,7 @@ _NOT_REQUIRED: Final[dict[type, tuple[str, ...]]] = {
 """List each new key here, so that a generated client can still read an older node."""
 _PUBLIC_TYPES: Final[dict[tuple[type, str], Any]] = {
     (CachedJobRuns, "runs"): tuple[dict[str, Any], ...],
+    (LimitsAnswer, "reports"): tuple[dict[str, Any], ...],
     (Status, "customers"): str,
     (Status, "findings"): tuple[FindingStatus, ...],
     (ServiceLevelPeriod, "got"): str,

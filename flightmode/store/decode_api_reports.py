@@ -5,16 +5,14 @@ from typing import Any
 
 from flightmode.errors import RecordUnreadable
 from flightmode.health.reported_facts import ReportedReadings
-from flightmode.model.monitoring.resource_limits import LimitsReport
+from flightmode.model.monitoring.resource_limits import LimitsAnswer, LimitsReport
 from flightmode.store import codec
 
 
 def decode_limit_reports(answer: Mapping[str, Any] | None) -> tuple[LimitsReport, ...] | None:
     """Return the reports.  None without an answer, or if this version can't read them."""
-    if answer is None:
-        return None
     try:
-        return tuple(codec.from_data(LimitsReport, each) for each in answer["reports"])
+        return codec.from_data(LimitsAnswer, answer).reports
     except RecordUnreadable:
         return None
 

@@ -1,24 +1,8 @@
 """GET /limits: the things that run out, as the stewards have measured them."""
 
-from typing import Any
-
-from pydantic import Field
-
-from flightmode.api.endpoint import ApiAnswer
-from flightmode.model.monitoring.resource_limits import LIMITS_DUTY, LimitsReport, files_report_name
+from flightmode.model.monitoring.resource_limits import LIMITS_DUTY, LimitsAnswer, LimitsReport, files_report_name
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
-
-
-class LimitsAnswer(ApiAnswer):
-    """The answer of GET /limits."""
-
-    wall_s: float = Field(description="This node's time.")
-    running_s: float = Field(description="The seconds since this node's API started. An upgrade restarts it.")
-    reports: tuple[dict[str, Any], ...] = Field(
-        description="The measurements, with their history: one report about PostgreSQL, and one "
-        "about each node's files. `flightmode status --json` has the findings that follow."
-    )
 
 
 async def build_limits_answer(store: Store, cluster: str, wall_s: float, running_s: float) -> LimitsAnswer:
@@ -27,5 +11,5 @@ async def build_limits_answer(store: Store, cluster: str, wall_s: float, running
     leaders, nodes = (keys.duty_report(cluster, LIMITS_DUTY), keys.duty_report(cluster, files_report_name("x"))[:-1])
     names = (key for key in sorted(taken.entries) if key == leaders or key.startswith(nodes))
     found = (codec.load_from_snapshot(LimitsReport, taken, key) for key in names)
-    reports = tuple(codec.to_data(each) for each in found if each is not None)
+    reports = tuple(each for each in found if each is not None)
     return LimitsAnswer(wall_s=wall_s, running_s=running_s, reports=reports)

@@ -20,11 +20,12 @@ from flightmode.api.routes.backups import (
     request_rehearsal,
 )
 from flightmode.api.routes.consumer_status_response import ConsumersAnswer, build_consumers_answer
-from flightmode.api.routes.resource_limits_report import LimitsAnswer, build_limits_answer
+from flightmode.api.routes.resource_limits_report import build_limits_answer
 from flightmode.api.server.auth import ANYBODY, KNOWN, OWNER, OWNER_OR_DEPUTY, OWNER_OR_PROXY, WITNESS, caller_of
 from flightmode.api.state.agent_state_interface import AgentStateReader, require_view
 from flightmode.errors import RequestUnknown
 from flightmode.health.reported_facts import ReportedReadings
+from flightmode.model.monitoring.resource_limits import LimitsAnswer
 from flightmode.store import codec
 from flightmode.store.port import Store
 
@@ -204,7 +205,7 @@ class StewardRoutes:
     async def get_limits(self, _: Request) -> Response:
         running_s = self.agent.now_s() - self.began_s
         answer = await build_limits_answer(self.store, self.cluster, self.agent.wall_s(), running_s)
-        return JSONResponse(answer.model_dump(mode="json"))
+        return JSONResponse(codec.to_data(answer))
 
     async def list_consumers(self, _: Request) -> Response:
         state = require_view(self.agent).store.state

@@ -1,6 +1,6 @@
 """What runs out or expires in a cluster, as the stewards measure it."""
 
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from enum import StrEnum
 from typing import Final
 
@@ -136,3 +136,17 @@ class LimitsReport:
     """Since when the looks fail."""
     pending: int = 0
     """How many databases this steward has not examined yet."""
+
+
+@dataclass(frozen=True, slots=True)
+class LimitsAnswer:
+    """The answer of GET /limits."""
+
+    _: KW_ONLY
+    wall_s: float
+    """This node's time."""
+    running_s: float = 0.0
+    """The seconds since this node's API started. An upgrade restarts it."""
+    reports: tuple[LimitsReport, ...]
+    """The measurements, with their history: one report about PostgreSQL, and one about each node's files.
+    `flightmode status --json` has the findings that follow."""

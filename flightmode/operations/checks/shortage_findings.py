@@ -11,7 +11,7 @@ from flightmode.health.resource_shortages import (
     check_resource_limits,
     describe_report_subject,
 )
-from flightmode.model.monitoring.resource_limits import LimitsReport
+from flightmode.model.monitoring.resource_limits import LimitsAnswer
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.choose_best_status import fetch_unless_older
@@ -26,12 +26,12 @@ async def fetch_limit_findings(cluster: ClusterClient, status: Status) -> list[F
     try:
         if not status.store_reachable or (told := await fetch_unless_older(cluster, status.node, "/limits")) is None:
             return []
-        reports = [codec.from_data(LimitsReport, each) for each in told["reports"]]
+        limits = codec.from_data(LimitsAnswer, told)
     except FlightmodeError as failure:
         return [build_shortage(UNKNOWN, "", f"It is unknown whether something runs out: {failure.message}.")]
     heard = [each.name for each in status.nodes if each.heard]
-    found = list(check_resource_limits(reports, heard, told["wall_s"], 0.0, heard=heard))
-    known = {each.node for each in reports}
+    found = list(check_resource_limits(limits.reports, heard, limits.wall_s, 0.0, heard=heard))
+    known = {each.node for each in limits.reports}
     missing = [node for node in ("", *heard) if node not in known]
     able = await asyncio.gather(*(_reportable_for_s(cluster, status, node) for node in missing))
     for node, able_s in zip(missing, able, strict=True):

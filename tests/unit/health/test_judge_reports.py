@@ -144,7 +144,7 @@ class Cluster:
         return {
             "/backups": (await build_backups_answer(store, "main", NOW)).model_dump(mode="json"),
             "/readings": codec.to_data(await build_readings_answer(store, "main")),
-            "/limits": (await build_limits_answer(store, "main", NOW, 0.0)).model_dump(mode="json"),
+            "/limits": codec.to_data(await build_limits_answer(store, "main", NOW, 0.0)),
         }
 
 

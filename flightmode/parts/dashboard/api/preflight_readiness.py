@@ -8,14 +8,13 @@ from pydantic import BaseModel
 
 from flightmode.api.routes.alerts import Alerts
 from flightmode.api.routes.backups import Backups
-from flightmode.api.routes.resource_limits_report import LimitsAnswer
 from flightmode.health.preflight import FlightCheck, FlightFacts, run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers
 from flightmode.health.reported_facts import ReportedReadings
+from flightmode.model.monitoring.resource_limits import LimitsAnswer
 from flightmode.model.monitoring.status import Status
 from flightmode.model.text.plural import format_count
 from flightmode.parts.dashboard.api.headline import DashboardTone
-from flightmode.store.decode_api_reports import decode_limit_reports
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +47,7 @@ def build_preflight_answers(
         _dump_model(backups),
         measured.readings if measured else None,
         measured.history if measured else None,
-        decode_limit_reports(_dump_model(measured.limits if measured else None)),
+        measured.limits.reports if measured else None,
     )
 
 
