@@ -21,7 +21,7 @@ from flightmode.backup.restorable_periods import RestorableSpan
 from flightmode.health.machine_load_history import HourlyPeak, MachineReadings
 from flightmode.health.outside_heartbeat_rules import HeartbeatPing
 from flightmode.health.reported_facts import DependencyState, ReportedReadings
-from flightmode.model.app.jobs import CachedJobRuns
+from flightmode.model.app.jobs import CachedJobRuns, JobsAnswer
 from flightmode.model.monitoring.first_aid import FirstAidState
 from flightmode.model.monitoring.resource_limits import LimitsAnswer
 from flightmode.model.monitoring.status import (
@@ -65,6 +65,7 @@ _PUBLIC_NAMES: Final[dict[type, str]] = {
     FirstAidState: "AidAnswer",
     HeartbeatPing: "PingStatus",
     HourlyPeak: "HourStatus",
+    JobsAnswer: "JobsAnswer",
     LimitsAnswer: "LimitsAnswer",
     MachineReadings: "ReadingStatus",
     OwnerFlight: "FlightStatus",
@@ -93,6 +94,7 @@ _NOT_REQUIRED: Final[dict[type, tuple[str, ...]]] = {
 """List each new key here, so that a generated client can still read an older node."""
 _PUBLIC_TYPES: Final[dict[tuple[type, str], Any]] = {
     (CachedJobRuns, "runs"): tuple[dict[str, Any], ...],
+    (JobsAnswer, "report"): dict[str, Any] | None,
     (LimitsAnswer, "reports"): tuple[dict[str, Any], ...],
     (Status, "customers"): str,
     (Status, "findings"): tuple[FindingStatus, ...],

@@ -143,6 +143,16 @@ class JobsReport:
 
 
 @dataclass(frozen=True, slots=True)
+class JobsAnswer:
+    """The answer of GET /jobs."""
+
+    wall_s: float
+    """This node's time."""
+    report: JobsReport | None
+    """Each job's last run and next due time; null without jobs. Ask its `node` for the runs."""
+
+
+@dataclass(frozen=True, slots=True)
 class JobRunWithOutput:
     """A run with its output.  Bytes that are not UTF-8 appear as \\xNN."""
 

@@ -3,30 +3,19 @@
 import asyncio
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from pydantic import Field
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from flightmode.api.endpoint import ETCD_SILENT, GET, ApiAnswer, Route
+from flightmode.api.endpoint import ETCD_SILENT, GET, Route
 from flightmode.api.routes.alerts import AlertSources
 from flightmode.api.server.auth import KNOWN, OWNER
 from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.errors import RecordUnreadable
-from flightmode.model.app.jobs import JOBS_DUTY, CachedJobRuns, JobsReport, runs_file_name
+from flightmode.model.app.jobs import JOBS_DUTY, CachedJobRuns, JobsAnswer, JobsReport, runs_file_name
 from flightmode.store import codec, keys
-
-
-class JobsAnswer(ApiAnswer):
-    """The answer of GET /jobs."""
-
-    wall_s: float = Field(description="This node's time.")
-    report: dict[str, Any] | None = Field(
-        description="Each job's last run and next due time; null without jobs. Ask its `node` for the runs."
-    )
-
 
 _LIST_JOBS: Final = GET(
     "/jobs",
@@ -59,9 +48,7 @@ class JobRoutes:
     async def list_jobs(self, _: Request) -> Response:
         key = keys.duty_report(self.sources.cluster, JOBS_DUTY)
         report = codec.load_from_snapshot(JobsReport, await self.sources.store.read(key), key)
-        data = None if report is None else codec.to_data(report)
-        answer = JobsAnswer(wall_s=self.agent.wall_s(), report=data)
-        return JSONResponse(answer.model_dump(mode="json"))
+        return JSONResponse(codec.to_data(JobsAnswer(self.agent.wall_s(), report)))
 
     async def list_job_runs(self, request: Request) -> Response:
         steward_files, name = self.sources.steward_files, runs_file_name(request.path_params["job"])

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from flightmode.errors import FlightmodeError, WrongAnswer
 from flightmode.health.finding import Finding
-from flightmode.model.app.jobs import CachedJobRuns, JobsReport
+from flightmode.model.app.jobs import CachedJobRuns, JobsAnswer, JobsReport
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import ClusterClient, NodeResponse, error_from_response
 from flightmode.parts.jobs.rules.findings import list_job_findings, unknown_state_finding
@@ -15,8 +15,8 @@ def parse_jobs_report(answer: NodeResponse) -> tuple[JobsReport | None, float]:
     """Return the report in an answer of /jobs, and the node's time.  Raises FlightmodeError."""
     if answer.status != 200:
         raise WrongAnswer(f"{answer.node} does not report on jobs (HTTP {answer.status})")
-    report = answer.body["report"]
-    return None if report is None else codec.from_data(JobsReport, report), answer.body["wall_s"]
+    found = codec.from_data(JobsAnswer, answer.body)
+    return found.report, found.wall_s
 
 
 async def fetch_job_runs(cluster: ClusterClient, report: JobsReport, job: str) -> CachedJobRuns:
