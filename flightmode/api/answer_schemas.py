@@ -37,6 +37,7 @@ from flightmode.model.monitoring.status import (
     StatusWorker,
 )
 from flightmode.model.postgres.replaced_dir import ReplacedDir
+from flightmode.model.web.entry import OrdersAnswer
 
 
 # The API sends only these fields of a `Finding`.
@@ -68,6 +69,7 @@ _PUBLIC_NAMES: Final[dict[type, str]] = {
     JobsAnswer: "JobsAnswer",
     LimitsAnswer: "LimitsAnswer",
     MachineReadings: "ReadingStatus",
+    OrdersAnswer: "OrdersAnswer",
     OwnerFlight: "FlightStatus",
     ReplacedDir: "OldDataStatus",
     ReportedReadings: "ReadingsAnswer",

@@ -423,6 +423,14 @@ class EntryOrders:
 
 
 @dataclass(frozen=True, slots=True)
+class OrdersAnswer:
+    """What the entry must do."""
+
+    orders: EntryOrders | None
+    """null: this node has no fresh copy from etcd."""
+
+
+@dataclass(frozen=True, slots=True)
 class AppState:
     """One machine's application, as one entry sees it."""
 

@@ -12,7 +12,7 @@ from flightmode.api.routes import bodies
 from flightmode.api.server.auth import ENTRIES, OWNER_OR_DEPUTY, WITNESS
 from flightmode.errors import RequestUnknown
 from flightmode.model.web import entry_overview
-from flightmode.model.web.entry import REPORT_PATH, EntryOrders, EntryReport
+from flightmode.model.web.entry import REPORT_PATH, EntryReport, OrdersAnswer
 from flightmode.model.web.entry_overview import EntryOverview
 
 _NO_ENTRY: Final = {404: "This node's flightmode.toml has no `[entry]`."}
@@ -30,12 +30,6 @@ class EntryReportBody(BaseModel):
     model_config = ConfigDict(frozen=True, allow_inf_nan=False)
 
     report: EntryReport = Field(description="The state of its HAProxy.")
-
-
-class OrdersAnswer(ApiAnswer):
-    """What the entry must do."""
-
-    orders: EntryOrders | None = Field(description="null: this node has no fresh copy from etcd.")
 
 
 class EntryAnswer(RecordBody[EntryOverview]):

@@ -17,7 +17,7 @@ from flightmode.api.routes.context import ApiContext, ApiPart
 from flightmode.api.server.auth import OWNER, caller_of
 from flightmode.errors import NotAllowed, RequestWrong, StoreUnknown
 from flightmode.model.cluster.audit_log import AuditEntry
-from flightmode.model.web.entry import EntryRequests, MachineDrain, MaintenanceMode, entry_common_name
+from flightmode.model.web.entry import EntryRequests, MachineDrain, MaintenanceMode, OrdersAnswer, entry_common_name
 from flightmode.model.web.entry_overview import HURRY_QUERY, PATH, LatestEntryReport
 from flightmode.parts.entry.api import endpoint_definitions
 from flightmode.parts.entry.api.endpoint_definitions import (
@@ -69,8 +69,7 @@ class EntryRoutes:
             text = f"{name} may only report about its own machine, not {report.machine[:80]!r}"
             raise NotAllowed(text, hint="flightmode provision")
         self.entries.store_report(LatestEntryReport(0.0, report))
-        orders = self.entries.orders_for(report)
-        return JSONResponse({"orders": None if orders is None else codec.to_data(orders)})
+        return JSONResponse(codec.to_data(OrdersAnswer(self.entries.orders_for(report))))
 
     async def drain(self, request: Request) -> Response:
         body = await bodies.parse_body(request, DrainBody)

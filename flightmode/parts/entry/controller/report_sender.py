@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import structlog
 
 from flightmode.errors import FlightmodeError, RecordUnreadable
-from flightmode.model.web.entry import REPORT_PATH, EntryOrders, EntryReport
+from flightmode.model.web.entry import REPORT_PATH, EntryOrders, EntryReport, OrdersAnswer
 from flightmode.operations.clients.https import HttpsConnection
 from flightmode.pki.tls_contexts import ReloadingClientTls
 from flightmode.process.background_tasks import start_reported_task
@@ -77,9 +77,9 @@ class EntryReportSender:
         why, answer = await self._send_report(url, body)
         orders = None
         try:
-            if not why and (data := json.loads(answer)["orders"]) is not None:
-                orders = codec.from_data(EntryOrders, data)
-        except (RecordUnreadable, ValueError, KeyError, TypeError):
+            if not why:
+                orders = codec.from_data(OrdersAnswer, json.loads(answer)).orders
+        except (RecordUnreadable, ValueError):
             # The error may quote the answer, which may hold a private key.
             why = "its answer can't be read"
         if why != self._whys.get(url, ""):
