@@ -27,7 +27,10 @@ class ErrorCase(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class LossPreview:
-    """What the refusal of a forced failover has shown to a person."""
+    """What the refusal of a forced failover has shown to a person.
+
+    The API has `ShownLoss` for it, because it is also part of a request, which pydantic must check.
+    """
 
     end: int
     """The WAL position that the node can reach."""

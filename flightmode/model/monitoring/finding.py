@@ -23,7 +23,10 @@ class Level(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What one rule says about one thing."""
+    """What one rule says about one thing.
+
+    The API describes it with `FindingStatus`, because /status sends only some of these fields.
+    """
 
     code: str
     """Stable; docs/reference/errors.md has a line for each.  Empty if only `preflight` or `check` shows the finding."""

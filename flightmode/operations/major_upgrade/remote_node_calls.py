@@ -47,7 +47,11 @@ SELECT json_build_object('major', current_setting('server_version_num')::int / 1
 
 @dataclass(frozen=True, slots=True)
 class MajorUpgradeState:
-    """The cluster's major version, and its last upgrade."""
+    """The cluster's major version, and its last upgrade.
+
+    It is not `StatusUpgrade`, which leaves the record undecoded so that a newer release's phase can't make /status
+    unreadable.  Also, `upgrade --plan --json` prints exactly these fields.
+    """
 
     major: int
     upgrade: MajorUpgradeRecord | None = None
