@@ -193,6 +193,11 @@ def test_a_serving_node_of_1_gb_can_compile() -> None:
     assert (node.lacks_swap, node.reason_cannot_compile) == (True, "")
 
 
+def test_a_host_with_less_memory_than_was_measured_does_not_compile() -> None:
+    """The build was measured with 150 MB, and the host keeps 50 MB."""
+    assert "has 199 MB of free memory" in BuildHost("wit", TRIXIE, 1, 199, 0, 17600).reason_cannot_compile
+
+
 def test_the_witness_and_an_application_s_machine_compile_only_for_their_own_role() -> None:
     node = BuildHost("ams", INTEL, 1, JOB_MB, 0, 9000)
     full = replace(node, disk_mb=0)
