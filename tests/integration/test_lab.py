@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.demo.lab.cgroup import LabCgroups
-from flightmode.demo.lab.cleanup_record import LabRunRecord, list_records
+from flightmode.demo.lab.cleanup_record import LabRunRecord, list_records, record_for_directory
 from flightmode.demo.lab.kill_processes import is_alive
 from flightmode.demo.lab.lab_interface import Lab
 from flightmode.demo.lab.loopback_lab import LoopbackLab
@@ -138,6 +138,19 @@ async def test_a_closed_lab_has_seen_its_programs_end(make: type[LoopbackLab]) -
         running = await echo_on(lab, "ams")
         starting = await lab.spawn("ams", ["sleep", "600"], log=lab.scratch_dir / "log")
     assert (running.returncode, starting.returncode) == (-signal.SIGKILL, -signal.SIGKILL)
+
+
+@labs
+async def test_the_programs_of_a_kept_lab_outlive_its_exit(make: type[LoopbackLab]) -> None:
+    async with make(["ams"]) as lab:
+        echo = await echo_on(lab, "ams")
+        lab.keep_after_exit()
+    try:
+        assert is_alive(echo.pid)
+    finally:
+        record = record_for_directory(lab.scratch_dir)
+        TEAR_DOWN[record.kind](record)
+        await echo.wait()
 
 
 @labs
