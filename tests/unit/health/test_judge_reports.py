@@ -51,6 +51,7 @@ from flightmode.model.text.time_units import DAY_S, HOUR_S
 from flightmode.model.wal.lsn import Lsn
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.status import fetch_full_status
+from flightmode.parts.dashboard.api.preflight_readiness import ReadinessInputs, build_preflight_answers
 from flightmode.parts.jobs.hooks.api import HOOKS
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.store import codec, keys
@@ -321,6 +322,25 @@ async def test_the_answers_of_an_older_node_are_judged_too() -> None:
         del routes["/backups"][key]
     del routes["/readings"]["dates"], routes["/readings"]["dependencies"][0]["certificate_life_s"]
     assert (await judge(cluster, routes=routes)).concerns == {"FM970", "FM993"}
+
+
+async def test_limits_that_this_release_cannot_read_are_unknown_and_not_missing() -> None:
+    routes = await Cluster().answer_routes()
+    routes["/limits"]["reports"][0]["wall_s"] = "of a newer release"
+    found = await judge(Cluster(), routes=routes)
+    (line,) = (each for each in found.lines if each.name == "limits")
+    assert (found.concerns, line.go, "can't be read" in line.evidence) == ({"FM988"}, False, True)
+
+
+async def test_the_dashboard_judges_the_same_limits_as_preflight() -> None:
+    cluster = Cluster(keys_used=90)
+    store, routes = await cluster.fill_store(), await cluster.answer_routes()
+    readings, limits = await build_readings_answer(store, "main"), await build_limits_answer(store, "main", NOW, 0.0)
+    answers = build_preflight_answers(
+        codec.from_data(Status, STATUS), None, None, ReadinessInputs(readings, limits, ())
+    )
+    assert answers.limits
+    assert answers.limits == decode_limit_reports(routes["/limits"])
 
 
 @pytest.mark.parametrize(("every_days", "concerns"), [(7, set()), (0, {"FM971"})])
