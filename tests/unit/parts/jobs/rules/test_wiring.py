@@ -297,6 +297,15 @@ async def test_status_is_not_green_while_the_nodes_lack_a_job(tmp_path: Path) ->
     assert (seen["green"], [each["code"] for each in seen["findings"]]) == (False, ["FM773"])
 
 
+async def test_status_is_not_green_when_the_steward_has_stopped_looking(tmp_path: Path) -> None:
+    leader = Leader(tmp_path, JobRunState.SUCCEEDED)
+    leader.table.cluster.primary.rows.clear()
+    await leader.publish(replace(await leader.round(), wall_s=WALL_S - 600))
+    (tmp_path / "toml").write_text(APP + JOBS)
+    seen = await fetch_full_status(QuickConfig(tmp_path / "toml"), cast("ClusterClient", leader))
+    assert [(each["code"], "last looked" in each["what"]) for each in seen["findings"]] == [("FM773", True)]
+
+
 async def test_a_failed_run_says_since_when(tmp_path: Path) -> None:
     report = await Leader(tmp_path, JobRunState.FAILED).round()
     assert (run := report.jobs[0].trouble) is not None
