@@ -2,6 +2,7 @@
 
 import shutil
 from pathlib import Path
+from typing import cast
 
 from structlog.testing import capture_logs
 
@@ -46,6 +47,22 @@ async def test_the_witness_gets_reports_but_gives_no_orders(tmp_path: Path) -> N
         await until(has_answered)
         await nodes.close()
     assert taken == []
+
+
+async def test_unreadable_orders_are_logged_without_their_private_key(tmp_path: Path) -> None:
+    cluster, apps = CertificateAuthority.create("cluster"), CertificateAuthority.create("apps")
+    issue_entry_certificate(apps, cluster, "web1", tmp_path / "tls")
+    node, taken = Node(), list[EntryOrders]()
+    # The codec's error quotes a value of the wrong type.
+    node.orders = EntryOrders(cast("int", "PRIVATE KEY"))
+    nodes = EntryReportSender(tmp_path / "tls", taken.append)
+    async with node.serving(tmp_path / "node", cluster, apps) as url:
+        with capture_logs() as logged:
+            nodes.post_to_nodes((url,), EntryReport("web1"))
+            await until(lambda: logged)
+        await nodes.close()
+    assert (taken, [each["why"] for each in logged]) == ([], ["its answer can't be read"])
+    assert "PRIVATE KEY" not in repr(logged)
 
 
 async def test_a_report_uses_the_certificate_of_that_moment(tmp_path: Path) -> None:
