@@ -25,7 +25,7 @@ from flightmode.provision.commands.apt_install import UPDATE, locked_apt_command
 from flightmode.provision.commands.throwaway_user import render_systemd_run
 from flightmode.provision.packages.supported_distros import NAMED, SYSTEMS
 from flightmode.provision.release.binaries_and_platforms import OUTPUTS, Binaries, HostPlatform, tar
-from flightmode.provision.release.build_swap import SWAP_MB, render_lend_swap
+from flightmode.provision.release.build_swap import SWAP_FILE, SWAP_MB, render_lend_swap
 from flightmode.provision.release.cargo import cargo_argv, cargo_output_dir
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.remote.port import RemoteHost
@@ -53,7 +53,7 @@ _ENDED = "cargo's status: "
 _SAVE_MEMORY = "export MALLOC_ARENA_MAX=1 MALLOC_MMAP_THRESHOLD_=131072 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16"
 """glibc then reuses or returns what is freed (mallopt(3)), and the optimizer holds only a part of a crate at a time."""
 
-LOOK = render_program(__file__, "build_host_facts.sh")
+LOOK = render_program(__file__, "build_host_facts.sh", swap_file=SWAP_FILE)
 """A shell script that prints what `BuildHost` holds, and changes nothing."""
 
 
@@ -173,6 +173,7 @@ def _start_build_command(builder: BuildHost, home: str, unit: str) -> str:
     properties = (
         "Nice=19",
         "CPUWeight=1",
+        "IOWeight=1",
         "IOSchedulingClass=idle",
         "OOMScoreAdjust=1000",
         "OOMPolicy=continue",

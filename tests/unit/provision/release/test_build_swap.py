@@ -1,13 +1,14 @@
 """The life of the swap file.  A real shell runs the commands; systemd and the kernel are scripts."""
 
+import subprocess
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from flightmode.model.app.app_paths import PRODUCTION
-from flightmode.provision.release.build_swap import SWAP_MB, render_lend_swap
-from flightmode.provision.release.compile_on_host import DISK_MB, BuildHost
+from flightmode.provision.release.build_swap import SWAP_FILE, SWAP_MB, render_lend_swap
+from flightmode.provision.release.compile_on_host import DISK_MB, LOOK, BuildHost
 from tests.unit.provision.release.parts import INTEL
 from tests.unit.provision.release.prepare_setup import Host
 
@@ -68,3 +69,11 @@ async def test_services_may_not_swap_until_the_file_is_gone(host: Host, tmp_path
 def test_the_file_needs_its_own_disk_space() -> None:
     assert not SMALL.reason_cannot_compile
     assert "needs 2560 MB" in replace(SMALL, disk_mb=DISK_MB).reason_cannot_compile
+
+
+@pytest.mark.parametrize(("own", "free_mb"), [("", 0), ("/swapfile file 1048572 204796 -2\n", 824)])
+def test_the_file_of_an_earlier_build_is_not_the_host_s_swap(tmp_path: Path, own: str, free_mb: int) -> None:
+    swaps = tmp_path / "swaps"
+    swaps.write_text(f"Filename Type Size Used Priority\n{own}{SWAP_FILE} file 524284 0 -3\n")
+    said = subprocess.run(["sh", "-c", LOOK.replace("/proc/swaps", str(swaps))], capture_output=True, text=True)
+    assert f"SwapFree: {free_mb}" in said.stdout.splitlines()

@@ -175,10 +175,13 @@ def test_the_host_with_the_most_memory_compiles_and_the_primary_only_if_it_must(
     small = BuildHost("lon", INTEL, 1, LEAST_MB - 1, 0, 9000)
     with_swap, full = replace(small, swap_mb=1024), replace(standby, disk_mb=100)
     assert choose(primary, with_swap, standby) == standby
-    assert choose(primary, with_swap) == with_swap
+    assert choose(primary, with_swap) == primary
+    assert choose(small, with_swap) == with_swap
     assert choose(small, full, primary) == primary
     tight = replace(small, memory_mb=LEAST_MB)
     assert choose(tight, primary) == primary
+    assert choose(tight, with_swap) == tight
+    assert choose(primary, replace(tight, swap_mb=1024)).name == "lon"
     assert choose(tight, replace(primary, memory_mb=JOB_MB - 1)) == tight
     assert choose(standby, replace(small, compiles=True)).name == "lon"
     assert choose(primary, replace(standby, kind=ARM), replace(standby, kind=TRIXIE)) == primary
