@@ -9,9 +9,9 @@ import asyncio
 import os
 import pwd
 import resource
+import secrets
 import time
 from collections.abc import Sequence
-from pathlib import Path
 
 import psutil
 
@@ -21,7 +21,8 @@ from flightmode.health.resource_trends import HOUR_S, merge_with_history
 from flightmode.model.monitoring.resource_limits import LimitMeasurements, LimitsReport
 from flightmode.postgres.limits import measure_server_wide_usage as whole_server
 from flightmode.postgres.limits.measure_per_database_usage import DatabaseLimits
-from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.settings import MONITOR, PostgresConfig
+from flightmode.postgres.system.password_files import OWN
 from flightmode.steward.monitors.resource_limits import EVERY_S
 from flightmode.store import codec
 
@@ -83,6 +84,7 @@ def main(tables: int = 5000, databases: int = 60) -> None:
             fill(server, "large", tables // 2)
             for n in range(1, databases):
                 fill(server, f"small{n}", -(-tables // 2 // (databases - 1)))
+            (base / OWN[MONITOR]).write_text(secrets.token_hex())
             config = PostgresConfig(
                 name="primary",
                 host=HOST,
@@ -90,7 +92,7 @@ def main(tables: int = 5000, databases: int = 60) -> None:
                 data_dir=server.data,
                 bin_dir=BIN,
                 socket_dir=base,
-                secrets_dir=Path(os.devnull),
+                secrets_dir=base,
                 log=server.log,
                 tls_dir=None,
                 peers=(),
