@@ -6,7 +6,7 @@ python3 -c 'import sys; print("python %d.%d" % sys.version_info[:2])' 2>/dev/nul
 echo "cores $(nproc)"
 awk '/^MemAvailable:/ { print $1, int($2 / 1024) }' /proc/meminfo
 ## The swap file of an earlier build is about to go.
-cat /proc/swaps 2>/dev/null | awk '$1 != "@swap_file@" { free += $3 - $4 } END { print "SwapFree:", int(free / 1024) }'
+grep -svF /@swap_name@ /proc/swaps | awk '{ free += $3 - $4 } END { print "SwapFree:", int(free / 1024) }'
 echo "disk $(df -PB1M /usr /var/cache | awk 'NR > 1 { print $4 }' | sort -n | head -n 1)"
 ! grep -qas '^postgres: .*walsender' /proc/[0-9]*/cmdline || echo "primary yes"
 ! systemctl is-active --quiet 'flightmode-build-*' || echo "compiles yes"

@@ -17,6 +17,7 @@ import tarfile
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import PurePosixPath
 
 from flightmode.errors import HostUnfit, StepFailed
 from flightmode.model.hosts.durable_shell import render_open_cache
@@ -53,7 +54,7 @@ _ENDED = "cargo's status: "
 _SAVE_MEMORY = "export MALLOC_ARENA_MAX=1 MALLOC_MMAP_THRESHOLD_=131072 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16"
 """glibc then reuses or returns what is freed (mallopt(3)), and the optimizer holds only a part of a crate at a time."""
 
-LOOK = render_program(__file__, "build_host_facts.sh", swap_file=SWAP_FILE)
+LOOK = render_program(__file__, "build_host_facts.sh", swap_name=PurePosixPath(SWAP_FILE).name)
 """A shell script that prints what `BuildHost` holds, and changes nothing."""
 
 
@@ -82,7 +83,7 @@ class BuildHost:
         """Why it can't compile, or nothing."""
         if self.compiles:
             return ""
-        if self.lacks_swap and self.memory_mb < LEAST_MB:
+        if self.memory_mb < LEAST_MB:
             return f"has {self.memory_mb} MB of free memory; the compiler needs {LEAST_MB} MB"
         needed_mb = DISK_MB + (SWAP_MB if self.lacks_swap else 0)
         if self.disk_mb < needed_mb:

@@ -12,7 +12,7 @@ from flightmode.provision.desired.desired_state import HostRole
 from flightmode.provision.release.binaries_and_platforms import HostPlatform
 from flightmode.provision.release.cargo import can_compile_locally_for, compile_locally
 from flightmode.provision.release.compile_on_host import (
-    LEAST_MB,
+    JOB_MB,
     BuildHost,
     compile_on_host,
     inspect_build_host,
@@ -69,9 +69,9 @@ def choose_builder(
 ) -> BuildHost:
     """Choose who compiles for a host of this kind and role.  Raises HostUnfit if nobody can.
 
-    A host that compiles already comes first.  One that would run almost wholly from its own swap comes
-    last, after one that needs a swap file.  Then the primary comes last, a database node first, and then
-    the host with the most free memory.
+    A host that compiles already comes first, and one that would swap last.  Then the primary comes last,
+    because a build that swaps keeps the disk busy.  Then a host comes first that needs no swap file, then
+    a database node, and then the host with the most free memory.
     """
     fitting = [
         each
@@ -85,13 +85,13 @@ def choose_builder(
         problems = "".join(f"\n  {each.name} {each.reason_cannot_compile}" for each in fitting)
         raise HostUnfit(
             f"nothing was changed: one of these hosts must compile Flightmode for {kind}, and none "
-            f"can. Add swap or disk space to one, or name a compiled wheel in {READY}:{problems}"
+            f"can. Add memory or disk space to one, or name a compiled wheel in {READY}:{problems}"
         )
 
     def rank_host(host: BuildHost) -> tuple[int, ...]:
         is_database = roles[host.name] is HostRole.DATABASE
-        has_memory = host.memory_mb >= LEAST_MB
-        return host.compiles, has_memory, not host.lacks_swap, not host.is_primary, is_database, host.memory_mb
+        has_memory = host.memory_mb >= JOB_MB
+        return host.compiles, has_memory, not host.is_primary, not host.lacks_swap, is_database, host.memory_mb
 
     return max(able, key=rank_host)
 

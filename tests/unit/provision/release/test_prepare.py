@@ -173,15 +173,15 @@ def test_the_host_with_the_most_memory_compiles_and_the_primary_only_if_it_must(
     primary = BuildHost("ams", INTEL, 4, 8000, 0, 9000, is_primary=True)
     standby = BuildHost("fra", INTEL, 4, 4000, 0, 9000)
     small = BuildHost("lon", INTEL, 1, LEAST_MB - 1, 0, 9000)
-    with_swap, full = replace(small, swap_mb=1024), replace(standby, disk_mb=100)
+    with_swap, full = replace(small, memory_mb=240, swap_mb=1024), replace(standby, disk_mb=100)
     assert choose(primary, with_swap, standby) == standby
     assert choose(primary, with_swap) == primary
     assert choose(small, with_swap) == with_swap
     assert choose(small, full, primary) == primary
     tight = replace(small, memory_mb=LEAST_MB)
     assert choose(tight, primary) == primary
-    assert choose(tight, with_swap) == tight
-    assert choose(primary, replace(tight, swap_mb=1024)).name == "lon"
+    assert choose(tight, with_swap) == with_swap
+    assert choose(tight, replace(with_swap, is_primary=True)) == tight
     assert choose(tight, replace(primary, memory_mb=JOB_MB - 1)) == tight
     assert choose(standby, replace(small, compiles=True)).name == "lon"
     assert choose(primary, replace(standby, kind=ARM), replace(standby, kind=TRIXIE)) == primary
@@ -196,9 +196,10 @@ def test_a_serving_node_of_1_gb_can_compile() -> None:
     assert (node.lacks_swap, node.reason_cannot_compile) == (True, "")
 
 
-def test_a_host_with_less_memory_than_was_measured_does_not_compile() -> None:
+@pytest.mark.parametrize("swap_mb", [0, 2048])
+def test_a_host_with_less_memory_than_was_measured_does_not_compile(swap_mb: int) -> None:
     """The build was measured with 150 MB, and the host keeps 50 MB."""
-    assert "has 199 MB of free memory" in BuildHost("wit", TRIXIE, 1, 199, 0, 17600).reason_cannot_compile
+    assert "has 199 MB of free memory" in BuildHost("wit", TRIXIE, 1, 199, swap_mb, 17600).reason_cannot_compile
 
 
 def test_the_witness_and_an_application_s_machine_compile_only_for_their_own_role() -> None:
