@@ -1,6 +1,7 @@
 """Checks, on the virtual machine, each thing that a container skips or only pretends."""
 
 import shlex
+import time
 
 import psycopg
 import pytest
@@ -20,6 +21,7 @@ _SCORES = {"fence": -1000, "agent": -900, "etcd": -900, "proxy": -500, "haproxy"
 _THREADS = """import threading
 for _ in range(500): threading.Thread(target=threading.Event().wait, daemon=True).start()
 print(threading.active_count(), "threads")"""
+_GREEDY_QUERY = "SELECT cardinality(array_agg(repeat(repeat('x', 1000), 1000))) FROM generate_series(1, 2000)"
 _HOG = "held = []\nwhile True: held.append(b'x' * (8 << 20))"
 
 
@@ -59,7 +61,7 @@ def check_memory_protection(hosts: Hosts) -> None:
     total_mb = int(ask(hosts, "grep MemTotal /proc/meminfo").split()[1]) >> 10
     files = f"memory.low flightmode-agent.service/memory.low {PRODUCTION.slice}/memory.max"
     limits = ask(hosts, f"cd {SLICE} && cat {files} && {limit} $({POSTMASTER})")
-    expected_mb = [256, 160, total_mb * 0.4, (total_mb - 400) / 2]
+    expected_mb = [256, 160, total_mb * 0.4, (total_mb - 600) / 2]
     assert [int(each) >> 20 for each in limits.split()] == pytest.approx(expected_mb, abs=2)
 
 
@@ -96,8 +98,12 @@ def check_hogs(me: Founder, conninfo: str) -> None:
     hosts = me.hosts
     vital = f"{POSTMASTER}; echo " + " ".join(map(main_pid, ("fence", "agent", "etcd", "proxy")))
     before, kills = ask(hosts, vital), count_kills(hosts)
-    with psycopg.connect(conninfo) as client, pytest.raises(psycopg.errors.OutOfMemory):
-        client.execute("SELECT cardinality(array_agg(repeat(repeat('x', 1000), 1000))) FROM generate_series(1, 2000)")
+    # A limit near the available memory stalls the machine only sometimes.
+    for _ in range(10):
+        began_s = time.monotonic()
+        with psycopg.connect(conninfo) as client, pytest.raises(psycopg.errors.OutOfMemory):
+            client.execute(_GREEDY_QUERY)
+        print(f"out of memory after {time.monotonic() - began_s:.1f} s")
     assert count_kills(hosts) == kills
     run_as_application(me, _HOG)
     assert count_kills(hosts) == kills + 1

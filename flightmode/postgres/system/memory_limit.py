@@ -20,9 +20,13 @@ from flightmode.config.rules.parameter_units import parse_kilobytes
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.postmaster import find_postmaster
 
-_OF_THE_REST_MB: Final = 400
-"""What the system and Flightmode's other programs use."""
-_LEAST_MB: Final = 256
+_OF_THE_REST_MB: Final = 600
+"""What the system and Flightmode's other programs use.
+
+A node of 1 GB with an entry and a small application has about 240 MB available.  The limit must stay well below that.
+Otherwise one query drives all programs' code out of memory, and the machine stands still before anything is killed.
+"""
+_LEAST_MB: Final = 160
 _ALLOWANCES: Final = ("work_mem", "maintenance_work_mem", "autovacuum_work_mem", "logical_decoding_work_mem")
 _RECOVERY: Final = re.compile(r"postgres: (.*: )?startup\b")
 

@@ -43,9 +43,9 @@ def test_provision_and_the_agent_read_the_same_memory() -> None:
 @pytest.mark.parametrize(
     ("total_mb", "parameter", "limit_mb"),
     [
-        (960, "", 280),
-        (500, "", 256),
-        (64400, "autovacuum_work_mem = -1", 32000),
+        (960, "", 180),
+        (500, "", 160),
+        (64400, "autovacuum_work_mem = -1", 31900),
         (2000, 'Maintenance_Work_Mem = "0.5 GB"', 1024),
         (960, "work_mem = 204800", 400),
     ],
