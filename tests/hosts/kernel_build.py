@@ -9,7 +9,7 @@ import shlex
 import pytest
 
 from flightmode.errors import StepFailed
-from flightmode.provision.release.build_swap import SWAP_FILE
+from flightmode.model.hosts.build_swap_file import SWAP_FILE
 from flightmode.provision.release.compile_on_host import compile_on_host, inspect_build_host
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.remote.ssh import SshHost

@@ -7,6 +7,7 @@ Recovery has no limit: it needs twice the size of a WAL record, and a server tha
 never starts again.  So the postmaster gets its limit only after it has forked that process.
 """
 
+import os
 import re
 import resource
 import sys
@@ -17,6 +18,7 @@ from typing import Final
 import psutil
 
 from flightmode.config.rules.parameter_units import parse_kilobytes
+from flightmode.model.hosts.build_swap_file import SWAP_FILE, SWAP_MB
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.postmaster import find_postmaster
 
@@ -37,13 +39,19 @@ def compute_limit_bytes(total_mb: int, parameters: Iterable[tuple[str, str]]) ->
     return min(max(_LEAST_MB << 20, (total_mb - _OF_THE_REST_MB) // 2 << 20, *allowed), sys.maxsize)
 
 
+def measure_usable_swap_mb() -> int:
+    """Return the machine's swap without a build's file, which PostgreSQL may not use."""
+    lent_mb = SWAP_MB if os.path.exists(SWAP_FILE) else 0
+    return max(0, (psutil.swap_memory().total >> 20) - lent_mb)
+
+
 def apply_memory_limit(config: PostgresConfig) -> None:
     """Set or lift the limit of a server that has answered.  Its later processes inherit it."""
     postmaster, wanted = find_postmaster(config), resource.RLIM_INFINITY
     if postmaster is None:
         return
     if config.limits_memory and config.memory_mb is not None:
-        wanted = compute_limit_bytes(config.memory_mb + (psutil.swap_memory().total >> 20), config.parameters)
+        wanted = compute_limit_bytes(config.memory_mb + measure_usable_swap_mb(), config.parameters)
     # A process may end meanwhile, and root in a container may not change another user's limits.
     with suppress(psutil.Error):
         soft, hard = postmaster.rlimit(resource.RLIMIT_DATA)

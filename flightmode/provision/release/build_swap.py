@@ -5,11 +5,10 @@ program, which the optimizer no longer reads.  The kernel would also swap out id
 and the proxy, with their secrets.  So Flightmode's running services may not swap meanwhile.
 """
 
+from flightmode.model.hosts.build_swap_file import SWAP_FILE, SWAP_MB
 from flightmode.model.hosts.durable_shell import render_durable_write
 from flightmode.program_files import render_program
 
-SWAP_FILE = "/var/cache/flightmode-build.swap"
-SWAP_MB = 512
 _UNIT = "flightmode-swap"
 _AT_BOOT = f"/etc/tmpfiles.d/{_UNIT}.conf"
 _LIMITS = "/sys/fs/cgroup/system.slice/*flightmode*/memory.swap.max"

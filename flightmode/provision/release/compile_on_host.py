@@ -20,13 +20,14 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from flightmode.errors import HostUnfit, StepFailed
+from flightmode.model.hosts.build_swap_file import SWAP_FILE, SWAP_MB
 from flightmode.model.hosts.durable_shell import render_open_cache
 from flightmode.program_files import render_program
 from flightmode.provision.commands.apt_install import UPDATE, locked_apt_command
 from flightmode.provision.commands.throwaway_user import render_systemd_run
 from flightmode.provision.packages.supported_distros import NAMED, SYSTEMS
 from flightmode.provision.release.binaries_and_platforms import OUTPUTS, Binaries, HostPlatform, tar
-from flightmode.provision.release.build_swap import SWAP_FILE, SWAP_MB, render_lend_swap
+from flightmode.provision.release.build_swap import render_lend_swap
 from flightmode.provision.release.cargo import cargo_argv, cargo_output_dir
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.remote.port import RemoteHost

@@ -4,11 +4,13 @@ import resource
 import subprocess
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import psutil
+import pytest
 
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.system.memory_limit import apply_memory_limit
+from flightmode.postgres.system.memory_limit import apply_memory_limit, measure_usable_swap_mb
 from tests.wait import until_blocking
 
 TITLES = ["postgres: ams: app shop [local] idle", "postgres: ams: startup recovering 01"]
@@ -27,3 +29,14 @@ def test_all_but_recovery_get_the_limit_until_it_is_turned_off(tmp_path: Path) -
             apply_memory_limit(replace(config, limits_memory=is_on))
             limited = [each.rlimit(resource.RLIMIT_DATA)[0] != resource.RLIM_INFINITY for each in processes]
             assert limited == [is_on, is_on, False]
+
+
+@pytest.mark.parametrize(("total_mb", "is_lent", "usable_mb"), [(511, True, 0), (1535, True, 1023), (511, False, 511)])
+def test_a_build_s_swap_file_does_not_raise_the_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, total_mb: int, is_lent: bool, usable_mb: int
+) -> None:
+    monkeypatch.setattr(psutil, "swap_memory", lambda: SimpleNamespace(total=total_mb << 20))
+    monkeypatch.setattr("flightmode.postgres.system.memory_limit.SWAP_FILE", str(tmp_path / "swap"))
+    if is_lent:
+        (tmp_path / "swap").touch()
+    assert measure_usable_swap_mb() == usable_mb

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.model.app.app_paths import PRODUCTION
-from flightmode.provision.release.build_swap import SWAP_FILE, SWAP_MB, render_lend_swap
+from flightmode.model.hosts.build_swap_file import SWAP_FILE, SWAP_MB
+from flightmode.provision.release.build_swap import render_lend_swap
 from flightmode.provision.release.compile_on_host import DISK_MB, LOOK, BuildHost
 from tests.unit.provision.release.parts import INTEL
 from tests.unit.provision.release.prepare_setup import Host
