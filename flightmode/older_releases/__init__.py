@@ -1,6 +1,6 @@
 """Code that serves only older releases.  A piece can go when nobody upgrades from its release any more.
 
-The releases, oldest first: 0.1.0 (eba9a44, 67b7881a), e7cd0cbe, 0.2.0 (bbedf61a, 49d32193), 340ce633.
+The releases, oldest first: 0.1.0 (eba9a44, 67b7881a), e7cd0cbe, 0.2.0 (bbedf61a, 49d32193), 340ce633, 29227828.
 Each line names a piece, and the last release that needs it.
 
     older_releases/find_legacy_forced_failovers.py          0.1.0

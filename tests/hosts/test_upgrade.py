@@ -1,6 +1,7 @@
 """Upgrades from each released commit to this checkout, while clients write through the proxy."""
 
 import asyncio
+import hashlib
 import re
 import ssl
 import subprocess
@@ -22,7 +23,7 @@ from flightmode.model.postgres.replication_origins import ORIGINS
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import app_certificates, expiry_wall_s, write_private
 from flightmode.postgres.proxy_library.cache_dir import ROOTS_CACHE
-from flightmode.provision.packages.proxy_library_steps import BUILD_LIBRARY
+from flightmode.provision.packages.proxy_library_steps import BUILD_LIBRARY, BUILDER, pack_builder
 from flightmode.provision.release.install import LOCK
 from hosts.prebuilt import copy_new_release, reuse_old_release
 from tests.hosts.all_is_lost_setup import STORAGE, knows_storage, stored
@@ -165,13 +166,20 @@ def a_new_proxy_that_dies_takes_nobody_along(me: Founder, conninfo: str) -> None
         client.execute("SELECT 1")
 
 
+def has_current_builder(me: Founder, name: str) -> bool:
+    """Return whether the node has the checkout's builder of the proxy's library, as a recent release may."""
+    checksum = me.hosts.ssh(name, f"[ ! -e {BUILDER} ] || sha256sum {BUILDER}")
+    return checksum.startswith(hashlib.sha256(pack_builder()).hexdigest())
+
+
 def upgrades(me: Founder, commit: str) -> None:
     """Check the plan, upgrade, and check that every process runs the new release."""
     old, primary = installed_on(me, APP), me.primary
     standby = "fra" if primary == "ams" else "ams"
     plan = re.findall(r"^ +\d+\. (\w+): (.*)", me.does("upgrade", "--plan").out, re.MULTILINE)
-    assert plan[:2] == [(standby, BUILD_LIBRARY), (primary, BUILD_LIBRARY)]
-    del plan[:2]
+    builds = [(name, BUILD_LIBRARY) for name in (standby, primary) if not has_current_builder(me, name)]
+    assert plan[: len(builds)] == builds
+    del plan[: len(builds)]
     assert list(dict.fromkeys(name for name, _ in plan)) == ["wit", standby, primary, APP]
     assert next(step for name, step in plan if name == primary) == "switch over to a standby"
     short = {"operator", *MACHINES} if commit in WITH_SHORT_CERTIFICATES else set()
