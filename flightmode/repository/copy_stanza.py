@@ -5,28 +5,35 @@ pgBackRest lists only backups that have one.  So an interrupted copy is never li
 """
 
 import asyncio
-import json
 import secrets
 import shutil
 import tempfile
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from typing import IO, Final
 
 from flightmode.errors import ArchiveError, ArchiveUnreachable, StoredFileDamaged
 from flightmode.model.backups.backup_archive import BackupCatalog, Lineage, StoredFile
 from flightmode.repository import pgbackrest_commands, pgbackrest_formats, stanza_ancestry_file
 from flightmode.repository.catalog import read_catalog
+from flightmode.repository.create_stanza import INDEX_KINDS, list_index_paths, read_own_index
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.pgbackrest_formats import Sections, StoredRange
+from flightmode.repository.pgbackrest_formats import StoredRange
 from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig, with_passphrase
-from flightmode.repository.run_pgbackrest import run_long_pgbackrest, run_pgbackrest
+from flightmode.repository.repository_files import (
+    ANSWER_S,
+    FOLDER_S,
+    TRANSFER_STALL_S,
+    list_files,
+    read_bytes,
+    read_index,
+    read_raw,
+    transfer_s,
+    write_index,
+)
+from flightmode.repository.run_pgbackrest import run_long_pgbackrest
 from flightmode.repository.second_repository import SecondRepository
 from flightmode.repository.upload_small_file import upload
 
-_ANSWER_S: Final = 60.0
-_FOLDER_S: Final = 3600.0
-_TRANSFER_STALL_S: Final = 300.0
-_SLOWEST_BYTES_PER_S: Final = 100_000
 _SPARE_BYTES: Final = 1 << 29
 """What must stay free on the primary's disk beside the one file that is on its way."""
 _MANIFEST: Final = "backup.manifest"
@@ -63,13 +70,18 @@ class StanzaCopier:
         source, target = self._first.config, self._second.config
         if (ancestry := await self._first.read_stored_ancestry()) is not None:
             path = f"lineage/{self._stanza}/{stanza_ancestry_file.NAME}"
-            await upload(target, path, stanza_ancestry_file.dump(ancestry).encode(), _ANSWER_S)
-        for kind in ("archive", "backup"):
-            folder, names = f"{kind}/{self._stanza}", (f"{kind}.info", f"{kind}.info.copy")
-            if (await _list_files(target, folder)).keys().isdisjoint(names):
-                index = await _read_index(source, f"{folder}/{names[0]}", source.secrets[PASSPHRASE])
-                index.pop("backup:current", None)
-                await _write_index(target, [f"{folder}/{x}" for x in names], index, target.secrets[PASSPHRASE])
+            await upload(target, path, stanza_ancestry_file.dump(ancestry).encode(), ANSWER_S)
+        for kind in INDEX_KINDS:
+            folder = f"{kind}/{self._stanza}"
+            paths = list_index_paths(self._stanza, kind)
+            stored = {f"{folder}/{name}" for name in await list_files(target, folder)}
+            index = await read_index(source, paths[0], source.secrets[PASSPHRASE])
+            index.pop("backup:current", None)
+            if stored.intersection(paths):
+                # An earlier attempt was interrupted.  An index and its copy must have the same key.
+                index = await read_own_index(target, paths[0], index)
+            missing = [path for path in paths if path not in stored]
+            await write_index(target, missing, index, target.secrets[PASSPHRASE])
 
     async def copy_wal(self, name: str, file: StoredFile, size: int) -> None:
         """Copy a segment of `size` bytes, or a .history file."""
@@ -77,7 +89,7 @@ class StanzaCopier:
         self._wal_folder = self._wal_folder or await self._first.find_current_wal_folder()
         stored = name if file.checksum is None else f"{name[:16]}/{name}-{file.checksum}.zst"
         try:
-            content = await _read_bytes(
+            content = await read_bytes(
                 source, pgbackrest_commands.read_file_argv(source, f"{self._wal_folder}/{stored}")
             )
             if file.checksum is not None:
@@ -90,25 +102,25 @@ class StanzaCopier:
         """Copy a backup, and list it in the second storage's index."""
         source, target, folder = self._first.config, self._second.config, f"backup/{self._stanza}/{label}"
         try:
-            manifest = await _read_index(source, f"{folder}/{_MANIFEST}", await _read_manifest_key(source))
+            manifest = await read_index(source, f"{folder}/{_MANIFEST}", await _read_manifest_key(source))
         except ArchiveError as failure:
             raise await self._blame_file(f"the manifest of {label}", failure) from None
         if lacking := pgbackrest_formats.list_needed_backups(manifest) - await self._list_held_labels():
             raise _build_damage_error(label, f"it needs {min(lacking)}")
         ranges = await asyncio.to_thread(pgbackrest_formats.list_stored_ranges, manifest)
-        sizes = await _list_files(source, folder, recurse=True)
+        sizes = await list_files(source, folder, recurse=True)
         sizes = {name: size for name, size in sizes.items() if not name.startswith(_MANIFEST)}
         if lacking := ranges.keys() - sizes.keys():
             raise _build_damage_error(label, f"{min(lacking)} is missing")
-        arrived = await _list_files(target, folder, recurse=True)
+        arrived = await list_files(target, folder, recurse=True)
         # The missing ones first: an attempt that fails again must not pay for downloading all the others.
         for name, size in sorted(sizes.items(), key=lambda each: each in arrived.items()):
             await self._copy_file(f"{folder}/{name}", size, ranges.get(name, ()), is_there=arrived.get(name) == size)
-        if not sizes.items() <= (await _list_files(target, folder, recurse=True)).items():
+        if not sizes.items() <= (await list_files(target, folder, recurse=True)).items():
             raise ArchiveError(f"files of {label} have disappeared from the second storage")
         paths = [f"{folder}/{_MANIFEST}.copy", f"{folder}/{_MANIFEST}"]
-        await _write_index(target, paths, manifest, await _read_manifest_key(target))
-        await run_long_pgbackrest(target, pgbackrest_commands.rebuild_index_argv(target), _FOLDER_S)
+        await write_index(target, paths, manifest, await _read_manifest_key(target))
+        await run_long_pgbackrest(target, pgbackrest_commands.rebuild_index_argv(target), FOLDER_S)
         if label not in await self._list_held_labels():
             raise ArchiveError(f"pgBackRest does not accept the copy of {label}")
 
@@ -126,7 +138,7 @@ class StanzaCopier:
             if not await _download_and_check(source, path, size, ranges, spool):
                 raise _build_damage_error(path, "it does not match its checksum")
             # The flush at the end shows no progress, and takes longer for a larger file.
-            await upload(target, path, spool, _transfer_s(size))
+            await upload(target, path, spool, transfer_s(size))
             if not await _download_and_check(target, path, size, ranges, spool):
                 raise ArchiveError(f"the second storage returns different data than was written to {path}")
 
@@ -141,34 +153,13 @@ class StanzaCopier:
 async def refuse_same_storage(first: ArchiveConfig, second: ArchiveConfig) -> None:
     """Raise ArchiveError if two names lead to one storage, which would always look like a complete copy."""
     name, token = f"flightmode-second-{second.stanza}", secrets.token_hex(16).encode()
-    await upload(second, name, token, _ANSWER_S)
-    if name in await _list_files(first, "") and await _read_raw(first, name) == token:
+    await upload(second, name, token, ANSWER_S)
+    if name in await list_files(first, "") and await read_raw(first, name) == token:
         raise ArchiveError("[backup.second] leads to the same storage as [backup]: choose another")
 
 
 def _build_damage_error(what: str, why: str) -> StoredFileDamaged:
     return StoredFileDamaged(f"{what} can't be copied from the first storage: {why}")
-
-
-def _transfer_s(size: int) -> float:
-    return _ANSWER_S + size / _SLOWEST_BYTES_PER_S
-
-
-async def _list_files(config: ArchiveConfig, folder: str, *, recurse: bool = False) -> dict[str, int]:
-    """Return the size of each file."""
-    argv = pgbackrest_commands.list_folder_argv(config, folder, recurse=recurse)
-    listed = json.loads(await run_pgbackrest(config, argv, within_s=_FOLDER_S if recurse else _ANSWER_S))
-    return {name: int(each["size"]) for name, each in listed.items() if each["type"] == "file"}
-
-
-async def _read_bytes(config: ArchiveConfig, argv: Sequence[str]) -> bytes:
-    pieces: list[bytes] = []
-    await run_long_pgbackrest(config, argv, _TRANSFER_STALL_S, take=pieces.append)
-    return b"".join(pieces)
-
-
-async def _read_raw(config: ArchiveConfig, path: str) -> bytes:
-    return await _read_bytes(config, pgbackrest_commands.check_file_argv(config, "get", path))
 
 
 async def _download_and_check(
@@ -177,32 +168,12 @@ async def _download_and_check(
     spool.seek(0)
     spool.truncate()
     argv = pgbackrest_commands.check_file_argv(config, "get", path)
-    await run_long_pgbackrest(config, argv, _TRANSFER_STALL_S, take=spool.write)
+    await run_long_pgbackrest(config, argv, TRANSFER_STALL_S, take=spool.write)
     spool.flush()
     return spool.tell() == size and await asyncio.to_thread(pgbackrest_formats.has_ranges, spool, ranges)
 
 
-async def _read_index(config: ArchiveConfig, path: str, key: str) -> Sections:
-    """Read an index or a manifest.  Like pgBackRest, take its copy if it is damaged."""
-    try:
-        return await asyncio.to_thread(_open_index, await _read_raw(config, path), key)
-    except ArchiveUnreachable:
-        raise
-    except ArchiveError:
-        return await asyncio.to_thread(_open_index, await _read_raw(config, f"{path}.copy"), key)
-
-
-def _open_index(stored: bytes, key: str) -> Sections:
-    return pgbackrest_formats.parse_sections(pgbackrest_formats.decrypt_file(stored, key))
-
-
-async def _write_index(config: ArchiveConfig, paths: Sequence[str], index: Sections, key: str) -> None:
-    stored = pgbackrest_formats.encrypt_file(await asyncio.to_thread(pgbackrest_formats.render_sections, index), key)
-    for path in paths:
-        await upload(config, path, stored, _transfer_s(len(stored)))
-
-
 async def _read_manifest_key(config: ArchiveConfig) -> str:
     """The two storages have different keys once the first has started over."""
-    index = await _read_index(config, f"backup/{config.stanza}/backup.info", config.secrets[PASSPHRASE])
+    index = await read_index(config, f"backup/{config.stanza}/backup.info", config.secrets[PASSPHRASE])
     return pgbackrest_formats.read_manifest_key(index)

@@ -29,6 +29,7 @@ from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import history_file_name
 from flightmode.process.progress import STALL_S
 from flightmode.repository import pgbackrest_commands, stanza_ancestry_file, timeline_lineage_file
+from flightmode.repository.create_stanza import create_stanza
 from flightmode.repository.old_passphrase_chain import find_older_passphrases
 from flightmode.repository.pgbackrest_settings import PASSPHRASE, ArchiveConfig, with_passphrase
 from flightmode.repository.probe_bucket_protection import BucketProtectionTest
@@ -36,7 +37,6 @@ from flightmode.repository.run_pgbackrest import classify_error, run_long_pgback
 from flightmode.repository.upload_small_file import upload
 
 _ANSWER_S: Final = 60.0
-_PREPARE_S: Final = 120.0
 _EXPIRE_S: Final = 3600.0
 """How long a deletion or a long listing may show no progress.  Over SFTP, the kernel counts none of their bytes."""
 _FOLDER_S: Final = 600.0
@@ -193,7 +193,8 @@ class PgBackRest:
         if ancestry[-1].is_pending:
             # Without this record, a restore would stop at a stanza that its passphrase can't open.
             await self._upload_text(argv, stanza_ancestry_file.dump(ancestry))
-        await self._run(pgbackrest_commands.stanza_create_argv(config), _PREPARE_S)
+        await self._prepare_locks()
+        await create_stanza(config)
         if len(ancestry) > 1 and not ancestry[-1].is_pending:
             await self._upload_text(argv, stanza_ancestry_file.dump(ancestry))
         self.prepared, self._checked = True, config.stanza

@@ -16,7 +16,7 @@ from flightmode.errors import ArchiveError, ArchiveTaken, ArchiveUnreachable
 from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BackupKind
 from flightmode.model.backups.stanza import ClusterOrigin
 from flightmode.model.postgres.postgres_state import PostgresRole
-from flightmode.repository import copy_stanza
+from flightmode.repository import copy_stanza, repository_files
 from flightmode.repository.old_passphrase_chain import encrypt_old_passphrase
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.pgbackrest_settings import ArchiveConfig, with_passphrase
@@ -149,7 +149,7 @@ async def test_an_interrupted_or_damaged_backup_is_not_listed(
 
     bundle.write_bytes(sound)
     with monkeypatch.context() as patch:
-        patch.setattr(copy_stanza, "upload", lose_answer)
+        patch.setattr(repository_files, "upload", lose_answer)
         with pytest.raises(ArchiveUnreachable):
             await steward.copy_history()
     assert await _list_labels(steward.second) == []
@@ -176,7 +176,7 @@ async def test_an_emptied_second_storage_is_not_complete_again_before_its_oldest
             reports.append(await steward.store_wal_in_second())
         await upload(config, name, content, within_s)
 
-    monkeypatch.setattr(copy_stanza, "upload", look_meanwhile)
+    monkeypatch.setattr(repository_files, "upload", look_meanwhile)
     await steward.copy_history()
     assert [(x.newest_backup, x.problem) for x in reports] == [
         (new, "older backups are being copied from the first storage")

@@ -45,6 +45,7 @@ class Program:
 def program(monkeypatch: pytest.MonkeyPatch) -> Program:
     made = Program()
     monkeypatch.setattr("flightmode.repository.pgbackrest.run_pgbackrest", made)
+    monkeypatch.setattr("flightmode.repository.create_stanza.run_pgbackrest", made)
     return made
 
 
