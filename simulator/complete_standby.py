@@ -6,7 +6,7 @@ from typing import Any
 
 from flightmode.errors import ArchiveUnreachable, ServerRefusedConnection, StandbyIncomplete
 from flightmode.model.backups.witness_wal import StandbyWal
-from flightmode.model.wal.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
+from flightmode.model.wal.copy_survey import WITNESS_COPY, CopySurvey
 from flightmode.model.wal.longest_history import Copy, LongestHistory, Piece, SilentCopy, WalRange
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
@@ -114,23 +114,6 @@ class SimCompleter:
         pairs = zip((await self._take_step()).wal.records, self._fetched, strict=False)
         differs = any(mine is not theirs and mine.timeline == theirs.timeline for mine, theirs in pairs)
         return "a segment" if differs else None
-
-    async def has_other_wal(self, plan: LongestHistory, copy: Copy, end: Lsn) -> bool:
-        is_fetched = bool(plan.pieces) or plan.base_copy != THIS_NODE
-        planned = self._fetched if is_fetched else self._read_records(THIS_NODE)
-        pairs = zip(planned, self._read_records(copy.name), strict=False)
-        return any(mine is not theirs and theirs.end <= end for mine, theirs in pairs)
-
-    def _read_records(self, copy: str) -> list[Record]:
-        storage, me = self._witness.storage, self._server
-        if copy == STORAGE and storage is not None and storage.outages:
-            raise ArchiveUnreachable("the backup storage does not answer")
-        if copy in self._offered:
-            return self._offered[copy]
-        node = me if copy == THIS_NODE else self._witness.world.servers[copy]
-        if node.data is None or not (node is me or (node.state == STANDBY and me.network.talk(me.name, copy))):
-            raise ServerRefusedConnection(f"can't query {copy}")
-        return node.data.wal.records
 
     async def add_wal(self, standby: StandbyWal, plan: LongestHistory, goal: Lsn) -> None:
         """Put the WAL in place in two parts, so that a fault can come between them."""

@@ -4,10 +4,7 @@ from copy import deepcopy
 from dataclasses import replace
 from random import Random
 
-from flightmode.agent.loop import Agent
 from flightmode.errors.node_reports import LeaderLacksWal
-from flightmode.model.cluster.decision import Decision
-from flightmode.model.cluster.decision_memory import DecisionMemory
 from flightmode.model.cluster.member import MemberRecord
 from flightmode.store import codec, keys
 from simulator.fault import Fault
@@ -56,34 +53,16 @@ def is_lack_reported(world: World) -> bool:
     return entry is not None and (codec.load(MemberRecord, entry.value).problem or "").startswith(LeaderLacksWal.code)
 
 
-def _set_memory_back(agent: Agent, memory: DecisionMemory) -> None:
-    """Change it before the next step, because a step that is under way would overwrite it."""
-
-    async def step() -> Decision:
-        del vars(agent)["step"]
-        agent.memory = memory
-        return await agent.step()
-
-    vars(agent)["step"] = step
-
-
 class ForgetfulDisks(Faults):
     """Adds the fault "forget"."""
 
     def _forget(self, fault: Fault, node: str) -> None:
-        """After `amount` seconds the node loses power, and all that PostgreSQL has written from now on.
-
-        With `other` = "kill postgres" its agent lives on and compares nothing.
-        With "memory" the agent also forgets that time, as after a snapshot of the running machine.
-        """
+        """After `amount` seconds the node loses power, and all that PostgreSQL has written from now on."""
         world = self._world
-        server, agent = world.servers[node], world.nodes[node].agent
-        kind = "kill postgres" if fault.other == "memory" else fault.other or "power"
-        if fault.other == "memory" and agent is not None:
-            world.loop.call_later(fault.amount, _set_memory_back, agent, agent.memory)
+        server = world.servers[node]
 
         def reset(snapshot: Data) -> None:
-            self.happen(replace(fault, kind=kind, other="", node=node))
+            self.happen(replace(fault, kind="power", node=node))
             world.history.add(Forgot(world.loop.time(), node, world.rows_of(server) - snapshot.wal.rows()))
             server.data = snapshot
 

@@ -1,7 +1,7 @@
 """The planted bugs of how a node comes back (S9, I10)."""
 
 from simulator.planted import Mutant
-from simulator.planted_start import COMPARES_NO_BYTES, OVERLOOKS_SKIP
+from simulator.planted_start import OVERLOOKS_SKIP
 
 _OLDER_RELEASE = ("agent/action_executor.py", "promote(action.skipped)", "promote()")
 """Two timelines only get one number if an older release promotes, which skips none (B3)."""
@@ -56,7 +56,6 @@ RETURN = (
     Mutant(
         "who was passed over follows where it is",
         (
-            COMPARES_NO_BYTES,
             _OLDER_RELEASE,
             (
                 "decide/follower.py",

@@ -16,9 +16,6 @@ OVERLOOKS_SKIP = (_ONLY, "_ENDLESS, leader) is not None", "Lsn(0), leader) is no
 COMPARES_NOTHING = (_START, "if not _must_compare(view):", "if True:")
 """The comparison also holds back a leader that a restored etcd names, so those bugs need this too."""
 
-COMPARES_NO_BYTES = ("model/wal/wal_samples.py", "if not is_same_system or not", "if True or not")
-"""A standby's samples keep it from following any other history, so the bugs that let it follow need this too."""
-
 _BUGS: tuple[tuple[str, str, str, *tuple[_Edit, ...]], ...] = (
     ("a leader trusts its own disk", _SYNC, "S14", COMPARES_NOTHING),
     ("a leader asks only its standby", _SOLO, "S14", (_START, "own, [*heard, *stores])", "own, heard)")),
@@ -34,9 +31,6 @@ _BUGS: tuple[tuple[str, str, str, *tuple[_Edit, ...]], ...] = (
         _LATE,
         "I10",
         (_START, "if (lacking or unknown) and", "if lacking and"),
-        # The running primary's own rule would otherwise save that standby.
-        ("decide/standbys_ahead.py", "*_find_standbys(view, state), ", ""),
-        COMPARES_NO_BYTES,
     ),
 )
 

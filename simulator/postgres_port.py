@@ -5,7 +5,6 @@ answered, and since when commits are known to wait for which standbys.
 """
 
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -34,15 +33,12 @@ from flightmode.model.postgres.postgres_state import (
 )
 from flightmode.model.wal.longest_history import Copy, build_node_copy
 from flightmode.model.wal.lsn import NOWHERE, Lsn
-from flightmode.model.wal.timeline import TimelineHistory
-from flightmode.model.wal.wal_samples import WalMatch
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S, StartCommand
 from simulator.data_copy import begin_timeline, clone, initdb, refill, rewind
 from simulator.logins import check_login
 from simulator.postgres import SimServer
 from simulator.processes import ANYBODY, NOBODY, PRIMARY, STANDBY, counts
 from simulator.wal import Data, Slot
-from simulator.wal_comparison import SimWalComparison
 
 _COMMAND = StartCommand(("/postgres",), (), 999, 999, Path("/data"), Path("/log"))
 _EFFECTIVE_S = 10.0
@@ -61,7 +57,6 @@ class SimPostgres:
         self._proof: tuple[tuple[str, ...], Lsn, int] | None = None
         self._wanted_names: tuple[str, ...] = ()
         self._prepared = 0
-        self._comparison = SimWalComparison(server)
 
     async def _takes(self, most_s: float) -> None:
         await self._server.loop.sleep(self._server.dice.uniform(0.1, 1.0) * most_s)
@@ -97,12 +92,7 @@ class SimPostgres:
 
     async def observe(self, fence: FenceView) -> PostgresView:
         await self._takes(0.003)
-        seen, data = self._look(fence), self._server.data
-        if seen.run is PostgresRunState.STANDBY:
-            self._comparison.compare(seen.following)
-        if data is None or data.ahead_until is None or seen.run is PostgresRunState.PRIMARY:
-            return seen
-        return replace(seen, ahead_until=data.ahead_until)
+        return self._look(fence)
 
     def _look(self, fence: FenceView) -> PostgresView:
         server = self._server
@@ -254,8 +244,7 @@ class SimPostgres:
         self._take_the_last_word()
         data.remove_trailing_placeholders()
         data.admits = admit
-        follows = role is PostgresRole.STANDBY and following is not None and self._comparison.compare(following)
-        data.following = following if follows else None
+        data.following = following if role is PostgresRole.STANDBY else None
         if role is PostgresRole.STANDBY:
             data.sync_names = ()
         data.signal = role is PostgresRole.STANDBY
@@ -274,16 +263,8 @@ class SimPostgres:
             await self._takes(0.01)
             self._running()
 
-    async def mark_ahead(self, until: Lsn) -> None:
-        server = self._server
-        if server.data is not None and not server.stalled:
-            server.data.ahead_until = until
-        else:
-            await self._write(lambda data: setattr(data, "ahead_until", until))
-
     async def follow(self, member: str) -> None:
-        if self._server.following is not None or self._comparison.compare(member):
-            await self._point_to("follow", member)
+        await self._point_to("follow", member)
 
     async def _write(self, change: Callable[[Data], None]) -> None:
         """For the loop, which has to renew meanwhile.  Raises DiskSilent: it may yet be written."""
@@ -422,7 +403,6 @@ class SimPostgres:
         await self._takes(0.02)
         await self._until_disk(self._server.started)
         server, data = self._server, self._running(PRIMARY)
-        data.ahead_until, data.samples = None, ()
         for name in [name for name in data.slots if name not in slots]:
             if name not in server.senders:
                 del data.slots[name]
@@ -464,10 +444,6 @@ class SimPostgres:
             raise PostgresCommandFailed("there is no data directory")
         return build_node_copy(self._server.name, data.history, data.wal.end), data.wal.end
 
-    async def match_wal(self, standby: str, own: Copy, history: TimelineHistory) -> WalMatch:
-        await self._gate()
-        return self._comparison.match_wal(standby, own.end)
-
     async def begin_timeline(self, skipped: tuple[int, ...]) -> bool:
         await begin_timeline(self._server, skipped, self._takes)
         return True
@@ -482,7 +458,6 @@ class SimPostgres:
     async def rewind(self, member: str) -> None:
         if self._server.data is None:
             raise SourceNotReady("there is no data directory")
-        self._server.data.samples = ()
         await rewind(self._server, member, self._takes)
 
     async def close(self) -> None:

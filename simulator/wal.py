@@ -7,7 +7,6 @@ from dataclasses import dataclass, field, replace
 from flightmode.model.postgres.postgres_state import DataDirectory
 from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.wal.wal_samples import WalSample
 
 FIRST_TIMELINE = TimelineHistory(1)
 BEGIN = Lsn(0x1000000)
@@ -125,8 +124,6 @@ class Data:
     """The numbers of the empty history files (postgres/datadir/timeline_history.py)."""
     refusal: str = ""
     """The SQLSTATE with which it refuses logins.  That outlasts a restart and a rewind."""
-    ahead_until: Lsn | None = None
-    samples: tuple[WalSample, ...] = ()
     major: int = 15
     linked: bool = False
     """It shares its files with the directory of a newer major, and must never start again."""

@@ -105,7 +105,7 @@ class ActionExecutor:
     async def run_actions(self, decision: Decision, counted_s: float) -> tuple[ActionOutcome, ...]:
         """Run the actions in order, and stop at the first failure, except one of `WITNESS_ACTIONS`.
 
-        `counted_s`: the time from which the decision's deadlines count (see `View.counted_s`).
+        `counted_s`: the time from which the decision's deadlines count (see `View.deadline_base_s`).
         """
         outcomes: list[ActionOutcome] = []
         for action in decision.actions:
@@ -153,8 +153,9 @@ class ActionExecutor:
                 await self._fence.kill_postgres()
             case verbs.Promote():
                 await self._promote(action)
-            case verbs.Detach() | verbs.MarkAhead():
-                await self._mark_or_detach(action)
+            case verbs.Detach():
+                self._require_term(action.term)
+                await self._postgres.detach()
             case verbs.Follow():
                 self._require_term(action.term)
                 await self._postgres.follow(action.leader)
@@ -206,8 +207,6 @@ class ActionExecutor:
                 self._jobs.begin(JobKind.COMPLETE, action.term, self._complete_standby(action), source=action.leader)
             case verbs.ListCopies():
                 self._jobs.begin(JobKind.COPIES, action.term, list_copies(action, self._wal, self._adapters.completer))
-            case verbs.MatchWal(term, standby, own, history):
-                self._jobs.begin(JobKind.MATCH, term, self._wal.match_wal(standby, own, history or own.history))
             case verbs.Rewind():
                 self._require_term(action.term)
                 self._jobs.begin(JobKind.REWIND, action.term, postgres.rewind(action.leader))
@@ -222,7 +221,6 @@ class ActionExecutor:
                 | verbs.FencePostgres()
                 | verbs.KillRemnants()
                 | verbs.Promote()
-                | verbs.MarkAhead()
                 | verbs.Detach()
                 | verbs.Follow()
                 | verbs.Admit()
@@ -354,13 +352,6 @@ class ActionExecutor:
         postgres, fence = self._postgres, self._fence
         dismiss = None if self._adapters.wal_orders is None else self._adapters.wal_orders.withdraw_order
         return stop_postgres(action, postgres, fence, clock, self._member_wal_position, told, last, dismiss)
-
-    async def _mark_or_detach(self, action: verbs.Detach | verbs.MarkAhead) -> None:
-        self._require_term(action.term)
-        if isinstance(action, verbs.MarkAhead):
-            await self._postgres.mark_ahead(action.until)
-        else:
-            await self._postgres.detach()
 
     def _clone(self, action: verbs.Clone) -> Coroutine[None, None, None]:
         leader = action.leader

@@ -4,7 +4,7 @@ An interruption leaves whole segments that continue the standby's WAL, or a rebu
 of its WAL.  So the job may be repeated.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -15,7 +15,6 @@ from flightmode.decide.plan_completion import (
     describe_unknown,
     is_end_new,
     is_silence_new,
-    list_ends_to_compare,
     plan_completion,
 )
 from flightmode.errors import ArchiveError, FlightmodeError, NoRoomForCopy, StandbyIncomplete
@@ -25,7 +24,7 @@ from flightmode.model.cluster.action import CompleteStandby
 from flightmode.model.cluster.cluster_state import StandbyCompletion
 from flightmode.model.cluster.old_sentences import WOULD_LOSE, describe_end
 from flightmode.model.wal.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
-from flightmode.model.wal.longest_history import Base, Copy, LongestHistory, Piece, SilentCopy
+from flightmode.model.wal.longest_history import Base, LongestHistory, Piece
 from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.port import OtherCopies
 
@@ -46,8 +45,6 @@ class CompletionJob:
     """Starts PostgreSQL as a detached standby."""
     _failed: list[Piece | tuple[str, Base]] = field(default_factory=list)
     _causes: list[str] = field(default_factory=list)
-    _differing: dict[str, Lsn] = field(default_factory=dict)
-    """The copies that have other bytes than the plan before these positions."""
 
     async def run(self) -> StandbyCompletion:
         """Raises FlightmodeError if the standby may lack commits that a reachable copy has."""
@@ -66,26 +63,18 @@ class CompletionJob:
 
     async def _prepare_best_plan(self, standby: StandbyWal, survey: CopySurvey) -> tuple[LongestHistory, Lsn]:
         """Fetch and check all that a plan needs, and plan again without what fails.  It changes no data."""
-        # Only a forced failover may rebuild.  A booted leader's own bytes are the newest, and nobody attends it.
-        compared = (*survey.copies, *self.order.nodes) if self.order.may_rebuild else ()
         while True:
-            plan, self._differing = plan_completion(self.order, standby, survey, self._failed), {}
-            # A refusal must name the copies that can't be compared too, so mere silence waits for the comparison.
-            if not compared or self._list_losses(plan, survey):
-                self._refuse_early(plan, survey)
+            plan = plan_completion(self.order, standby, survey, self._failed)
+            # A person who gives commits up must see the whole loss, and only the fetch shows a damaged file.
+            if not self.order.drops_commits:
+                self._require_consent(plan, survey)
             if plan.base_copy == THIS_NODE and not plan.pieces:
-                return await self._compare_copies(standby, plan, compared), standby.end
-            if (goal := await self._attempt(plan, self._fetch_wal(standby, plan))) is None:
+                return plan, standby.end
+            goal = await self._attempt(plan, self._fetch_wal(standby, plan))
+            if goal is None:
                 continue
-            plan = await self._compare_copies(standby, plan, compared)
-            self._refuse_early(plan, survey)
             if plan.base_copy == THIS_NODE or await self._attempt(plan, self._restore_backup(plan, goal)) is not None:
                 return plan, goal
-
-    def _refuse_early(self, plan: LongestHistory, survey: CopySurvey) -> None:
-        # A person who gives commits up must see the whole loss, and only the fetch shows a damaged file.
-        if not self.order.drops_commits:
-            self._require_consent(plan, survey)
 
     async def _attempt(self, plan: LongestHistory, step: Awaitable[Lsn | None]) -> Lsn | None:
         """Return what the step returns.  None: it has failed, and the next plan has another base."""
@@ -115,19 +104,6 @@ class CompletionJob:
     async def _restore_backup(self, plan: LongestHistory, goal: Lsn) -> Lsn:
         await self.copies.restore_backup(plan, goal)
         return goal
-
-    async def _compare_copies(
-        self, standby: StandbyWal, plan: LongestHistory, copies: Sequence[Copy | SilentCopy]
-    ) -> LongestHistory:
-        """Note the copies that have other bytes.  Return the plan with each copy as unknown that can't be compared."""
-        for copy, end in list_ends_to_compare(standby, plan, copies).items():
-            try:
-                if await self.copies.has_other_wal(plan, copy, end):
-                    self._differing[copy.name] = end
-            except (FlightmodeError, OSError) as failure:
-                why = f"its WAL before {end} could not be compared: {_describe_failure(failure)}"
-                plan = replace(plan, unknown=(*plan.unknown, SilentCopy(copy.name, why)))
-        return plan
 
     def _require_consent(self, plan: LongestHistory, survey: CopySurvey) -> None:
         dropped, unknown = self._list_losses(plan, survey), describe_unknown(plan.unknown)
@@ -175,11 +151,10 @@ class CompletionJob:
         )
 
     def _list_losses(self, plan: LongestHistory, survey: CopySurvey) -> tuple[str, ...]:
-        other = (f"{copy} has other WAL before {end}" for copy, end in self._differing.items())
-        return (*describe_dropped(plan.left_out), *other, *filter(None, [survey.witness_damage]))
+        return (*describe_dropped(plan.left_out), *filter(None, [survey.witness_damage]))
 
     def _explain_unused_witness(self, plan: LongestHistory, survey: CopySurvey) -> str | None:
-        if WITNESS_COPY in (*(each.copy for each in plan.left_out), *self._differing):
+        if any(piece.copy == WITNESS_COPY for piece in plan.left_out):
             return "its WAL could not be added"
         return next((each.why for each in plan.unknown if each.name == WITNESS_COPY), survey.witness_damage)
 

@@ -16,7 +16,6 @@ from flightmode.errors import AgentError, FlightmodeError
 from flightmode.model.cluster.cluster_state import StandbyCompletion
 from flightmode.model.cluster.view import JobResult, RunningAgentJob
 from flightmode.model.wal.copy_survey import CopySurvey
-from flightmode.model.wal.wal_samples import WalMatch
 
 _log = structlog.get_logger("agent.job")
 
@@ -73,9 +72,8 @@ class JobRunner:
         finally:
             completion = value if isinstance(value, StandbyCompletion) else None
             copies = value.copies if isinstance(value, CopySurvey) else ()
-            match = value if isinstance(value, WalMatch) else None
             self._results[job.kind] = JobResult(
-                job.kind, job.term, self._clock.now_s(), error, completion, copies, case, preview, match
+                job.kind, job.term, self._clock.now_s(), error, completion, copies, case, preview
             )
             self.running = None
             self._wakeup.set()

@@ -15,6 +15,8 @@ from flightmode.model.cluster.member import MemberRecord
 from flightmode.store import codec
 
 _CODE = re.compile(r"FM\d{3}")
+_RETIRED_ACTION = re.compile(rb'"_type":"(MarkAhead|MatchWal)"')
+"""Only 29227828 and older releases took these actions."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,8 +80,8 @@ def read_journal_records(path: Path) -> Iterator[tuple[int, JournalRecord]]:
     """Yield the line number and the record of each intact line.
 
     A partial last line is skipped, and so are lines that a power loss has corrupted.  The journal
-    is only for diagnosis, so it is never fsynced.  Raises RecordUnreadable if a line is JSON but
-    not a record, or if the file has only corrupt lines.
+    is only for diagnosis, so it is never fsynced.  A line with a retired action is skipped too.
+    Raises RecordUnreadable if a line is JSON but not a record, or if the file has only corrupt lines.
     """
     damaged, whole, abridged = b"", False, HistoryDeduplicator()
     with path.open("rb") as file:
@@ -91,7 +93,7 @@ def read_journal_records(path: Path) -> Iterator[tuple[int, JournalRecord]]:
                 damaged = damaged or line
                 continue
             whole = True
-            record = abridged.decode_record(JournalRecord, data)
+            record = None if _RETIRED_ACTION.search(line) else abridged.decode_record(JournalRecord, data)
             if record is not None:
                 yield number, record
     if damaged and not whole:

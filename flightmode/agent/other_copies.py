@@ -16,7 +16,6 @@ from flightmode.decide.older_witness_logs import choose_older_logs, may_lack_old
 from flightmode.errors import (
     ArchiveError,
     ArchiveUnreachable,
-    DataUnreadable,
     FlightmodeError,
     NoBackups,
     StandbyIncomplete,
@@ -34,7 +33,6 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.durable_file_operations import create_empty_directory
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal import add_to_standby
-from flightmode.postgres.wal.read_samples import do_samples_differ, fetch_peer_segment
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.port import BackupArchive
 from flightmode.timeouts import limit_time
@@ -44,8 +42,6 @@ from flightmode.witness_wal.last_record import read_wal_end
 _FETCH_S: Final = 30.0
 _SLOWEST_BYTES_PER_S: Final = 100_000
 """A fetch may take `_FETCH_S`, and the time that its WAL needs at this speed."""
-_COMPARE_S: Final = 10.0
-"""How long a failover waits for a segment that it only compares."""
 _LOOK_S: Final = 1.0
 _LIST_S: Final = 120.0
 _MOST_OLDER_LOGS: Final = 16
@@ -262,46 +258,6 @@ class WitnessAndStorages:
     async def find_differing_segment(self, standby: StandbyWal, plan: LongestHistory) -> str | None:
         config, place, log = self.read_config(), self._place / "plan", self._describe_wal(plan)
         return await run_in_thread(add_to_standby.find_differing_segment, config, standby, place, log, plan.history)
-
-    async def has_other_wal(self, plan: LongestHistory, copy: Copy, end: Lsn) -> bool:
-        size, number = self._size, (end - 1) // self._size
-        name = segment_in_history(plan.history, number, size).file_name(size)
-        if plan.pieces and number in self._choose_sources(plan):
-            planned = self._place / "plan" / name
-        elif plan.base_copy in self._stored:
-            planned = await self._obtain_segment(self._copies[plan.base_copy], end, self._place / "planned")
-        else:
-            planned = self.read_config().data_dir / "pg_wal" / name
-        if not await run_in_thread(planned.exists):
-            raise DataUnreadable(f"{plan.base_copy} no longer has {name}")
-        other = await self._obtain_segment(copy, end, self._place / "compared")
-        return await run_in_thread(do_samples_differ, planned, other, end, size)
-
-    async def _obtain_segment(self, copy: Copy, end: Lsn, spare: Path) -> Path:
-        """Return the copy's file with the WAL before `end`.  A fetch goes to `spare`, where no plan finds it."""
-        number, config = (end - 1) // self._size, self.read_config()
-        name = segment_in_history(copy.history, number, self._size).file_name(self._size)
-        if copy.name == THIS_NODE:
-            return config.data_dir / "pg_wal" / name
-        # A storage may also list a file of another history under that name.
-        if copy.name in self._stored and not any(each.begin < end <= each.end for each in copy.wal):
-            raise DataUnreadable(f"{copy.name} does not have {name}")
-        fetched = self._locate_files(copy.name) / name
-        # The survey has fetched the witness's last segment.
-        if copy.name in self._copies and (copy.name not in self._stored or await run_in_thread(fetched.exists)):
-            return fetched
-        await run_in_thread(spare.unlink, True)
-        try:
-            async with limit_time(_COMPARE_S):
-                if copy.name in self._stored:
-                    archive, catalog = self._stored[copy.name]
-                    await archive.fetch_segment(name, spare, catalog.files[name].checksum)
-                else:
-                    content = await fetch_peer_segment(config, copy.name, name, end - number * self._size, _COMPARE_S)
-                    await run_in_thread(spare.write_bytes, content)
-        except TimeoutError:
-            raise DataUnreadable(f"{copy.name} did not give {name} within {_COMPARE_S:g} s") from None
-        return spare
 
     async def add_wal(self, standby: StandbyWal, plan: LongestHistory, goal: Lsn) -> None:
         # This raises if the server has been promoted or attached meanwhile.

@@ -36,7 +36,7 @@ def _list_copies_ahead(member: MemberRecord) -> Iterator[tuple[int, str, str]]:
             yield timeline, f"{member.name}:{name}", f"{name} on {member.name}"
     if member.history is not None and read_code(member.problem) == StandbyWasAhead.code:
         # Such a node stands still, so its position tells this loss from a later one.
-        end = member.ahead_until or member.position
+        end = member.position
         place = f"the data directory of {member.name}, at {end}"
         yield member.history.timeline, f"{member.name}:{end}", place
     if (ready := member.readiness) is not None:

@@ -21,7 +21,7 @@ from flightmode.decide.primary_permission import build_swap, cluster_state_of
 from flightmode.decide.strange_storages import list_strange_storages
 from flightmode.decide.successor import can_take_over
 from flightmode.errors.base import LossPreview
-from flightmode.model.cluster.action import CompleteStandby, Detach, FinishRequest, ListCopies, MatchWal, StartPostgres
+from flightmode.model.cluster.action import CompleteStandby, Detach, FinishRequest, ListCopies, StartPostgres
 from flightmode.model.cluster.cluster_state import ClusterRequest, CommitMode, RequestKind
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.member import MemberRecord
@@ -41,7 +41,6 @@ from flightmode.model.wal.longest_history import (
     list_dropped,
 )
 from flightmode.model.wal.timeline import TimelineHistory
-from flightmode.model.wal.wal_samples import WalMatch
 
 _ASK_IN_SYNC_S: Final = 2.0
 """How long the witness and the storages may take, while a second disk has every commit."""
@@ -87,7 +86,7 @@ def hold_for_longest_history(view: View) -> Decision | None:
     able = [each for each in heard if can_take_over(view, each.name) and _is_comparable(view, listed, each.name)]
     longest = find_longest_history([own, *able]).base_copy
     if longest is not None and longest != own.name and cluster_state_of(view).pause is None:
-        return _match_and_give_term(view, own, next(each for each in able if each.name == longest))
+        return _give_term(view, longest, f"the disk of {own.name} has lost the WAL after {own.end}")
     silent = [each for each in nodes if each.name not in {copy.name for copy in heard}]
     lacking = _list_lacking(own, [*heard, *stores])
     if silent and view.now_s - view.memory.comparing_since_s < _patience_s(view, own, silent, lacking):
@@ -204,9 +203,7 @@ def _remove_foreign_wal(
 
 
 def _is_heard(view: View, member: MemberRecord) -> bool:
-    """A standby with other WAL counts as silent, as it will once it has marked its data."""
-    is_listed = any(each.name == member.name for each in view.memory.standbys_ahead)
-    return member.has_replayed_all and is_member_fresh(view, member.name) and not is_listed
+    return member.has_replayed_all and is_member_fresh(view, member.name)
 
 
 def _is_comparable(view: View, listed: JobResult, standby: str) -> bool:
@@ -274,27 +271,7 @@ def _list_unknown(view: View, listed: JobResult, heard: list[Copy], silent: list
     return [*(each.name for each in silent), *(each.name for each in others if isinstance(each, SilentCopy)), *failed]
 
 
-def _match_and_give_term(view: View, own: Copy, standby: Copy) -> Decision:
-    """After a snapshot with its memory, this node may have acknowledged other WAL at the standby's positions.
-
-    A standby that differs is listed, and does not get here again.  One that can't tell leads: it has most likely
-    recycled that WAL, because this disk is an old snapshot.  This node's data is then kept, with an alarm.
-    """
-    state, cause = cluster_state_of(view), f"the disk of {own.name} has lost the WAL after {own.end}"
-    if standby.name in (*state.sync, *view.memory.was_promotable):
-        return _give_term(view, standby.name, cause)
-    result = _find_result(view, JobKind.MATCH)
-    is_past_fork = find_shared_end(own.history, standby.history, own.end) < own.end
-    if is_past_fork or (result is not None and result.match is None):
-        cause = f"the WAL of {own.name} ends at {own.end} and could not be compared"
-        return _give_term(view, standby.name, cause, own.history.timeline)
-    if result is not None and result.match == WalMatch(standby.name, is_equal=True):
-        return _give_term(view, standby.name, cause)
-    why = f"{standby.name} has more WAL: checking that it continues this node's"
-    return make_decision(view, "leading: compare", why, MatchWal(state.term, standby.name, own, standby.history))
-
-
-def _give_term(view: View, target: str, cause: str, unmatched_timeline: int = 0) -> Decision:
+def _give_term(view: View, target: str, cause: str) -> Decision:
     """This node is passed over, because pg_rewind can't repair a directory that is behind."""
     state, me, reason = cluster_state_of(view), view.me.name, f"{cause}, and {target}{LONGEST}"
     given = replace(state, term=state.term + 1, leader=target, previous=me, reason=reason, since_wall_s=view.wall_s)
@@ -302,7 +279,6 @@ def _give_term(view: View, target: str, cause: str, unmatched_timeline: int = 0)
     given = replace(given, passed_over=tuple(sorted({*state.passed_over, me})))
     given = replace(given, skips=list_skips_for(view, given.timeline, is_start=True))
     given = replace(given, cause=TermCause(given.term, TermKind.LONGEST_HISTORY))
-    given = replace(given, unmatched_timeline=unmatched_timeline or state.unmatched_timeline)
     change = given.build_leader_change(None)
     swap = replace(build_swap(view, "switch over", given), history=change)
     why, trust = f"{reason}: giving it the lead", find_trust_request(view)

@@ -9,7 +9,6 @@ from typing import Final
 
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.member_freshness import is_member_fresh
-from flightmode.decide.only_copy import find_reason_not_to_promote
 from flightmode.decide.operator_requests import build_planned_stop
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.errors.base import ErrorCase
@@ -51,9 +50,6 @@ def extend_request(view: View, request: ClusterRequest) -> tuple[ExtendRequest, 
 
 def decide_completion(view: View, request: ClusterRequest) -> Decision | None:
     """Return the next step of a detached standby.  None: it may claim."""
-    if (reason := find_reason_not_to_promote(view)) is not None:
-        why = f"{view.me.name} was not promoted. {reason}"
-        return make_decision(view, "following: incomplete", why, FinishRequest(request, False, why), wake_s=SOON_S)
     if _has_every_commit(view) or not _needs_job(view, request):
         return None
     result = view.job_result(JobKind.COMPLETE)
@@ -169,8 +165,6 @@ def _describe_completion(view: View, completion: StandbyCompletion) -> str:
         said.append("A backup has no logical replication slots: if you had any, see `flightmode explain FM648`.")
     if completion.added_bytes and completion.sources:
         said.append(f"It got {completion.added_bytes:,} bytes of WAL from {' and '.join(completion.sources)}.")
-    # What the leader wrote after a reset may be in none of the copies.
-    said.append(f"But if {leader} was reset to a snapshot while this node was away, its commits since may be lost.")
     said += (f"Given up with --drop-commits: {each}." for each in completion.dropped)
     said += (f"{each}." for each in completion.unknown)
     if witness is None or completion.witness_unused is not None:

@@ -31,8 +31,6 @@ def describe_action(action: Action) -> str:
             return f"keep the {action.request.kind} request open"
         case verbs.ListCopies():
             return "ask the witness and the storages how much WAL they have"
-        case verbs.MatchWal():
-            return f"compare this node's last WAL with that of {action.standby}"
         case verbs.CompleteStandby():
             return "get the WAL of the witness and the backups, and replay it"
         case verbs.ExtendFence():
@@ -65,7 +63,6 @@ _OfPostgres = (
     verbs.StartPostgres
     | verbs.StopPostgres
     | verbs.KillRemnants
-    | verbs.MarkAhead
     | verbs.Detach
     | verbs.Follow
     | verbs.Promote
@@ -90,8 +87,6 @@ def _describe_postgres_action(action: _OfPostgres) -> str:
             return "stop PostgreSQL" if action.fast else "stop PostgreSQL without waiting"
         case verbs.KillRemnants():
             return "kill the leftover processes of a dead PostgreSQL"
-        case verbs.MarkAhead():
-            return "mark the data as ahead of the primary"
         case verbs.Detach():
             return "stop receiving from the old leader"
         case verbs.Follow():

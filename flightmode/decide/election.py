@@ -19,7 +19,6 @@ from flightmode.decide.detect_leader_host_loss import (
 from flightmode.decide.detect_restored_etcd import evidence_of_newer_state
 from flightmode.decide.duplicate_node_name import find_duplicate_machine
 from flightmode.decide.next_timeline import list_skips_for, timeline_for_claim
-from flightmode.decide.only_copy import may_have_unmatched_wal
 from flightmode.decide.operator_requests import request_for_this_node
 from flightmode.decide.primary_permission import build_swap, cluster_state_of, leader_ttl_s, state_unchanged_s
 from flightmode.decide.unusable_data import unusable_data_reason
@@ -98,8 +97,6 @@ def _reason_to_claim(view: View) -> _ClaimReason | None:
     """The reason to claim (S3.1). Only a node in the recorded sync set can have one (I5)."""
     state = cluster_state_of(view)
     if state.mode is not CommitMode.SYNC or view.me.name not in state.sync or is_paused(view):
-        return None
-    if may_have_unmatched_wal(view):
         return None
     if state.handover is not None and state.handover.to == view.me.name:
         return _ClaimReason(TermKind.HANDOVER, state.handover.why)

@@ -7,12 +7,7 @@ from flightmode.decide.election import await_forced_completion, decide_election,
 from flightmode.decide.major_upgrade.follower import decide_follower_upgrade
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.needs_wal_from_backup import has_refill_failed, lacks_only_wal
-from flightmode.decide.only_copy import (
-    hold_unmatched_wal,
-    mark_listed_data,
-    may_have_only_copy,
-    may_have_unmatched_wal,
-)
+from flightmode.decide.only_copy import may_have_only_copy, report_marked_data
 from flightmode.decide.operator_requests import build_planned_stop, handle_reload_or_restart, request_for_this_node
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.decide.refused_logins import stop_damaged_standby
@@ -48,7 +43,9 @@ def decide_as_follower(view: View) -> Decision:
     """Decide for a database node that is not the leader."""
     if _is_running_as_primary(view):
         return _step_down(view)
-    if (step := mark_listed_data(view) or decide_follower_upgrade(view) or await_forced_completion(view)) is not None:
+    if view.server.is_marked_ahead:
+        return _hold_marked_data(view)
+    if (step := decide_follower_upgrade(view) or await_forced_completion(view)) is not None:
         return step
     if view.store.in_doubt is not None and view.server.run is PostgresRunState.STANDBY:
         return decide_election(view) or _await_claim_outcome(view)
@@ -70,6 +67,13 @@ def decide_as_follower(view: View) -> Decision:
             return _recover_stopped_node(view)
 
 
+def _hold_marked_data(view: View) -> Decision:
+    """Leave data that an older release has marked as ahead of the primary, until `reinit` replaces it."""
+    if view.job is None and view.server.run is PostgresRunState.STOPPED and _is_reinit_pending(view):
+        return _clone_from_leader(view, _ready_leader_record(view))
+    return _handle_reinit(view) or report_marked_data(view)
+
+
 def _await_claim_outcome(view: View) -> Decision:
     why = "the outcome of this node's claim is unknown: doing nothing until it is known"
     return make_decision(view, "following: settle", why, wake_s=0.05)
@@ -78,7 +82,7 @@ def _await_claim_outcome(view: View) -> Decision:
 def _stop_if_wal_is_gone(view: View) -> Decision | None:
     """Stop PostgreSQL if its recovery waits for WAL that is gone: it would never come up."""
     source = None if is_paused(view) else _ready_leader_record(view)
-    starts = view.server.run is PostgresRunState.STARTING and view.job is None and not may_have_unmatched_wal(view)
+    starts = view.server.run is PostgresRunState.STARTING and view.job is None
     if source is None or not starts or not _is_slot_lost(view, source):
         return None
     why = f"{source.name} no longer has the WAL that this node needs to recover: stopping PostgreSQL"
@@ -123,7 +127,7 @@ def _decide_as_standby(view: View) -> Decision:
     leader = _ready_leader_record(view)
     if view.job is not None:
         return make_decision(view, "following: job", f"waiting for the job: {view.job.kind}")
-    held = _report_unknown_leader(view) or hold_unmatched_wal(view)
+    held = _report_unknown_leader(view)
     if held is not None:
         return held
     if leader is not None and _has_diverged(view, leader):
@@ -347,8 +351,6 @@ def _recover_stopped_node(view: View) -> Decision:
         why = "the last attempt to rejoin failed; trying again shortly"
         return make_decision(view, "rejoin: failed", why, problem=failed)
     is_given_up = view.server.run is PostgresRunState.ABSENT or (leader is not None and _is_reinit_pending(view))
-    if not is_given_up and (held := hold_unmatched_wal(view)) is not None:
-        return held
     if is_given_up or _must_clone(view, data, leader):
         return _clone_from_leader(view, leader)
     wrong = unusable_data_reason(view, data)
@@ -406,8 +408,6 @@ def _clone_from_leader(view: View, leader: MemberRecord | None) -> Decision:
         return make_decision(view, "rejoin: wait", why)
     if _is_in_sync_set(view):
         return _await_sync_set_removal(view)
-    if state.find_ahead_end(view.me.name) is not None:
-        return make_decision(view, "rejoin: wait", f"waiting until {leader.name} no longer lists this node as ahead")
     if not any(slot.name == view.me.name for slot in leader.slots):
         why = f"waiting until {leader.name} has created the roles and the slot that a copy needs"
         return make_decision(view, "rejoin: wait", why, wake_s=0.2)
@@ -418,7 +418,7 @@ def _clone_from_leader(view: View, leader: MemberRecord | None) -> Decision:
     why = f"copying {leader.name}'s data; any old data directory is kept, unless it is outdated and in the way"
     if has_refill_failed(view):
         why = f"the WAL from the backups did not help: {why}"
-    clone = Clone(state.term, leader.name, keeps_old=may_have_unmatched_wal(view))
+    clone = Clone(state.term, leader.name, keeps_old=view.server.is_marked_ahead)
     return make_decision(view, "rejoin: clone", why, clone, wake_s=0.1)
 
 

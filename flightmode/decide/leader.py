@@ -23,6 +23,7 @@ from flightmode.decide.compare_at_start import (
 )
 from flightmode.decide.detect_restored_etcd import hold_if_state_outdated
 from flightmode.decide.fence_stop_reason import build_stop_record, explain_fence_stop
+from flightmode.decide.forgotten_renewals import kill_resumed_primary
 from flightmode.decide.full_disk_switchover import switch_over_if_disk_full
 from flightmode.decide.hung_primary import is_starting_or_stopping, kill_hung_primary
 from flightmode.decide.major_upgrade.leader import decide_leader_upgrade, yield_if_stranded
@@ -148,7 +149,7 @@ def _decide_by_postgres_state(view: View) -> Decision:
         withdraw = build_swap(view, "withdraw", replace(cluster_state_of(view), handover=None))
         why = "PostgreSQL is running here: withdrawing the handover"
         return make_decision(view, "leading: withdraw", why, withdraw, wake_s=SOON_S)
-    hung = kill_hung_primary(view) or kill_refusing_primary(view)
+    hung = kill_resumed_primary(view) or kill_hung_primary(view) or kill_refusing_primary(view)
     if hung is not None:
         return hung
     match view.server.run:

@@ -12,7 +12,6 @@ from flightmode.decide.detect_leader_host_loss import (
 from flightmode.decide.duplicate_node_name import must_not_publish
 from flightmode.decide.etcd_upkeep import etcd_quota_warnings
 from flightmode.decide.major_upgrade.shared_rules import local_upgrade_report
-from flightmode.decide.only_copy import may_have_unmatched_wal
 from flightmode.decide.wal_order import summarize_witness_wal
 from flightmode.model.cluster.action import Detach, Publish, SwapState
 from flightmode.model.cluster.cluster_state import RequestKind
@@ -185,9 +184,7 @@ def _build_member_record(view: View, decision: Decision) -> MemberRecord:
         upgrade=local_upgrade_report(view),
         secrets=view.survey.secrets,
         knows_witness_wal=True,
-        # A leader that starts must not take unmatched WAL for the longest history.
-        has_replayed_all=is_at_end and not may_have_unmatched_wal(view),
-        ahead_until=server.ahead_until,
+        has_replayed_all=is_at_end and not server.is_marked_ahead,
     )
 
 

@@ -1,17 +1,16 @@
 """Decides whether a node that does not lead has commits that the leader lacks (I10, S15)."""
 
-from dataclasses import replace
 from typing import Final
 
 from flightmode.decide.builders import make_decision
-from flightmode.decide.unusable_data import unusable_data_reason
-from flightmode.model.cluster.action import Detach, MarkAhead, StartPostgres
-from flightmode.model.cluster.cluster_state import ClusterState
+from flightmode.decide.operator_requests import request_for_this_node
+from flightmode.model.cluster.action import FinishRequest
+from flightmode.model.cluster.cluster_state import ClusterState, RequestKind
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.member import MemberRecord
 from flightmode.model.cluster.view import StoreView, View
 from flightmode.model.postgres.old_data import OldDataFate
-from flightmode.model.postgres.postgres_state import DataDirectory, PostgresRole, PostgresRunState
+from flightmode.model.postgres.postgres_state import DataDirectory, PostgresRunState
 from flightmode.model.wal.longest_history import Copy, Piece, build_node_copy, find_only_on, find_shared_end
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
@@ -44,8 +43,6 @@ def judge_old_data(
     if own is None:
         return OldDataFate.KEPT
     if name in state.passed_over:
-        if own.history.timeline == state.unmatched_timeline:
-            return OldDataFate.AHEAD
         # Version 0.1.0 skipped no timeline number in a forced failover, and may have repeated one.
         is_older = own.history.timeline < leader.history.timeline
         is_ancestor = is_older and find_shared_end(own.history, leader.history, own.end) == own.end
@@ -63,60 +60,12 @@ def _may_be_forced(state: ClusterState, skipped_to: int | None) -> bool:
     return skipped_to is not None and (skip is None or not skip.is_start)
 
 
-def may_have_unmatched_wal(view: View) -> bool:
-    """Whether this node must neither follow, nor replace its data unasked."""
-    return view.server.is_mark_unread or view.server.ahead_until is not None or _find_listed_end(view) is not None
-
-
-def _find_listed_end(view: View) -> Lsn | None:
-    state = view.store.state
-    return None if state is None or view.server.run is PostgresRunState.ABSENT else state.find_ahead_end(view.me.name)
-
-
-def mark_listed_data(view: View) -> Decision | None:
-    """Mark the data that a leader has found to be ahead, before this node starts, follows or claims."""
-    server, term, end = view.server, view.memory.term, _find_listed_end(view)
-    if end is None or server.ahead_until is not None or view.job is not None or server.run is PostgresRunState.DYING:
-        return None
-    detach = () if server.following is None else (Detach(term),)
-    return make_decision(view, "following: mark", _describe_hold(end), *detach, MarkAhead(term, end))
-
-
-def hold_unmatched_wal(view: View) -> Decision | None:
-    """Run a standby detached if its leader writes other WAL at its positions: streaming would mix the two."""
-    server, term, end = view.server, view.memory.term, view.server.ahead_until
-    if not may_have_unmatched_wal(view):
-        return None
-    is_stopped = server.run is PostgresRunState.STOPPED
-    if end is None or (is_stopped and unusable_data_reason(view, server.data)):
-        wrong = unusable_data_reason(view, None if end is None else server.data)
-        return make_decision(view, "rejoin: unusable data", "not touching this data", problem=wrong)
-    why = _describe_hold(end)
-    if is_stopped:
-        return make_decision(view, "rejoin: ahead", why, StartPostgres(PostgresRole.STANDBY, term, None, None))
-    return make_decision(view, "following: ahead", why, *(() if server.following is None else (Detach(term),)))
-
-
-def report_unmatched_wal(view: View, decision: Decision) -> Decision:
-    """Put FM633 before any other problem, whatever PostgreSQL does: `reinit` and `node replace` use it."""
-    end = view.server.ahead_until
-    if end is None and (end := _find_listed_end(view)) is None:
-        return decision
-    return replace(decision, problem=". ".join(filter(None, [f"{_AHEAD}: {_describe_hold(end)}", decision.problem])))
-
-
-def find_reason_not_to_promote(view: View) -> str | None:
-    """No position tells what such a node lacks.  The backups have other WAL before its fork, and would mix the two."""
-    if view.server.ahead_until is None:
-        return unusable_data_reason(view, None) if view.server.is_mark_unread else None
-    return (
-        f"{_AHEAD}: it has commits that the primary had lost, and lacks all that the primary wrote since. "
-        f"Start the primary again, or restore the backups: see `flightmode explain {_AHEAD}`"
-    )
-
-
-def _describe_hold(end: Lsn) -> str:
-    return f"this standby has WAL up to {end} that the primary has lost: it keeps its data, and does not follow"
+def report_marked_data(view: View) -> Decision:
+    """Report data that an older release has marked as ahead, and refuse to promote it."""
+    problem = f"{_AHEAD}: this standby has WAL that the primary has lost: it keeps its data, and does not follow"
+    request = request_for_this_node(view, RequestKind.FAILOVER)
+    refusal = () if request is None else (FinishRequest(request, False, f"{view.me.name} was not promoted. {problem}"),)
+    return make_decision(view, "following: ahead", "keeping this data until a reinit", *refusal, problem=problem)
 
 
 def describe_only_copy(store: StoreView, member: MemberRecord) -> str | None:
@@ -125,9 +74,8 @@ def describe_only_copy(store: StoreView, member: MemberRecord) -> str | None:
     leader = None if state is None else store.find_member(state.leader)
     if member.run is PostgresRunState.ABSENT:
         return ""
-    is_listed = state is not None and state.find_ahead_end(member.name) is not None
-    if is_listed or member.ahead_until is not None or (member.problem or "").startswith(_AHEAD):
-        return f"WAL up to {member.ahead_until or member.position}, which the primary has lost"
+    if (member.problem or "").startswith(_AHEAD):
+        return f"WAL up to {member.position}, which the primary has lost"
     if leader is None or leader.history is None or member.system_identifier != leader.system_identifier:
         return None
     if (piece := _find_abandoned_wal(member.history, member.position, leader)) is not None:

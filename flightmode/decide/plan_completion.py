@@ -21,7 +21,7 @@ from flightmode.model.wal.longest_history import (
     find_shared_end,
     list_dropped,
 )
-from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
 
 
@@ -72,26 +72,6 @@ def _remove_failed(copy: Copy, failed: Sequence[Piece | tuple[str, Base]]) -> Co
         after = (WalRange(max(each.begin, hole.end), each.end) for each in wal)
         wal = tuple(each for each in (*before, *after) if each.begin < each.end)
     return replace(copy, wal=wal, bases=tuple(each for each in copy.bases if (copy.name, each) not in failed))
-
-
-def list_ends_to_compare(
-    standby: StandbyWal, plan: LongestHistory, copies: Iterable[Copy | SilentCopy]
-) -> dict[Copy, Lsn]:
-    """Return where each copy ends or forks within the plan.  Only the bytes show that the plan has its commits.
-
-    A rebuild replaces the standby's data, so the standby then counts as a copy.
-    """
-    replaced = [] if plan.base_copy == THIS_NODE else [build_node_copy(THIS_NODE, standby.history, standby.end)]
-    silent, ends = {each.name for each in plan.unknown}, {}
-    for copy in (each for each in (*copies, *replaced) if isinstance(each, Copy) and each.name not in silent):
-        shared = find_shared_end(copy.history, plan.history, copy.end)
-        held = (*copy.wal, *(WalRange(NOWHERE, each.stop) for each in copy.bases if each.backup is None))
-        # A copy that has shown only WAL after its fork may hold more before it.
-        fork = shared if shared < copy.end else NOWHERE
-        end = max((min(each.end, shared) for each in held if each.begin < shared), default=fork)
-        if NOWHERE < end <= plan.end:
-            ends[copy] = end
-    return ends
 
 
 def describe_dropped(pieces: Iterable[Piece]) -> tuple[str, ...]:

@@ -7,7 +7,6 @@ counting when they see that renewal, which is never earlier.
 from dataclasses import replace
 
 from flightmode.decide.lease import promise_deadline_s
-from flightmode.decide.standbys_ahead import list_standbys_ahead
 from flightmode.model.cluster.action import Action, ExtendFence, LiftFence, Purpose, SwapState
 from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
 from flightmode.model.cluster.view import View
@@ -121,8 +120,6 @@ def build_swap(view: View, purpose: Purpose, state: ClusterState) -> SwapState:
         forced = state.leader not in cluster_state_of(view).sync
         ended = state.upgrade.after_leader_change(state.reason, view.wall_s, forced=forced)
         state = replace(state, upgrade=ended)
-    if cluster_state_of(view).leader == view.me.name:
-        state = replace(state, ahead=list_standbys_ahead(view, state))
     after = replace(state, renewal=cluster_state_of(view).renewal + 1, ttl_s=ttl_s)
     return SwapState(purpose, view.store.state_revision, after)
 

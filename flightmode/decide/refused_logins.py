@@ -12,7 +12,6 @@ from typing import Final
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.hung_primary import build_kill_decision, is_starting_or_stopping
 from flightmode.decide.member_freshness import is_member_fresh
-from flightmode.decide.only_copy import may_have_unmatched_wal
 from flightmode.decide.operator_requests import build_planned_stop
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.decide.successor import find_successor, is_crash_looping
@@ -71,7 +70,7 @@ def stop_damaged_standby(view: View, leader: MemberRecord | None) -> Decision | 
     refused, before_s = view.logins.refused, view.memory.found_damaged_s
     if refused is None or not refused.sqlstate.startswith(_DAMAGE) or _is_about_library(refused):
         return None
-    if view.job is not None or cluster_state_of(view).pause is not None or may_have_unmatched_wal(view):
+    if view.job is not None or cluster_state_of(view).pause is not None:
         return None
     if before_s is not None and view.now_s - before_s < _COPY_AGAIN_S:
         return None

@@ -18,7 +18,7 @@ def can_take_over(view: View, name: str) -> bool:
     if member is None or not is_member_fresh(view, name):
         return False
     roomy = member.disk_free >= view.policy.disk_floor
-    able = member.job is None and member.fence_level != NO_FENCE and member.ahead_until is None
+    able = member.job is None and member.fence_level != NO_FENCE
     return member.run is PostgresRunState.STANDBY and able and roomy
 
 

@@ -190,7 +190,6 @@ def _add_sync_standby(view: View) -> Step:
         return None
     passed_over = tuple(name for name in cluster_state_of(view).passed_over if name != candidate)
     sync = replace(cluster_state_of(view), mode=CommitMode.SYNC, sync=(candidate,), passed_over=passed_over)
-    sync = sync if passed_over else replace(sync, unmatched_timeline=0)
     return (
         f"{candidate} holds every acknowledged commit: it becomes promotable",
         (*fence_actions(view, adding=True), build_swap(view, "add", sync)),
@@ -298,8 +297,6 @@ def _is_eligible_standby(view: View, name: str) -> bool:
         return False
     member = view.store.find_member(name)
     if member is None or not is_member_fresh(view, name) or member.fence_level == NO_FENCE:
-        return False
-    if any(each.name == name for each in view.memory.standbys_ahead):
         return False
     sound = member.run is PostgresRunState.STANDBY and member.problem is None
     roomy = member.disk_free >= view.policy.disk_floor

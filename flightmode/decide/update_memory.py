@@ -8,8 +8,8 @@ from operator import attrgetter
 from typing import Any, Final
 
 from flightmode.decide.duplicate_node_name import find_duplicate_machine, record_by_other_machine
+from flightmode.decide.forgotten_renewals import track_renewals
 from flightmode.decide.operator_requests import request_for_this_node
-from flightmode.decide.standbys_ahead import track_standbys_ahead
 from flightmode.decide.successor import find_successor
 from flightmode.decide.witness_wait import track_witness
 from flightmode.errors import SyncNamesUnproven
@@ -41,14 +41,16 @@ def refresh_memory(view: View) -> View:
     """Return the view with its memory updated from the current observations."""
     state = view.store.state
     memory = view.memory
-    if state is not None and memory.term != state.term:
+    is_like_boot = memory.has_forgotten_renewals and view.server.run is PostgresRunState.STOPPED
+    if state is not None and (memory.term != state.term or is_like_boot):
+        is_given = state.term_cause.kind == TermKind.LONGEST_HISTORY
         memory = DecisionMemory(
             term=state.term,
             published=memory.published,
             published_s=memory.published_s,
             namesake=memory.namesake,
             namesake_s=memory.namesake_s,
-            is_wal_unproven=memory.is_wal_unproven or state.term_cause.kind == TermKind.LONGEST_HISTORY,
+            is_wal_unproven=memory.is_wal_unproven or is_given or is_like_boot,
         )
     memory = _track_own_wal(view, memory)
     memory = _track_duplicate_name(view, memory)
@@ -60,7 +62,7 @@ def refresh_memory(view: View) -> View:
         memory = replace(memory, watched=watched)
     if state is not None and state.leader == view.me.name:
         memory = _update_leader_memory(view, memory)
-        memory = track_standbys_ahead(view, state, memory)
+        memory = track_renewals(view, state, memory)
     return view if memory is view.memory else replace(view, memory=memory)
 
 

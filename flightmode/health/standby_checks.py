@@ -28,7 +28,6 @@ _WORK: Final[Mapping[str, str]] = {
     JobKind.CLONE: "copying the data",
     JobKind.REFILL: "fetching missing WAL from the backups",
     JobKind.COMPLETE: "getting WAL from the witness and the backups",
-    JobKind.MATCH: "comparing its last WAL with a standby's",
     JobKind.COPIES: "comparing its WAL with the other copies",
     JobKind.REWIND: "rewinding its data",
     JobKind.START: "starting PostgreSQL",

@@ -17,6 +17,7 @@ These can't be here, because a lower layer imports them:
     postgres/replication_origins.py                         0.2.0
     postgres/replication_origin_limit.py                    0.2.0, and any data or backup that has its origins
     store/short_form_readers.py                             0.2.0
+    decide/only_copy.py: report_marked_data                 29227828
     model/cluster/old_sentences.py                          0.2.0, and its stored records
 
 These import a higher layer:

@@ -72,13 +72,12 @@ def describe_data_loss(status: Status, target: str, policy: Policy, *, without_w
     leader, witness = require_term(status).leader, policy.wal_witness
     witness = None if without_witness else witness
     copies = " and ".join(filter(None, [witness, "the backups" if policy.backups else None]))
-    reset = f"If {leader} was reset to a snapshot while {target} was away, its commits since may be lost too."
     if not copies:
         loses = f"loses every commit that the leader acknowledged after the position of {target}"
-        return f"The cluster {loses}. {reset} {describe_unproven_death(leader)}"
+        return f"The cluster {loses}. {describe_unproven_death(leader)}"
     unproven = [] if witness is None else [describe_unproven_copy(leader, witness, is_awaited=policy.wait_for_witness)]
     asks = (
         f"{target} first asks {copies} for the commits that it lacks. The cluster loses those that are only on "
         f"{leader}, or on a copy that does not answer. It drops no later WAL without --drop-commits."
     )
-    return " ".join([asks, reset, *unproven, describe_unproven_death(leader)])
+    return " ".join([asks, *unproven, describe_unproven_death(leader)])

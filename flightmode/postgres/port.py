@@ -17,8 +17,6 @@ from flightmode.model.postgres.postgres_state import FenceView, PostgresRole, Po
 from flightmode.model.wal.copy_survey import CopySurvey
 from flightmode.model.wal.longest_history import Copy, LongestHistory, Piece
 from flightmode.model.wal.lsn import Lsn
-from flightmode.model.wal.timeline import TimelineHistory
-from flightmode.model.wal.wal_samples import WalMatch
 
 PROBE_S: Final = 1.5
 """How long a probe may take."""
@@ -98,11 +96,8 @@ class Postgres(Protocol):
     async def detach(self) -> None:
         """Clear primary_conninfo and reload.  Does not wait for the receiver to end."""
 
-    async def mark_ahead(self, until: Lsn) -> None:
-        """Set `PostgresView.ahead_until` durably.  It lasts until a clone, or until `prepare_primary`."""
-
     async def follow(self, member: str) -> None:
-        """Point the running standby at `member` and reload.  If `member` has lost its WAL, mark the data instead."""
+        """Point the running standby at `member` and reload."""
 
     async def promote(self, skipped: tuple[int, ...] = ()) -> None:
         """Ask the standby to promote.  Waits only briefly: `observe` shows when it is a primary.
@@ -206,12 +201,6 @@ class OtherCopies(Protocol):
     async def find_differing_segment(self, standby: StandbyWal, plan: LongestHistory) -> str | None:
         """Return a fetched segment whose bytes before the standby's end are not the standby's."""
 
-    async def has_other_wal(self, plan: LongestHistory, copy: Copy, end: Lsn) -> bool:
-        """Whether a copy's last bytes before `end` differ from the fetched plan's, or else from its base's.
-
-        Raises FlightmodeError or OSError if it can't tell.
-        """
-
     async def add_wal(self, standby: StandbyWal, plan: LongestHistory, goal: Lsn) -> None:
         """Give the running standby the fetched WAL up to `goal`, the oldest first."""
 
@@ -233,9 +222,6 @@ class LocalWal(Protocol):
 
         PostgreSQL need not run.  Raises PostgresError, OSError.
         """
-
-    async def match_wal(self, standby: str, own: Copy, history: TimelineHistory) -> WalMatch:
-        """Compare the last bytes of `own` with a running standby on `history`.  Raises PostgresError, OSError."""
 
     async def begin_timeline(self, skipped: tuple[int, ...]) -> bool:
         """Recover the stopped primary, and begin the timeline after `skipped`.  Raises PostgresError.

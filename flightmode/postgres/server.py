@@ -1,6 +1,5 @@
 """Implements `port.Postgres` for a real local server and its data directory."""
 
-import asyncio
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -25,7 +24,6 @@ from flightmode.postgres.conf.login_repair import LoginRepair
 from flightmode.postgres.conf.write_conf_with_fallback import ConfFile, ConfigRereader
 from flightmode.postgres.datadir import initdb_clone_rewind as copying
 from flightmode.postgres.datadir import preserve_wal_across_rewind, timeline_history
-from flightmode.postgres.datadir.ahead_mark import AheadMark
 from flightmode.postgres.datadir.free_space import FreeSpaceCache, is_wal_limit_outdated
 from flightmode.postgres.datadir.offline_state import DataDirReader
 from flightmode.postgres.health import parse_status
@@ -50,7 +48,7 @@ from flightmode.postgres.sql.connection import (
     login_refusal_reason,
 )
 from flightmode.postgres.sql.end_queries_blocking_promotion import PromotionUnblocker
-from flightmode.postgres.sql.login_sqlstate import is_out_of_connections, is_temporary_refusal
+from flightmode.postgres.sql.login_sqlstate import is_out_of_connections
 from flightmode.postgres.sql.observer_session import PendingConnection
 from flightmode.postgres.sql.wait_for_setting import wait_for_query_result, wait_for_setting
 from flightmode.postgres.system import build_program_argv, durable_file_operations, password_files, postmaster
@@ -60,14 +58,13 @@ from flightmode.postgres.system.nonblocking_reads import WITHIN_S, NonblockingRe
 from flightmode.postgres.system.nonblocking_writes import NonblockingWriter
 from flightmode.postgres.system.port_check import check_port_free
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
-from flightmode.postgres.wal.compare_with_primary import WalComparison
 from flightmode.postgres.wal.copy_logical_slot_files import copy_missing_slots
-from flightmode.postgres.wal.restore_passfile import PassfileRestorer
 from flightmode.postgres.wal.sync_standby_logical_slots import drop_slots_ahead_of_wal
 
 _LOOK_S = 0.4
 _ACT_S = 5.0
 _LET_IN_S = 2.0
+_AHEAD_MARK = "flightmode.ahead"
 
 
 class PostgresServer:
@@ -79,8 +76,8 @@ class PostgresServer:
         self._data = DataDirReader(config)
         self._disk_of_data = NonblockingReader()
         self._room = FreeSpaceCache(config.data_dir, self._disk_of_data)
-        self._ahead = AheadMark(config, self._disk_of_data)
-        self._comparison = WalComparison(config, self._disk_of_data, self._ahead)
+        self._is_marked_ahead: bool | None = None
+        """None: the mark has not been read yet.  This release writes none, so one read is enough."""
         self._admitted = True
         """Whether the last pg_hba.conf that we wrote admits clients.  Used while the disk hangs."""
         self._looking: Connection | None = None
@@ -100,7 +97,6 @@ class PostgresServer:
         self._histories = timeline_history.TimelineHistoryCache(config.data_dir)
         self._audited_s = -1e9
         self._audit = SettingsAudit()
-        self._passfile = PassfileRestorer(config.passfile, self._disk_of_data, self._write_passwords_in_look)
 
     # ---------------------------------------------------------------- looking
 
@@ -108,12 +104,15 @@ class PostgresServer:
         room = await self._room.read()
         down = fence.reachable and not fence.running
         seen = await (self._observe_stopped(fence) if down else self._observe_running(fence))
-        seen = await self._comparison.add_to_view(seen)
-        await self._passfile.restore_if_due(seen, has_sampled=self._comparison.has_sampled)
-        return replace(seen, disk_free=room.free, replaced=room.replaced)
+        is_marked = seen.run is not PostgresRunState.PRIMARY and await self._read_ahead_mark()
+        return replace(seen, disk_free=room.free, replaced=room.replaced, is_marked_ahead=is_marked)
 
-    async def _write_passwords_in_look(self) -> None:
-        await self._writing.write_with_timeout("the passwords", self._rewrite_password_file, WITHIN_S)
+    async def _read_ahead_mark(self) -> bool:
+        if self._is_marked_ahead is not False:
+            with suppress(DataUnreadable, OSError):
+                mark = self._config.data_dir / _AHEAD_MARK
+                self._is_marked_ahead = await self._disk_of_data.read("its mark", mark.exists)
+        return bool(self._is_marked_ahead)
 
     async def check_connection(self) -> None:
         await self._run_observe_query()
@@ -155,7 +154,6 @@ class PostgresServer:
             self._mending.start()
             # A server that is only out of connections still serves, and is not recovering.
             serves = self._opening.is_server_full or is_out_of_connections(refusal.sqlstate)
-            self._passfile.is_recovering = is_temporary_refusal(refusal.sqlstate) and not (serves or self._answered)
             run = PostgresRunState.SILENT if serves else PostgresRunState.STARTING
             return PostgresView(run, last_words=login_refusal_reason(refusal))
         is_new, self._answered = not self._answered, parse_status.postmaster_start_time(answer)
@@ -244,8 +242,7 @@ class PostgresServer:
         self._audited_s = now_s
         try:
             self._audit = await audit_settings(self._looking, self._config, self._answered, _LOOK_S)
-            if self._passfile.has_written:
-                await self._write_passwords_in_look()
+            await self._writing.write_with_timeout("the passwords", self._rewrite_password_file, WITHIN_S)
             await self._disk_of_data.read("its damaged settings", self._conf.last_word.find_damaged_copies)
             as_made = partial(roles.are_roles_intact, self._config, dict(self._audit.roles))
             if not await self._disk_of_data.read("its roles", as_made):
@@ -279,10 +276,7 @@ class PostgresServer:
         if role is PostgresRole.STANDBY:
             await run_in_thread(preserve_wal_across_rewind.remove_saved_segments, self._config.data_dir)
             if following is not None:
-                # Both ask the leader, and a dead one must cost only one wait.
-                comparing = self._comparison.may_start_following(following)
-                fits, _ = await asyncio.gather(comparing, copy_missing_slots(self._config, following))
-                following = following if fits else None
+                await copy_missing_slots(self._config, following)
             self._conf.floors = await standby_minimums.read_unmet_minimums(self._config)
             await run_in_thread(self._conf.write, ReplicationSettings(following, ()))
         self._proof = None
@@ -322,21 +316,17 @@ class PostgresServer:
     async def _reload(self) -> None:
         await self._query_on_open_connection(queries.RELOAD)
 
-    async def mark_ahead(self, until: Lsn) -> None:
-        await self._writing.write_with_timeout("the mark", partial(self._ahead.write, until))
-
     async def detach(self) -> None:
         await self._rewrite_conf_and_reload(lambda _: ReplicationSettings(None, ()))
         await wait_for_setting(self._config, "primary_conninfo", "")
 
     async def follow(self, member: str) -> None:
         await self._writing.write_with_timeout("the passwords", self._rewrite_password_file)
-        if await self._comparison.may_follow(member):
-            await self._rewrite_conf_and_reload(lambda _: ReplicationSettings(member, ()))
+        await self._rewrite_conf_and_reload(lambda _: ReplicationSettings(member, ()))
 
     async def _rewrite_password_file(self) -> None:
-        """Rewrite the password file, once a look has allowed it.  If it changed, a primary must be prepared again."""
-        if self._passfile.may_write and await run_in_thread(password_files.write_pgpass, self._config):
+        """Rewrite the password file.  If it changed, a primary must be prepared again."""
+        if await run_in_thread(password_files.write_pgpass, self._config):
             self._prepared = ""
 
     async def apply_settings(self) -> None:
@@ -459,7 +449,6 @@ class PostgresServer:
             await fetch_rows(connection, queries.CHECKPOINT, within_s=None)
 
     async def prepare_primary(self, slots: tuple[str, ...]) -> None:
-        await self._comparison.remove_files()
         started = await post_promotion_steps.create_roles_and_slots(self._config, slots)
         self._prepared = f"{started} {PostgresRunState.PRIMARY}"
 
@@ -481,7 +470,6 @@ class PostgresServer:
         await self._writing.wait_for_pending_write()
         await run_in_thread(password_files.write_pgpass, self._config)
         await copying.clone(self._config, member, judge)
-        await self._comparison.reset()
 
     async def rewind(self, member: str) -> None:
         await self._writing.wait_for_pending_write()
@@ -491,7 +479,6 @@ class PostgresServer:
 
     async def close(self) -> None:
         await self._writing.wait_for_pending_write()
-        await self._comparison.reset()
         await self._mending.close()
         await self._witness_proof.close()
         await self._deep.close()

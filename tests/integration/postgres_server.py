@@ -89,8 +89,6 @@ _SHORT_TIMEOUTS = (
     "health.promotion_readiness._ASK_S",
     "sql.login_sqlstate._ASKS_S",
     "system.nonblocking_reads.WITHIN_S",
-    "wal.compare_with_primary._SCAN_S",
-    "wal.compare_with_primary._FOLLOW_S",
 )
 """The constants of `flightmode.postgres` that a stall of two seconds can exceed.
 

@@ -6,7 +6,7 @@ import shutil
 import signal
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -23,12 +23,9 @@ from flightmode.model.backups.witness_wal import FetchedWal
 from flightmode.model.cluster.action import CompleteStandby
 from flightmode.model.cluster.cluster_state import StandbyCompletion
 from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
-from flightmode.model.wal.longest_history import build_node_copy
 from flightmode.model.wal.lsn import Lsn
-from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.postgres.datadir.preserve_wal_across_rewind import saved_wal_dir
 from flightmode.postgres.wal import add_to_standby
-from flightmode.process import run_program
 from flightmode.repository.port import BackupArchive
 from flightmode.witness_wal import last_record
 from flightmode.witness_wal.last_record import read_wal_end
@@ -170,122 +167,6 @@ async def test_a_witness_that_is_behind_changes_no_file(bed: Bed) -> None:
     assert (done.added_bytes, done.witness_unused) == (0, None)
     assert bed.read_wal() == files
     assert await promote(bed.fra, 2) == 110
-
-
-@asynccontextmanager
-async def forgetting(primary: Node) -> AsyncIterator[None]:
-    """Reset the primary to a snapshot from before the block."""
-    data = primary.config.data_dir
-    await primary.stop()
-    await run_program(("/bin/cp", "-a", str(data), f"{data}.snapshot"), {})
-    await primary.start(PostgresRole.PRIMARY)
-    yield
-    await primary.stop(signal.SIGQUIT)
-    shutil.rmtree(data)
-    shutil.move(f"{data}.snapshot", data)
-    await primary.start(PostgresRole.PRIMARY)
-
-
-async def reset_primary(bed: Bed, switches: int) -> None:
-    """Only the stopped fra keeps the rows that ams loses here."""
-    async with forgetting(bed.ams):
-        await write(bed.ams, 100, switches)
-        await caught_up(bed.fra, bed.ams)
-        await bed.fra.stop(signal.SIGQUIT)
-
-
-@pytest.mark.parametrize(("switches", "rows"), [(0, 1), (2, 3000)], ids=["in its last segment", "in its padding"])
-async def test_a_shorter_witness_with_other_commits_is_a_loss(bed: Bed, switches: int, rows: int) -> None:
-    await reset_primary(bed, switches)
-    await bed.witness.copy_from(bed.ams, 1)
-    await write(bed.ams, rows)
-    await bed.lose(bed.ams)
-    for order in ({}, {"drops_commits": True, "stops_at_any_loss": True}):
-        with pytest.raises(StandbyIncomplete, match="would lose commits: the witness has other WAL") as refusal:
-            await bed.complete(**order)
-    done = await bed.complete(drops_commits=True, preview=refusal.value.preview)
-    assert (len(done.dropped), done.added_bytes, done.witness_unused) == (1, 0, "its WAL could not be added")
-
-
-@pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
-async def test_a_shorter_storage_is_a_loss_if_it_shows_other_bytes_and_unknown_if_none(
-    bed: Bed, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def hang(*_: object) -> None:
-        await asyncio.Event().wait()
-
-    await reset_primary(bed, 2)
-    archive = archive_of(bed.machine, bed.ams)
-    await archive.prepare()
-    await write(bed.ams, 1, switches=1)
-    await bed.store_wal(archive)
-    await bed.fra.start(PostgresRole.STANDBY)
-    bed.storages["first"] = lambda: archive
-    with pytest.raises(StandbyIncomplete, match="would lose commits: first has other WAL"):
-        await bed.complete(asks_witness=False)
-    monkeypatch.setattr(other_copies, "_COMPARE_S", 0.1)
-    for failure in (ArchiveError("a wrong checksum"), hang):
-        monkeypatch.setattr(archive, "fetch_segment", AsyncMock(side_effect=failure))
-        with pytest.raises(StandbyIncomplete, match="It is unknown what first has: its WAL before") as refusal:
-            await bed.complete(asks_witness=False, stops_at_any_loss=True)
-        assert (await bed.complete(asks_witness=False, preview=refusal.value.preview)).silent == ("first",)
-
-
-async def test_a_shorter_node_is_compared_too(bed: Bed) -> None:
-    async def complete_beside(name: str, node: Node) -> StandbyCompletion:
-        other = build_node_copy(name, TimelineHistory(1), (await node.observe()).position)
-        return await bed.complete(asks_witness=False, nodes=(other,))
-
-    lhr = await bed.machine.standby("lhr", bed.ams)
-    await caught_up(lhr, bed.ams)
-    await lhr.server.detach()
-    await lhr.until("its receiver is gone", lambda seen: seen.receiver is None)
-    await reset_primary(bed, 2)
-    await write(bed.ams, 1)
-    await bed.fra.start(PostgresRole.STANDBY)
-    done = await complete_beside("lhr", lhr)
-    assert (done.dropped, done.silent) == ((), ())
-    assert (await complete_beside("nowhere", lhr)).silent == ("nowhere",)
-    with pytest.raises(StandbyIncomplete, match="would lose commits: ams has other WAL"):
-        await complete_beside("ams", bed.ams)
-
-
-@pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
-@pytest.mark.parametrize(("switches", "loser"), [(0, "the witness"), (4, "first")])
-async def test_of_two_longer_copies_with_other_commits_one_is_a_loss(bed: Bed, switches: int, loser: str) -> None:
-    """The standby has only the WAL that both share, so a comparison with it shows nothing."""
-    await bed.fra.stop()
-    archive = archive_of(bed.machine, bed.ams)
-    await archive.prepare()
-    async with forgetting(bed.ams):
-        await write(bed.ams, 100, switches=2)
-        await bed.store_wal(archive)
-    await bed.witness.copy_from(bed.ams, 1)
-    await write(bed.ams, 1, switches)
-    await bed.lose(bed.ams)
-    bed.storages["first"] = lambda: archive
-    with pytest.raises(StandbyIncomplete, match=f"would lose commits: {loser} has other WAL"):
-        await bed.complete()
-
-
-@pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
-async def test_a_storage_that_lags_is_no_loss_whatever_became_of_its_last_segment(bed: Bed) -> None:
-    archive = archive_of(bed.machine, bed.ams)
-    await archive.prepare()
-    ((name, used),) = await bed.ams.sql("SELECT * FROM pg_walfile_name_offset(pg_switch_wal())")
-    await write(bed.ams, 1)
-    await bed.store_wal(archive)
-    await caught_up(bed.fra, bed.ams)
-    await bed.fra.server.detach()
-    await bed.fra.until("its receiver is gone", lambda seen: seen.receiver is None)
-    bed.storages["first"], own = lambda: archive, wal_dir(bed.fra) / name
-    for kept in (bed.size, used, 0):
-        own.write_bytes(own.read_bytes()[:kept].ljust(bed.size, b"r"))
-        done = await bed.complete(asks_witness=False)
-        assert (done.dropped, done.silent) == ((), () if kept else ("first",))
-    own.unlink()
-    done = await bed.complete(asks_witness=False)
-    assert (done.dropped, done.silent) == ((), ("first",))
 
 
 async def test_a_witness_that_ends_just_after_a_fork_is_no_loss(bed: Bed) -> None:

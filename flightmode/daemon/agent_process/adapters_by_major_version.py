@@ -15,8 +15,6 @@ from flightmode.model.postgres.old_data import OldDataJudge
 from flightmode.model.postgres.postgres_state import FenceView, PostgresView
 from flightmode.model.wal.longest_history import Copy
 from flightmode.model.wal.lsn import Lsn
-from flightmode.model.wal.timeline import TimelineHistory
-from flightmode.model.wal.wal_samples import WalMatch
 from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.postgres.datadir.wal_end import read_local_copy
 from flightmode.postgres.health.promotion_readiness import ReadinessChecker
@@ -27,7 +25,6 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal.fetch_from_backup import BackupWalRefiller
-from flightmode.postgres.wal.read_samples import match_wal
 from flightmode.witness_wal.commands import locate_secret, witness_source
 
 
@@ -91,9 +88,6 @@ class CurrentMajor:
 
     async def read_local_copy(self) -> tuple[Copy, Lsn]:
         return await read_local_copy(self.config)
-
-    async def match_wal(self, standby: str, own: Copy, history: TimelineHistory) -> WalMatch:
-        return await match_wal(self.config, standby, own, history)
 
     async def begin_timeline(self, skipped: tuple[int, ...]) -> bool:
         return await begin_timeline(self.config, skipped)

@@ -14,7 +14,6 @@ from flightmode.model.cluster.member import MemberRecord
 from flightmode.model.postgres.major_upgrade import UpgradeStepKind
 from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.model.wal.longest_history import Copy, SilentCopy
-from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
 
 Purpose = Literal[
@@ -164,14 +163,6 @@ class KillRemnants:
 
 
 @dataclass(frozen=True, slots=True)
-class MarkAhead:
-    """Mark the data directory of a node that the state lists as ahead (FM633)."""
-
-    term: int
-    until: Lsn
-
-
-@dataclass(frozen=True, slots=True)
 class Detach:
     """Clear primary_conninfo and reload, so that this standby confirms no more commits.
 
@@ -292,17 +283,6 @@ class ListCopies:
 
 
 @dataclass(frozen=True, slots=True)
-class MatchWal:
-    """Compare the last bytes of this node's WAL with those of a longer standby (S15); a job."""
-
-    term: int
-    standby: str
-    own: Copy
-    history: TimelineHistory | None = None
-    """The standby's.  None: it is that of `own`."""
-
-
-@dataclass(frozen=True, slots=True)
 class CompleteStandby:
     """Get the longest history that the witness and the backups give, and prove its replay; a job.
 
@@ -360,7 +340,6 @@ Action = (
     | StartPostgres
     | StopPostgres
     | KillRemnants
-    | MarkAhead
     | Detach
     | Follow
     | Promote
@@ -375,7 +354,6 @@ Action = (
     | Clone
     | Refill
     | ListCopies
-    | MatchWal
     | CompleteStandby
     | Rewind
     | UpgradeStep

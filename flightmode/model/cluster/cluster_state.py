@@ -64,14 +64,6 @@ class TimelineSkip:
 
 
 @dataclass(frozen=True, slots=True)
-class StandbyAhead:
-    """A standby that has replayed WAL up to `end`, which the primary has lost (FM633)."""
-
-    name: str
-    end: Lsn
-
-
-@dataclass(frozen=True, slots=True)
 class ClusterState:
     """The value of the `state` key."""
 
@@ -114,11 +106,6 @@ class ClusterState:
     """The last few, oldest first.  A version without this field drops it with any swap."""
     cause: TermCause | None = None
     """Read it by `term_cause`.  A version without this field drops it with any swap."""
-    ahead: tuple[StandbyAhead, ...] = ()
-    """The standbys that have yet to mark their data (S15).  A version without this field drops it with any swap."""
-    unmatched_timeline: int = 0
-    """A leader on this timeline gave way to a longer standby, and could not compare their bytes (S15).
-    It ends with `passed_over`.  A version without this field drops it with any swap."""
 
     @property
     def term_cause(self) -> TermCause:
@@ -128,10 +115,6 @@ class ClusterState:
     def build_leader_change(self, lsn: Lsn | None) -> "LeaderChange":
         """Return the history's entry for this term."""
         return LeaderChange(self.term, self.leader, self.previous, self.reason, self.since_wall_s, lsn, self.cause)
-
-    def find_ahead_end(self, name: str) -> Lsn | None:
-        """Return the position with which that node must mark its data, if it must."""
-        return next((each.end for each in self.ahead if each.name == name), None)
 
     def find_skip(self, timeline: int | None) -> TimelineSkip | None:
         """Return the last record of that number: a restore that failed has left it unused."""

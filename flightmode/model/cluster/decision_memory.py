@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from flightmode.model.cluster.cluster_state import ClusterRequest, StandbyAhead
+from flightmode.model.cluster.cluster_state import ClusterRequest
 from flightmode.model.cluster.member import MemberRecord
 from flightmode.model.wal.lsn import NOWHERE, Lsn
 
@@ -149,14 +149,10 @@ class DecisionMemory:
     """What a person has said about a timeline that only the storages know."""
     starved_at: Lsn | None = None
     """Where this standby's replay has last found no more WAL."""
-    standbys_ahead: tuple[StandbyAhead, ...] = ()
-    """What this leader has found.  Its primary may pass them before a swap succeeds."""
-    last_as_primary: MemberRecord | None = None
-    """This leader's record from before its primary stopped answering.  Later records replace it in etcd."""
     renewal_seen: int | None = None
     """The highest counter that this leader has seen.  A restore of etcd may lower the state's."""
-    was_set_back: bool = False
-    """This machine was resumed from a snapshot with its memory, and has not listed its standbys yet."""
+    has_forgotten_renewals: bool = False
+    """The counter has jumped, so this machine was resumed from a snapshot with its memory."""
     witness: WatchedWitness | None = None
     witness_pace: WitnessPace = _NEVER_LATE
     is_without_witness: bool = False

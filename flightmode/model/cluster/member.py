@@ -109,8 +109,6 @@ class MemberRecord:
     """With `suspects`: why it waited longer than `suspect_after_s`. Only for the failover's reason."""
     has_replayed_all: bool = False
     """This standby has found no WAL after `replayed`.  Otherwise its positions may be lower bounds."""
-    ahead_until: Lsn | None = None
-    """It has WAL up to here that the primary has lost.  So its positions can't be compared (FM633)."""
 
     @property
     def kept_ahead(self) -> tuple[str, ...]:

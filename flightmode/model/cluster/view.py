@@ -18,7 +18,6 @@ from flightmode.model.postgres.upgrade_disk_state import UpgradeDiskState
 from flightmode.model.wal.longest_history import Copy, SilentCopy
 from flightmode.model.wal.restorable_wal import RestorableWal
 from flightmode.model.wal.timeline import StoredTimeline
-from flightmode.model.wal.wal_samples import WalMatch
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +83,6 @@ class JobKind:
     REFILL = "refill"
     COMPLETE = "complete"
     COPIES = "compare WAL"
-    MATCH = "match WAL"
     REWIND = "rewind"
     START = "start"
     STOP = "stop"
@@ -120,8 +118,6 @@ class JobResult:
     """What a job of the kind COPIES has found."""
     error_case: str = ""
     error_preview: LossPreview | None = None
-    match: WalMatch | None = None
-    """What a job of the kind MATCH has found.  None: it could not compare."""
 
     @property
     def error_code(self) -> str | None:

@@ -201,10 +201,8 @@ class PostgresView:
     """max_wal_senders, less the connections that are not a member's; None: unknown."""
     damaged_conf: tuple[str, ...] = ()
     """The copies of the files of settings that have lost damaged lines."""
-    ahead_until: Lsn | None = None
-    """The data directory is marked: it has WAL up to here that a primary has lost (FM633)."""
-    is_mark_unread: bool = False
-    """It is unknown whether the data directory has that mark."""
+    is_marked_ahead: bool = False
+    """An older release has found that the data has WAL which the primary has overwritten (FM633)."""
 
     def find_replica(self, name: str) -> ReplicationRow | None:
         return next((row for row in self.replicas if row.name == name), None)

@@ -11,7 +11,6 @@ from flightmode.model.cluster.member import NodeKind
 from flightmode.model.drills.drill_fault import NODE_RUNNER, SOCKET_VARIABLE, fault_runner_socket
 from flightmode.model.hosts.api_and_ssh_address import bracket_ipv6
 from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
-from flightmode.postgres.settings import PASSFILE
 from flightmode.provision.desired.kept_memory import AGENT_KEEPS_MB
 from flightmode.witness_wal.commands import send_arguments, serve_arguments
 
@@ -198,11 +197,7 @@ def agent_unit(config: Config, node: str, user: str, *, fenced: bool) -> str:
     before the restart comes out of the primary's permission, so it is short.
 
     No unit starts after etcd, which is not ready without a majority: a lone machine must raise the alarm.
-
-    The peers' passwords go with the agent: a standby that reconnects unobserved could mix two histories (S15).
     """
-    passfile = quote_argument(str(locations_of(config, node).socket_dir / PASSFILE))
-    after_stop = f"ExecStopPost=-/bin/rm -f {passfile}\n" if fenced else ""
     after = "flightmode-firewall.service"
     after += " flightmode-fence.service" if fenced else ""
     return f"""[Unit]
@@ -215,7 +210,7 @@ Type=simple
 User={escape_specifiers(user)}
 {BEHIND_FIREWALL}ExecStart={PROGRAM} agent --node {quote_argument(node)}
 ExecStop=-+/bin/sh -c "{_STANDS_IN}"
-{after_stop}Restart=always
+Restart=always
 RestartSec=0.1
 {_render_agent_options(config, node)}
 [Install]

@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import re
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -24,11 +23,9 @@ from flightmode.model.wal.copy_survey import CopySurvey
 from flightmode.model.wal.longest_history import (
     Base,
     Copy,
-    LongestHistory,
     Piece,
     SilentCopy,
     WalRange,
-    build_node_copy,
 )
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
@@ -215,147 +212,24 @@ async def test_a_failed_replay_of_trusted_backups_is_no_loss_to_confirm(monkeypa
         await failover._submit_failover(Mock(), request, None, json=False)
 
 
-async def test_a_shorter_copy_holds_up_only_a_forced_failover() -> None:
-    stored, copies = Copy("the storage", STANDBY.history, (WalRange(Lsn(0), Lsn(SIZE)),)), AsyncMock()
-    copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey((stored,))
-    copies.has_other_wal.return_value = True
-    assert (await CompletionJob(CompleteStandby(1, "ams"), copies, Mock(), Mock()).run()).dropped == ()
-    with pytest.raises(StandbyIncomplete, match="the storage has other WAL") as no:
-        await CompletionJob(CompleteStandby(1, "ams", may_rebuild=True), copies, Mock(), Mock()).run()
-    assert no.value.case == ErrorCase.LOSES_COMMITS
-
-
-async def test_a_copy_that_gives_wal_is_compared_after_the_fetch() -> None:
-    ends = {"the witness": Lsn(STANDBY.end + 8), "the storage": Lsn(STANDBY.end + SIZE)}
-    held = tuple(Copy(name, STANDBY.history, (WalRange(Lsn(0), end),)) for name, end in ends.items())
-    copies = AsyncMock()
-    copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey(held)
-    copies.fetch_wal.return_value = copies.find_differing_segment.return_value = None
-    copies.has_other_wal.side_effect = lambda _plan, copy, _end: copies.fetch_wal.called and copy == held[0]
-    with pytest.raises(StandbyIncomplete, match=f"commits: the witness has other WAL before {ends['the witness']}$"):
-        await CompletionJob(CompleteStandby(1, "ams", may_rebuild=True), copies, Mock(), Mock()).run()
-
-
-@pytest.mark.parametrize("agrees_with_standby", [True, False])
-async def test_only_the_comparison_with_the_last_plan_counts(agrees_with_standby: bool) -> None:
-    """The witness's WAL does not continue the standby's, so the second plan adds nothing."""
-    ends = {"the witness": END, "the storage": Lsn(SIZE)}
-    held = tuple(Copy(name, STANDBY.history, (WalRange(Lsn(0), end),)) for name, end in ends.items())
-    copies = AsyncMock()
-    copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey(held)
-    copies.fetch_wal.return_value, copies.find_differing_segment.return_value = None, NAME
-    copies.has_other_wal.side_effect = lambda plan, *_: bool(plan.pieces) == agrees_with_standby
-    order = CompleteStandby(1, "ams", may_rebuild=True, drops_commits=not agrees_with_standby, stops_at_any_loss=True)
-    with pytest.raises(StandbyIncomplete, match="the witness has WAL up to") as no:
-        await CompletionJob(order, copies, Mock(), Mock()).run()
-    assert ("the storage has other WAL" in no.value.message) != agrees_with_standby
-
-
-async def test_a_rebuild_compares_before_the_restore_moves_the_fetched_wal() -> None:
-    begin, copies = Lsn(3 * SIZE), AsyncMock()
-    stored = Copy("the storage", STANDBY.history, (WalRange(begin, Lsn(4 * SIZE)),), (Base(begin, begin, "full"),))
-    witness = Copy("the witness", STANDBY.history, (WalRange(begin, Lsn(begin + 8)),))
-    copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey((witness, stored))
-    copies.fetch_wal.return_value, copies.check_wal.return_value = None, stored.end
-    copies.has_other_wal.side_effect = lambda _, copy, _end: copy == witness and not copies.restore_backup.called
-    with pytest.raises(StandbyIncomplete, match="the witness has other WAL"):
-        await CompletionJob(CompleteStandby(1, "ams", may_rebuild=True), copies, AsyncMock(), AsyncMock()).run()
-    copies.restore_backup.assert_not_called()
-
-
-@pytest.mark.parametrize("failure", [ArchiveError("it broke off"), OSError("it broke off")], ids=repr)
-@pytest.mark.parametrize("name", ["the witness", "the storage", "lhr"])
-@pytest.mark.parametrize("adds_wal", [True, False])
-async def test_a_copy_that_cannot_be_compared_is_named_before_the_promotion(
-    name: str, failure: Exception, adds_wal: bool
-) -> None:
-    async def compare(_plan: object, copy: Copy, _end: Lsn) -> bool:
-        if copy.name == name:
-            raise failure
-        return False
-
-    ends = {"the witness": STANDBY.end, "the storage": Lsn(SIZE), "the second": END if adds_wal else Lsn(SIZE)}
-    held = tuple(Copy(each, STANDBY.history, (WalRange(Lsn(0), end),)) for each, end in ends.items())
-    copies = AsyncMock(has_other_wal=compare)
-    copies.await_replay.side_effect = lambda goal=STANDBY.end: replace(STANDBY, end=goal)
-    copies.survey.return_value, copies.check_wal.return_value = CopySurvey(held), END
-    copies.fetch_wal.return_value = copies.find_differing_segment.return_value = None
-    order = CompleteStandby(1, "ams", may_rebuild=True, nodes=(build_node_copy("lhr", STANDBY.history, Lsn(SIZE)),))
-    said = f"It is unknown what {name} has: its WAL before .* could not be compared: it broke off"
-    for asked in (replace(order, stops_at_any_loss=True), replace(order, preview=LossPreview(STANDBY.end, ()))):
-        with pytest.raises(StandbyIncomplete, match=said) as no:
-            await CompletionJob(asked, copies, Mock(), Mock()).run()
-        assert (no.value.case, no.value.preview.silent) == (ErrorCase.COPY_SILENT, (name,))
-    copies.add_wal.assert_not_called()
-    done = await CompletionJob(replace(order, preview=no.value.preview), copies, Mock(), Mock()).run()
-    assert (done.silent, done.dropped) == ((name,), ())
-    assert re.fullmatch(said, *done.unknown)
-
-
 async def test_a_failed_restore_never_replaces_the_data() -> None:
     begin, copies = Lsn(3 * SIZE), AsyncMock()
     stored = Copy("the storage", STANDBY.history, (WalRange(begin, Lsn(4 * SIZE)),), (Base(begin, begin, "full"),))
     copies.await_replay.return_value, copies.survey.return_value = STANDBY, CopySurvey((stored,))
     copies.fetch_wal.return_value, copies.check_wal.return_value = None, stored.end
-    copies.has_other_wal.return_value, copies.restore_backup.side_effect = False, ArchiveError("it broke off")
+    copies.restore_backup.side_effect = ArchiveError("it broke off")
     with pytest.raises(StandbyIncomplete, match="The cause: it broke off"):
         await CompletionJob(CompleteStandby(1, "ams", may_rebuild=True), copies, AsyncMock(), AsyncMock()).run()
     copies.swap_data_dir.assert_not_called()
 
 
-@pytest.mark.parametrize("adds_wal", [True, False])
-async def test_one_preview_names_the_silent_and_the_uncompared_copies(adds_wal: bool) -> None:
-    """The command confirms only once, and a repeated command would get the same preview."""
-    ends = {"first": END if adds_wal else Lsn(SIZE), "second": Lsn(SIZE // 2)}
-    held = (Copy(name, STANDBY.history, (WalRange(Lsn(0), end),)) for name, end in ends.items())
-
-    async def compare(_plan: object, copy: Copy, _end: Lsn) -> bool:
-        if copy.name == "second":
-            raise ArchiveError("it is gone")
-        return False
-
-    copies, order = AsyncMock(has_other_wal=compare), CompleteStandby(1, "ams", may_rebuild=True)
-    copies.await_replay.side_effect = lambda goal=STANDBY.end: replace(STANDBY, end=goal)
-    copies.survey.return_value = CopySurvey((SilentCopy("the witness", "it is down"), *held))
-    copies.check_wal.return_value = END
-    copies.fetch_wal.return_value = copies.find_differing_segment.return_value = None
-    with pytest.raises(StandbyIncomplete) as shown:
-        await CompletionJob(replace(order, stops_at_any_loss=True), copies, Mock(), Mock()).run()
-    done = await CompletionJob(replace(order, named_loss=shown.value.message), copies, Mock(), Mock()).run()
-    assert done.silent == ("the witness", "second")
-
-
-async def test_the_command_asks_again_about_a_copy_that_only_the_plan_after_a_failed_restore_names(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """No preview restores a backup, so a repeated command would show the first plan again."""
-    begin, copies = Lsn(3 * SIZE), AsyncMock()
-    stored = Copy("first", STANDBY.history, (WalRange(Lsn(0), Lsn(4 * SIZE)),), (Base(begin, begin, "full"),))
-
-    def compare(plan: LongestHistory, copy: Copy, _end: Lsn) -> bool:
-        if copy.name == "lhr" and plan.base_copy == "this node":
-            raise ArchiveError("this node no longer has that segment")
-        return False
-
-    copies.await_replay.side_effect = lambda goal=STANDBY.end: replace(STANDBY, end=goal)
-    copies.survey.return_value = CopySurvey((SilentCopy("the witness", "it is down"), stored), rebuild_bytes=SIZE)
-    copies.fetch_wal.return_value = copies.find_differing_segment.return_value = None
-    copies.check_wal.return_value, copies.has_other_wal.side_effect = stored.end, compare
-    copies.restore_backup.side_effect = StandbyIncomplete("this node's disk lacks 9 MB for a rebuild from the backups")
-    order = CompleteStandby(1, "ams", may_rebuild=True, nodes=(build_node_copy("lhr", STANDBY.history, Lsn(8)),))
-
-    async def submit(_cluster: object, request: OperatorRequest, **_options: bool) -> dict[str, object]:
-        shown = request.body.get("preview")
-        asked = replace(order, stops_at_any_loss=not shown, preview=shown and LossPreview(**shown))
-        try:
-            return {"silent": (await CompletionJob(asked, copies, Mock(), Mock()).run()).silent}
-        except StandbyIncomplete as no:
-            raise RequestRefused(f"{no.code}: {no.message}", case=no.case, preview=no.preview) from None
-
-    monkeypatch.setattr(failover, "submit_and_print", submit)
+async def test_the_command_asks_again_about_a_further_silent_copy(monkeypatch: pytest.MonkeyPatch) -> None:
+    first = RequestRefused("FM617: no", case=ErrorCase.COPY_SILENT, preview=LossPreview(8, ("the witness",)))
+    later = RequestRefused("FM617: no", case=ErrorCase.COPY_SILENT, preview=LossPreview(8, ("the witness", "lhr")))
+    monkeypatch.setattr(failover, "submit_and_print", AsyncMock(side_effect=[first, later, {}]))
     monkeypatch.setattr(failover, "confirm_cluster_name", confirm := Mock())
-    done = await failover._submit_failover(Mock(), OperatorRequest("/failover", {}, 1.0), "shop", json=False)
-    assert (done["silent"], confirm.call_count) == (("the witness", "lhr"), 2)
+    await failover._submit_failover(Mock(), OperatorRequest("/failover", {}, 1.0), "shop", json=False)
+    assert confirm.call_count == 2
 
 
 @pytest.mark.parametrize(("case", "end"), [(ErrorCase.COPY_SILENT, 7), (ErrorCase.LOSES_COMMITS, 8)])

@@ -16,7 +16,6 @@ from flightmode.model.cluster.action import (
     CompleteStandby,
     FinishRequest,
     ListCopies,
-    MatchWal,
     Promote,
     StartPostgres,
     SwapState,
@@ -37,7 +36,6 @@ from flightmode.model.wal.copy_survey import CopySurvey
 from flightmode.model.wal.longest_history import Copy, LongestHistory, SilentCopy, WalRange, build_node_copy
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
-from flightmode.model.wal.wal_samples import WalMatch
 from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.store import codec
 from tests.unit.decide.compare_at_start_setup import FAILED, MORE, answered, booted, fra, stored_on_5
@@ -81,7 +79,7 @@ DEAD = fra(ago_s=99)
         (replace(booted(SYNC, DEAD, EQUAL), server=STOPPED), "reserve timeline"),
         (replace(booted(SOLO, fra(), SILENT), server=STOPPED), "StartPostgres"),
         (booted(SYNC, fra(MORE), EQUAL), "switch over"),
-        (booted(SOLO, fra(MORE), AHEAD), "MatchWal"),
+        (booted(SOLO, fra(MORE), AHEAD), "switch over"),
         (booted(RESERVED, fra(MORE), EQUAL, was_promotable=("fra",)), "switch over"),
         (booted(RESERVED, fra(), EQUAL, starting_since_s=NOW_S, was_promotable=("fra",)), "switch over"),
         (booted(SYNC, fra(is_final=False), EQUAL), ""),
@@ -105,42 +103,7 @@ def test_a_leader_whose_wal_was_not_read_replays_it_before_it_yields_to_a_laggin
     before = replace(booted(RESERVED, fra(MORE), EQUAL, new_timeline=5), results=(listed,))
     assert StartPostgres(PostgresRole.STANDBY, 3, None, None) in decide(before).actions
     assert "switch over" not in verbs(decide(replace(before, server=replace(DETACHED, starved=False))))
-    assert verbs(decide(replace(before, server=replace(DETACHED, starved=True)))) == ["MatchWal"]
-
-
-@pytest.mark.parametrize(
-    ("match", "leader", "listed", "unmatched"),
-    [(WalMatch("fra", True), "fra", [], 0), (WalMatch("fra", False), "ams", ["fra"], 0), (None, "fra", [], 3)],
-)
-def test_the_bytes_decide_about_a_standby_outside_the_sync_set(
-    match: WalMatch | None, leader: str, listed: list[str], unmatched: int
-) -> None:
-    before = booted(SOLO, fra(MORE), EQUAL, 11)
-    before = replace(before, results=(*before.results, replace(result(JobKind.MATCH), match=match)))
-    assert codec.load(View, codec.dump(before)) == before
-    (state,) = (each.state for each in decide(before).actions if isinstance(each, SwapState))
-    assert (state.leader, [each.name for each in state.ahead], state.unmatched_timeline) == (leader, listed, unmatched)
-
-
-@pytest.mark.parametrize(("standby", "terms_ago", "is_equal"), [("lon", 0, True), ("fra", 1, True), ("fra", 1, False)])
-def test_a_match_counts_only_for_its_standby_and_term(standby: str, terms_ago: int, is_equal: bool) -> None:
-    before = booted(SOLO, fra(MORE), EQUAL, 11)
-    other = replace(result(JobKind.MATCH), term=SOLO.term - terms_ago, match=WalMatch(standby, is_equal))
-    assert verbs(decide(replace(before, results=(*before.results, other)))) == ["MatchWal"]
-
-
-def test_a_standby_on_a_later_timeline_is_compared_too() -> None:
-    later = replace(fra(MORE).member, history=TimelineHistory(5, (*ON_3.ancestors, TimelineSwitch(3, HERE))))
-    (match,) = (x for x in decide(booted(RESERVED, seen(later), EQUAL)).actions if isinstance(x, MatchWal))
-    assert match.history == later.history
-    stored_before = {name: value for name, value in codec.to_data(match).items() if name != "history"}
-    assert codec.from_data(MatchWal, stored_before) == replace(match, history=None)
-
-
-def test_wal_beyond_the_fork_of_a_standby_is_kept_with_an_alarm() -> None:
-    later = replace(fra(MORE).member, history=TimelineHistory(5, (*ON_3.ancestors, TimelineSwitch(3, Lsn(HERE - 8)))))
-    (state,) = (x.state for x in decide(booted(RESERVED, seen(later), EQUAL)).actions if isinstance(x, SwapState))
-    assert (state.leader, state.unmatched_timeline) == ("fra", 3)
+    assert verbs(decide(replace(before, server=replace(DETACHED, starved=True)))) == ["switch over"]
 
 
 @pytest.mark.parametrize(("theirs", "counted"), [(8192, 8000), (16384, 16384), (8200, 8200), (None, None)])

@@ -128,25 +128,22 @@ def test_a_rebuild_says_that_the_logical_slots_are_gone(old_data: str | None) ->
     assert ("no logical replication slots" in said) == (old_data is not None)
 
 
-@pytest.mark.parametrize("is_read", [True, False])
-def test_no_option_promotes_a_standby_that_was_ahead(is_read: bool) -> None:
-    server = replace(DETACHED, ahead_until=HERE if is_read else None, is_mark_unread=not is_read)
+def test_no_option_promotes_a_standby_that_was_ahead() -> None:
+    server = replace(DETACHED, is_marked_ahead=True)
     for state in (SOLO, SYNC):
         for request in (FORCED, replace(FORCED, drop_commits=True, without_witness=True)):
             view = views.follower(store=replace(LATE, state=state, requests=(request,)), server=server)
             assert verbs(decide(view)) == ["FinishRequest"]
             assert not outcome_of(view).ok
-            assert ("FM633" if is_read else "FM605") in outcome_of(view).why
+            assert "FM633" in outcome_of(view).why
 
 
 def test_a_longer_position_does_not_prove_that_it_has_the_commits_of_the_witness() -> None:
     why = outcome_of(after_job(StandbyCompletion(HERE))).why
-    assert "if ams was reset to a snapshot" in why
     assert "known to be lost" not in why
 
 
 @pytest.mark.parametrize("source", ["the witness", "the storage"])
 def test_added_wal_vouches_for_no_other_copy(source: str) -> None:
     why = outcome_of(after_job(replace(PROVEN, sources=(source,)))).why
-    assert "if ams was reset to a snapshot" in why
     assert ("It has all that wit has" in why) == (source == "the witness")

@@ -6,14 +6,13 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.decide.only_copy import describe_only_copy, judge_old_data
-from flightmode.decide.successor import can_take_over
 from flightmode.errors import RequestRefused
-from flightmode.model.cluster.action import Detach, StartPostgres
-from flightmode.model.cluster.cluster_state import TimelineSkip
+from flightmode.model.cluster.action import Clone
+from flightmode.model.cluster.cluster_state import RequestKind, TimelineSkip
 from flightmode.model.cluster.member import MemberRecord
 from flightmode.model.monitoring.status import Status, StatusNode, StatusWitnessWal
 from flightmode.model.postgres.old_data import OldDataFate
-from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.postgres.postgres_state import PhysicalSlot, PostgresRunState
 from flightmode.model.wal.longest_history import build_node_copy
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
@@ -22,7 +21,6 @@ from tests.unit.decide.views import (
     AMS,
     FRA,
     HERE,
-    NOW_S,
     ON_3,
     PRIMARY,
     SOLO,
@@ -30,6 +28,7 @@ from tests.unit.decide.views import (
     STOPPED_STANDBY,
     follower,
     member,
+    request,
     seen,
     store,
     verbs,
@@ -68,12 +67,10 @@ def test_only_proven_data_is_outdated(
     assert judge_old_data("fra", state, leader, replace(DATA, system_identifier="1"), own, FAR) is OldDataFate.KEPT
 
 
-@pytest.mark.parametrize(
-    ("is_start", "unmatched", "fate"), [(False, 0, "kept"), (True, 0, "outdated"), (True, 3, "ahead")]
-)
-def test_a_longer_successor_proves_nothing_by_its_position(is_start: bool, unmatched: int, fate: str) -> None:
+@pytest.mark.parametrize(("is_start", "fate"), [(False, "kept"), (True, "outdated")])
+def test_a_forced_successor_proves_nothing_by_its_position(is_start: bool, fate: str) -> None:
     assert DATA is not None
-    state = replace(SOLO, passed_over=("fra",), skips=(TimelineSkip(5, 0.0, is_start),), unmatched_timeline=unmatched)
+    state = replace(SOLO, passed_over=("fra",), skips=(TimelineSkip(5, 0.0, is_start),))
     assert judge_old_data("fra", state, forked(5, HERE + 8), DATA, build_node_copy("fra", ON_3, HERE), FAR) == fate
 
 
@@ -96,34 +93,26 @@ def test_wal_behind_a_skipped_number_is_not_rewound(timeline: int, action: str) 
     assert bool(describe_only_copy(etcd, member(FRA, STANDBY))) == (action == "Clone")
 
 
-MARKED = replace(STANDBY, ahead_until=HERE, following=None, receiver=None, starved=True)
+MARKED = replace(STANDBY, is_marked_ahead=True, following=None, receiver=None, starved=True)
+LED = store(SOLO, members=(seen(member(AMS, PRIMARY, slots=(PhysicalSlot("fra", False, "reserved"),))),))
 
 
 @pytest.mark.parametrize("run", [PostgresRunState.STANDBY, PostgresRunState.STARTING, PostgresRunState.STOPPED])
-def test_a_new_agent_reports_a_marked_directory_and_attaches_nothing(run: PostgresRunState) -> None:
-    decision = decide(follower(store=store(SOLO), server=replace(MARKED, run=run, data=STOPPED_STANDBY.data)))
-    assert verbs(decision) == ["StartPostgres"] * (run is PostgresRunState.STOPPED)
-    assert not any(each.following for each in decision.actions if isinstance(each, StartPostgres))
-    assert (decision.problem or "").startswith("FM633")
-
-
-def test_a_mark_that_cannot_be_read_may_be_there() -> None:
-    for server in (MARKED, STOPPED_STANDBY):
-        decision = decide(follower(store=store(SOLO), server=replace(server, ahead_until=None, is_mark_unread=True)))
-        assert (verbs(decision), (decision.problem or "")[:5]) == ([], "FM605")
-
-
-@pytest.mark.parametrize("until", [None, HERE])
-def test_a_marked_node_of_the_sync_set_does_not_take_over(until: Lsn | None) -> None:
-    etcd = store(members=(seen(member(FRA, STANDBY, ahead_until=until)),))
-    view = follower(store=replace(etcd, state_changed_s=NOW_S - 60), server=replace(MARKED, ahead_until=until))
-    assert (decide(view).rule == "following: claim") == can_take_over(view, "fra") == (until is None)
-
-
-def test_a_marked_standby_stops_following() -> None:
-    decision = decide(follower(store=store(SOLO), server=replace(STANDBY, ahead_until=HERE)))
-    assert decision.actions[0] == Detach(SOLO.term)
+def test_data_that_an_older_release_has_marked_neither_starts_nor_follows(run: PostgresRunState) -> None:
+    decision = decide(follower(store=LED, server=replace(MARKED, run=run, data=DATA)))
+    assert (verbs(decision), (decision.problem or "")[:5]) == ([], "FM633")
     assert describe_only_copy(store(), member(FRA, STANDBY, problem=decision.problem))
+
+
+def test_a_reinit_replaces_marked_data_and_keeps_the_old_directory() -> None:
+    asked = replace(LED, requests=(request(RequestKind.REINIT, "fra"),))
+    stop = decide(follower(store=asked, server=MARKED))
+    assert verbs(stop) == ["StopPostgres"]
+    stopped = replace(STOPPED_STANDBY, is_marked_ahead=True)
+    assert (
+        Clone(SOLO.term, "ams", keeps_old=True)
+        in decide(follower(store=asked, server=stopped, memory=stop.memory)).actions
+    )
 
 
 def check(node: StatusNode, *, drop_commits: bool = False, is_leaving: bool = True) -> str:

@@ -46,7 +46,7 @@ def test_the_primary_is_killed_and_the_standby_is_copied() -> None:
         build_primary(state=replace(v.SYNC, crashes_wall_s=(v.WALL_S - 9, v.WALL_S - 5))),
         replace(build_primary(), policy=replace(v.POLICY, hang_after_s=0)),
         build_standby(accepted_logins=()),
-        replace(build_standby(), server=replace(build_standby().server, ahead_until=LOGIN.position)),
+        replace(build_standby(), server=replace(build_standby().server, is_marked_ahead=True)),
         build_standby(state=PAUSED),
         build_standby(replace(LOGIN, sqlstate="28000")),
         replace(build_standby(), memory=v.memory(watched=(), found_damaged_s=v.NOW_S - 600)),
