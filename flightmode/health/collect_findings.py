@@ -53,6 +53,7 @@ _CHECKS: Final[tuple[HealthCheck | CheckStage, ...]] = (
     node_checks.check_node_warnings,
     node_checks.check_fences_answer,
     node_checks.check_disk_space,
+    node_checks.check_file_access,
     node_checks.check_certificate_expiry,
     node_checks.check_clock_skew,
     latency_checks.check_node_latency,

@@ -220,6 +220,13 @@ class DiskNearlyFull(Shortfall):
     level = Level.ALARM
 
 
+class FilesInaccessible(Shortfall):
+    """PostgreSQL's user can't read or write a file among the data: a rewind, a copy or a backup would fail."""
+
+    code = "FM693"
+    hint = "flightmode explain FM693"
+
+
 class CertificateEnds(Shortfall):
     """The certificates expire soon; after that, new connections fail."""
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from flightmode.errors import hint_for_message
+from flightmode.errors import hint_for_message, shell_quote
 from flightmode.errors.base import read_code
 from flightmode.errors.node_reports import HeartbeatsMissing, StandbyWasAhead
 from flightmode.health import finding_codes as lacks
@@ -110,6 +110,22 @@ def judge_free_space(node: str, free: float) -> Finding:
     text = f"{free:.0%} of the disk of {node} is free"
     kind = lacks.DiskFills if free >= DISK_ALARM_FREE else lacks.DiskNearlyFull
     return confirm(text) if free >= _SCARCE else kind.build_finding(f"only {text}", node)
+
+
+def check_file_access(facts: HealthFacts) -> Iterator[Finding]:
+    """Name the files that would break the next rewind, copy or backup, as one that root has left there does."""
+    for member in facts.reporting_databases():
+        files = None if member.readiness is None else member.readiness.inaccessible_files
+        if files is None:
+            continue
+        names = ", ".join(files.paths) + (" and more" if files.has_more else "")
+        text = (
+            f"on {member.name}, the user {files.user} can't read or write {names}: "
+            "rewinds, new copies and backups fail at such a file"
+        )
+        roots = " ".join(map(shell_quote, files.roots))
+        remedy = f"chown -R {shell_quote(f'{files.user}:')} {roots} && chmod -R u+rwX {roots}"
+        yield lacks.FilesInaccessible.build_finding(text, member.name, remedy)
 
 
 def check_certificate_expiry(facts: HealthFacts) -> Iterator[Finding]:

@@ -14,6 +14,18 @@ CHOSEN_PER_MACHINE: Final = frozenset(
 
 
 @dataclass(frozen=True, slots=True)
+class InaccessibleFiles:
+    """Files and directories among a node's data that PostgreSQL's user can't read or write."""
+
+    user: str
+    paths: tuple[str, ...]
+    """The first few."""
+    has_more: bool
+    roots: tuple[str, ...]
+    """Where they all are: the data directory, the directory of the WAL, or those of tablespaces."""
+
+
+@dataclass(frozen=True, slots=True)
 class NodeReadiness:
     """The result of a node's self-check. It is part of the member record, written every second."""
 
@@ -46,6 +58,7 @@ class NodeReadiness:
     has_room_for_copy: bool | None = None
     """Whether a new copy of the data fits beside the old one.  None: it is unknown."""
     old_data: tuple[ReplacedDir, ...] = ()
+    inaccessible_files: InaccessibleFiles | None = None
     witness_logs_ahead: tuple[int, ...] = ()
     """The witness's logs with WAL that this leader lacked at its start."""
     witness_timelines_ahead: tuple[int, ...] = ()

@@ -8,17 +8,19 @@ import os
 import re
 import shutil
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import PostgresError
-from flightmode.model.cluster.failover_readiness_results import CHOSEN_PER_MACHINE, NodeReadiness
+from flightmode.errors import DiskSilent, PostgresError
+from flightmode.model.cluster.failover_readiness_results import CHOSEN_PER_MACHINE, InaccessibleFiles, NodeReadiness
 from flightmode.model.postgres.old_data import has_room_for_copy
 from flightmode.model.postgres_tuning import BUFFERS, FITTED
 from flightmode.postgres.datadir.replaced_dirs import describe_replaced_dirs
 from flightmode.postgres.health import collation_dependent_indexes, reindex_advisories
+from flightmode.postgres.health.file_access import FileAccessScanner
 from flightmode.postgres.memory_settings import settings_for_memory
 from flightmode.postgres.proxy_library.installation import LIBRARY_NAME
 from flightmode.postgres.settings import LOG_LINE_PREFIX, PostgresConfig, managed_setting_names
@@ -67,6 +69,7 @@ class ReadinessChecker:
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
         self._disk = NonblockingReader()
+        self._file_access = FileAccessScanner(config)
         self._libraries: dict[str, tuple[str, ...]] = {}
         """The libraries of each database, least recently inspected first."""
         self._sorted_otherwise: dict[str, list[str]] = {}
@@ -103,7 +106,14 @@ class ReadinessChecker:
             has_server_library=_library_exists(str(place.own / "plugins" / LIBRARY_NAME), place),
             has_room_for_copy=await self._check_copy_room(),
             old_data=await self._disk.read("its old data", partial(describe_replaced_dirs, self._config.data_dir)),
+            inaccessible_files=await self._find_inaccessible_files(),
         )
+
+    async def _find_inaccessible_files(self) -> InaccessibleFiles | None:
+        # On a slow disk the scan ends late, and the next check reports its result.
+        with suppress(DiskSilent):
+            await self._disk.read("the owners of its files", self._file_access.scan)
+        return self._file_access.result
 
     async def _check_copy_room(self) -> bool | None:
         disk = await self._disk.read("its room", partial(shutil.disk_usage, self._config.data_dir))

@@ -11,7 +11,7 @@ from flightmode.errors import all_error_classes
 from flightmode.health.collect_findings import summarize_health
 from flightmode.health.facts import CheckStage, CustomerEvidence, ExpectedReporters, HealthCheck, HealthHooks
 from flightmode.health.finding import Finding, Level
-from flightmode.model.cluster.failover_readiness_results import NOT_SURVEYED
+from flightmode.model.cluster.failover_readiness_results import NOT_SURVEYED, InaccessibleFiles
 from flightmode.model.cluster.member import NO_FENCE, MemberRecord, NodeKind
 from flightmode.model.cluster.view import JobKind, StoreView, View
 from flightmode.model.postgres.postgres_state import PostgresRunState
@@ -109,6 +109,11 @@ DEFECTS: dict[str, tuple[dict[str, object], str, str]] = {
         "restart: port",
     ),
     "a clock is wrong": ({"store": told(member("fra", wall_s=WALL_S + 90))}, "FM668", "90 s ahead"),
+    "root has left a file among the data": (
+        {"store": told(ready("fra", inaccessible_files=InaccessibleFiles("postgres", ("/d/a.bak",), False, ("/d",))))},
+        "FM693",
+        "on fra, the user postgres can't read or write /d/a.bak",
+    ),
     "a library is missing": (
         {"store": told(ready("fra", missing_libraries=("ip4r (shop)",)))},
         "FM670",
