@@ -264,7 +264,11 @@ class Timing(Section):
         "it also limits how long the transfer of WAL to the new primary may stall.",
     )
     job_retry_s: float = seconds_field(
-        _POLICY.job_retry_s, 0.1, 3600, "How long to wait before retrying a failed copy or rewind of the data."
+        _POLICY.job_retry_s,
+        0.1,
+        3600,
+        "How long to wait before retrying a failed copy, rewind or start. While a standby keeps failing, "
+        "its wait grows to two minutes.",
     )
     pause_grace_s: float = seconds_field(
         _POLICY.pause_grace_s,

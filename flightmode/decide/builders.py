@@ -47,8 +47,8 @@ def prepend_actions(decision: Decision, *actions: Action) -> Decision:
     return replace(decision, actions=(*actions, *decision.actions)) if actions else decision
 
 
-def early_exit_error(view: View) -> str | None:
-    """Return an error if PostgreSQL exited within `job_retry_s` of a start in this term.
+def early_exit_error(view: View, within_s: float | None = None) -> str | None:
+    """Return an error if PostgreSQL exited within `within_s`, or else `job_retry_s`, of a start in this term.
 
     Call this only while PostgreSQL is stopped. Returns None if a stop, clone, refill or rewind has
     ended since the start, because that job explains why it is down.
@@ -59,7 +59,7 @@ def early_exit_error(view: View) -> str | None:
     ours = (JobKind.STOP, JobKind.CLONE, JobKind.REFILL, JobKind.REWIND)
     if any((result := view.job_result(kind)) and result.ended_s > started.ended_s for kind in ours):
         return None
-    if view.now_s - started.ended_s >= view.policy.job_retry_s:
+    if view.now_s - started.ended_s >= (within_s or view.policy.job_retry_s):
         return None
     said = f": {view.server.last_words}" if view.server.last_words else ""
     return f"FM612: PostgreSQL was started and exited before it came up{said}"

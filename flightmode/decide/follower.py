@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from flightmode.decide.builders import SOON_S, early_exit_error, make_decision, recent_job_error
+from flightmode.decide.damaged_data import needs_new_copy, note_new_copy, report_damage, stop_endless_recovery
 from flightmode.decide.election import await_forced_completion, decide_election, forced_claim_reason, is_paused
 from flightmode.decide.major_upgrade.follower import decide_follower_upgrade
 from flightmode.decide.member_freshness import is_member_fresh
@@ -11,6 +12,7 @@ from flightmode.decide.only_copy import may_have_only_copy, report_marked_data
 from flightmode.decide.operator_requests import build_planned_stop, handle_reload_or_restart, request_for_this_node
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.decide.refused_logins import stop_damaged_standby
+from flightmode.decide.rejoin_backoff import await_next_attempt
 from flightmode.decide.standby_wakeup import delay_until_claim_s
 from flightmode.decide.switchover import take_back_term
 from flightmode.decide.unusable_data import is_pre_upgrade_data, unusable_data_reason
@@ -49,7 +51,8 @@ def decide_as_follower(view: View) -> Decision:
         return step
     if view.store.in_doubt is not None and view.server.run is PostgresRunState.STANDBY:
         return decide_election(view) or _await_claim_outcome(view)
-    damaged = stop_damaged_standby(view, _ready_leader_record(view))
+    leader = _ready_leader_record(view)
+    damaged = stop_damaged_standby(view, leader) or stop_endless_recovery(view, leader)
     match view.server.run:
         case PostgresRunState.STANDBY:
             return decide_election(view) or _handle_request(view) or damaged or _decide_as_standby(view)
@@ -64,7 +67,7 @@ def decide_as_follower(view: View) -> Decision:
         case PostgresRunState.STARTING | PostgresRunState.SILENT | PostgresRunState.PRIMARY:
             return _handle_reinit(view) or _stop_if_wal_is_gone(view) or damaged or _handle_unresponsive(view)
         case PostgresRunState.STOPPED | PostgresRunState.ABSENT:
-            return _recover_stopped_node(view)
+            return report_damage(view, _recover_stopped_node(view))
 
 
 def _hold_marked_data(view: View) -> Decision:
@@ -344,15 +347,14 @@ def _recover_stopped_node(view: View) -> Decision:
     request = _find_reinit_request(view)
     if request is not None and view.memory.task != request.id:
         return _begin_reinit(view, request)
-    failed = recent_job_error(view, JobKind.CLONE, JobKind.REWIND, JobKind.START)
-    if failed is None and (leader is None or not has_refill_failed(view)):
-        failed = early_exit_error(view)
-    if failed is not None:
-        why = "the last attempt to rejoin failed; trying again shortly"
-        return make_decision(view, "rejoin: failed", why, problem=failed)
+    waiting = await_next_attempt(view, leader)
+    if waiting is not None:
+        return waiting
     is_given_up = view.server.run is PostgresRunState.ABSENT or (leader is not None and _is_reinit_pending(view))
     if is_given_up or _must_clone(view, data, leader):
         return _clone_from_leader(view, leader)
+    if leader is not None and needs_new_copy(view):
+        return note_new_copy(view, _clone_from_leader(view, leader))
     wrong = unusable_data_reason(view, data)
     if wrong is not None:
         return make_decision(view, "rejoin: unusable data", "not touching this data", problem=wrong)

@@ -5,14 +5,11 @@ with the WAL, and a crowd of clients would follow a failover.  Source of the SQL
 manual, appendix A.
 """
 
-import re
-from dataclasses import replace
 from typing import Final
 
-from flightmode.decide.builders import SOON_S, make_decision
+from flightmode.decide.damaged_data import COPY_AFTER_S, is_login_refused_for_damage, stop_for_new_copy
 from flightmode.decide.hung_primary import build_kill_decision, is_starting_or_stopping
 from flightmode.decide.member_freshness import is_member_fresh
-from flightmode.decide.operator_requests import build_planned_stop
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.decide.successor import find_successor, is_crash_looping
 from flightmode.model.cluster.decision import Decision
@@ -24,15 +21,6 @@ from flightmode.model.postgres.postgres_state import PostgresRunState
 _BY_CLIENTS: Final = ("53", "54", "40", "55P03", "57014", "57P01")
 """Connections, memory or locks have run out, or somebody has ended the session."""
 _NOT_NOW: Final = "57P03"
-_DAMAGE: Final = ("XX", "58")
-"""A file is corrupt, missing or unreadable."""
-_NO_FILE: Final = "58P01"
-_QUOTE: Final = re.compile('["«»]')
-_DATA_PATH: Final = re.compile(r"(?<![\w/])(base|global|pg_[a-z_]+)/", re.ASCII)
-_LIBRARY: Final = re.compile(r"\.so\b")
-_COPY_AFTER_S: Final = 15.0
-_COPY_AGAIN_S: Final = 6 * 3600.0
-"""Damage that returns this soon is the disk's, and each copy leaves an old directory on it."""
 
 
 def may_be_own_fault(sqlstate: str, run: PostgresRunState) -> bool:
@@ -66,26 +54,13 @@ def kill_refusing_primary(view: View) -> Decision | None:
 
 
 def stop_damaged_standby(view: View, leader: MemberRecord | None) -> Decision | None:
-    """Stop a standby with damaged files, for a new copy.  A rewind replaces only the pages that changed."""
-    refused, before_s = view.logins.refused, view.memory.found_damaged_s
-    if refused is None or not refused.sqlstate.startswith(_DAMAGE) or _is_about_library(refused):
+    """Stop a standby for a new copy, if damaged files make it refuse a login that the primary accepts."""
+    refused = view.logins.refused
+    if refused is None or not is_login_refused_for_damage(refused):
         return None
-    if view.job is not None or cluster_state_of(view).pause is not None:
+    if not _is_proven_own_fault(view, leader, COPY_AFTER_S):
         return None
-    if before_s is not None and view.now_s - before_s < _COPY_AGAIN_S:
-        return None
-    if not _is_proven_own_fault(view, leader, _COPY_AFTER_S):
-        return None
-    why = f"PostgreSQL refuses a login that the primary accepts ({refused.why}): it needs a new copy of the data"
-    memory = replace(view.memory, task=None, task_stage="clone", task_since_s=view.now_s, found_damaged_s=view.now_s)
-    return make_decision(view, "following: damaged", why, build_planned_stop(view), memory=memory, wake_s=SOON_S)
-
-
-def _is_about_library(refused: LoginRefusal) -> bool:
-    """No copy of the data brings a library.  The file's name tells, because the words may be in any language."""
-    if refused.sqlstate == _NO_FILE and _QUOTE.search(refused.why):
-        return not _DATA_PATH.search(refused.why)
-    return bool(_LIBRARY.search(refused.why))
+    return stop_for_new_copy(view, f"PostgreSQL refuses a login that the primary accepts ({refused.why})")
 
 
 def _is_proven_own_fault(view: View, other: MemberRecord | None, for_s: float) -> bool:

@@ -10,6 +10,7 @@ from typing import Any, Final
 from flightmode.decide.duplicate_node_name import find_duplicate_machine, record_by_other_machine
 from flightmode.decide.forgotten_renewals import track_renewals
 from flightmode.decide.operator_requests import request_for_this_node
+from flightmode.decide.rejoin_backoff import track_rejoin_failures
 from flightmode.decide.successor import find_successor
 from flightmode.decide.witness_wait import track_witness
 from flightmode.errors import SyncNamesUnproven
@@ -55,6 +56,7 @@ def refresh_memory(view: View) -> View:
     memory = _track_own_wal(view, memory)
     memory = _track_duplicate_name(view, memory)
     memory = _forget_finished_task(view, memory)
+    memory = track_rejoin_failures(view, memory)
     memory = _track_last_wal_message(view, memory)
     memory = track_witness(view, memory)
     watched = _track_standbys(view, memory)

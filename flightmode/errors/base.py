@@ -19,6 +19,8 @@ class ErrorCase(StrEnum):
     LOSES_COMMITS = "loses-commits"
     REPLAY_SHORT = "replay-short"
     """PostgreSQL has replayed less than the plan of a forced failover.  No preview can show that."""
+    DAMAGED = "damaged"
+    """A file is damaged or missing, so waiting or other permissions would not help."""
     NO_WAL = "no-wal"
     OTHER_CLUSTER = "other-cluster"
     NOT_A_TIME = "not-a-time"

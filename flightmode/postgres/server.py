@@ -53,6 +53,7 @@ from flightmode.postgres.sql.observer_session import PendingConnection
 from flightmode.postgres.sql.wait_for_setting import wait_for_query_result, wait_for_setting
 from flightmode.postgres.system import build_program_argv, durable_file_operations, password_files, postmaster
 from flightmode.postgres.system.environment import server_environment
+from flightmode.postgres.system.failure_log import FailureLogReader, describe_unreadable_data
 from flightmode.postgres.system.memory_limit import apply_memory_limit
 from flightmode.postgres.system.nonblocking_reads import WITHIN_S, NonblockingReader
 from flightmode.postgres.system.nonblocking_writes import NonblockingWriter
@@ -78,6 +79,7 @@ class PostgresServer:
         self._room = FreeSpaceCache(config.data_dir, self._disk_of_data)
         self._is_marked_ahead: bool | None = None
         """None: the mark has not been read yet.  This release writes none, so one read is enough."""
+        self._failures = FailureLogReader(config.log, self._disk_of_data)
         self._admitted = True
         """Whether the last pg_hba.conf that we wrote admits clients.  Used while the disk hangs."""
         self._looking: Connection | None = None
@@ -134,10 +136,11 @@ class PostgresServer:
                 return PostgresView(PostgresRunState.ABSENT)
             read = partial(timeline_history.read_history, self._config.data_dir, data.timeline)
             known = await self._disk_of_data.read("the history", read)
-        except (DataUnreadable, OSError):
+        except (DataUnreadable, OSError) as error:
             # A dead disk returns errors.  Report STOPPED, so that the other nodes learn of it.
-            return PostgresView(PostgresRunState.STOPPED)
-        return PostgresView(PostgresRunState.STOPPED, data, known, data.position, last_words=self._conf.last_words)
+            return PostgresView(PostgresRunState.STOPPED, failure=describe_unreadable_data(error))
+        stopped = PostgresView(PostgresRunState.STOPPED, data, known, data.position, last_words=self._conf.last_words)
+        return replace(stopped, failure=await self._failures.read_exit())
 
     async def _observe_running(self, fence: FenceView) -> PostgresView:
         proof = self._proof
@@ -155,7 +158,8 @@ class PostgresServer:
             # A server that is only out of connections still serves, and is not recovering.
             serves = self._opening.is_server_full or is_out_of_connections(refusal.sqlstate)
             run = PostgresRunState.SILENT if serves else PostgresRunState.STARTING
-            return PostgresView(run, last_words=login_refusal_reason(refusal))
+            failure = None if serves or self._answered else await self._failures.read_missing_wal()
+            return PostgresView(run, last_words=login_refusal_reason(refusal), failure=failure)
         is_new, self._answered = not self._answered, parse_status.postmaster_start_time(answer)
         await self._audit_settings_if_due()
         received, newest = await self._read_standby_timelines(parse_status.parse_detached_standby(answer))
@@ -263,6 +267,7 @@ class PostgresServer:
 
     async def write_start_config(self, role: PostgresRole, *, following: str | None, admit: bool) -> StartCommand:
         await self._writing.wait_for_pending_write()
+        await run_in_thread(self._failures.skip_to_end)
         self._conf.floors = {}
         check = partial(check_port_free, on_all=self._config.listens_anywhere)
         await run_in_thread(check, self._config.host, self._config.port)
@@ -470,6 +475,7 @@ class PostgresServer:
         await self._writing.wait_for_pending_write()
         await run_in_thread(password_files.write_pgpass, self._config)
         await copying.clone(self._config, member, judge)
+        await run_in_thread(self._failures.skip_to_end)
 
     async def rewind(self, member: str) -> None:
         await self._writing.wait_for_pending_write()

@@ -63,6 +63,7 @@ NOT_READ = {
     "decide/major_upgrade/follower.py": "a message",
     "decide/major_upgrade/leader.py": "a message",
     "demo/lab/cgroup.py": "one line, which needs a cgroup and never reaches a host",
+    "health/node_checks.py": "a message",
     "operations/monitoring/grafana.py": "PromQL",
     "parts/exports/dump_rewriter.py": "SQL",
     "parts/history/rules/status_page_assets.py": "JavaScript",

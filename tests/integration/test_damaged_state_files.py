@@ -38,20 +38,17 @@ async def damage_all_nodes(here: Live, damage: Callable[[Path], None], of_etcd: 
     assert (await wait_for_voters(here.cluster))[leader] != before[leader]
 
 
-async def damage_primary(here: Live, pattern: str, code: str) -> None:
-    """The standby takes over.  The damaged node gets a new copy, or says why it does not start."""
+async def damage_primary(here: Live, pattern: str) -> None:
+    """The standby takes over, and the damaged node gets a new copy."""
     name = (await here.whole()).state.leader
     await here.lab.power_off(name)
     zero_file(max(locations_of(here.cluster.config, name).data_dir.glob(pattern)))
     await here.cluster.power_on(name)
     await here.cluster.wait_until(lambda now: now.state.leader != name, "a failover", 30)
-    seen = await here.cluster.wait_until(lambda now: now.is_healthy or code in str(now.members[name]), code, 30)
-    print("FIGURE", pattern, "healed" if seen.is_healthy else await here.printed())
-    if not seen.is_healthy:
-        await here.done("reinit", name, "--yes")
+    await here.whole()
 
 
-async def test_the_cluster_returns_by_itself_or_by_one_command(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_cluster_returns_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     async with unborn(NamespaceLab, backups=True) as here:
         monkeypatch.setattr(here.cluster, "start_etcd", partial(boot_etcd, here.cluster))
         await here.cluster.start()
@@ -63,5 +60,5 @@ async def test_the_cluster_returns_by_itself_or_by_one_command(monkeypatch: pyte
                 await acknowledged(workload)
                 await here.whole()
                 print(f"FIGURE whole after {time.monotonic() - began_s:.0f} s, {len(workload.history)} transactions")
-            await damage_primary(here, "global/pg_control", "FM605")
-            await damage_primary(here, "pg_logical/replorigin_checkpoint", "FM612")
+            await damage_primary(here, "global/pg_control")
+            await damage_primary(here, "pg_logical/replorigin_checkpoint")

@@ -92,7 +92,9 @@ class DecisionMemory:
     dying_since_s: float | None = None
     """Since when PostgreSQL has been dead or killed, while some of its processes remain."""
     found_damaged_s: float | None = None
-    """When this standby was last stopped for a new copy, because it refused logins."""
+    """When this node last set out for a new copy, because its data was damaged."""
+    failing_since_s: float | None = None
+    """Since when this node's attempts to run as a standby have failed."""
     started_anew_s: float | None = None
     """When a hung PostgreSQL was last stopped for a restart in place."""
     offered_since_s: float | None = None

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from enum import StrEnum
 
+from flightmode.model.postgres.server_failure import ServerFailure
 from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.model.wal.timeline import TimelineHistory
 
@@ -191,6 +192,9 @@ class PostgresView:
 
     last_words: str = ""
     """PostgreSQL's error message when it refuses a login, or when its last start failed."""
+
+    failure: ServerFailure | None = None
+    """What keeps a stopped or starting server from running.  None: nothing, or it is unknown."""
 
     newest_timeline: int = 0
     """The highest timeline whose history file is here, even if none of its WAL is. It is known only

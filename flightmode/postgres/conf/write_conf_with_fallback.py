@@ -6,7 +6,6 @@ next start uses the settings with which the server last came up on this machine.
 """
 
 import asyncio
-import re
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -24,16 +23,8 @@ from flightmode.postgres.datadir.free_space import slot_wal_limit_mb
 from flightmode.postgres.memory_settings import parse_buffers_marker
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
 from flightmode.postgres.system import durable_file_operations, postmaster
+from flightmode.postgres.system.failure_log import parse_exit, read_log_tail
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
-
-_LAST_BYTES: Final = 64 << 10
-_FATAL: Final = re.compile(r"^.*?\b(?:FATAL|PANIC):  (.*)$", re.MULTILINE)
-_OF_CLIENTS: Final = re.compile(
-    "the database system is|authentication failed|no pg_hba.conf|does not exist|too many clients"
-    "|connection slots|terminating|could not (receive|send|connect)|canceling"
-)
-"""FATAL messages about a login or a lost connection.  They don't explain a failed start."""
-
 
 _REMARK: Final = "# "
 
@@ -193,11 +184,8 @@ class ConfFile:
             self._blame_changed_settings(text.partition("\n")[0].removeprefix(_REMARK), before)
 
     def _read_fatal_log_message(self, since: int) -> str:
-        with self.config.log.open("rb") as log:
-            size = log.seek(0, 2)
-            log.seek(max(since if since <= size else 0, size - _LAST_BYTES))
-            said = _FATAL.findall(log.read().decode(errors="replace"))
-        return next((each for each in reversed(said) if not _OF_CLIENTS.search(each)), "")
+        failure = parse_exit(read_log_tail(self.config.log, since))
+        return "" if failure is None else failure.message
 
     def _read_last_good(self) -> tuple[tuple[str, str], ...] | None:
         """Return the parameters of the last good start, or None if there is no record."""

@@ -1,6 +1,7 @@
 """Parses the output of pg_controldata.  Pure."""
 
 from flightmode.errors import DataUnreadable
+from flightmode.errors.base import ErrorCase
 from flightmode.model.postgres.postgres_state import DataDirectory
 from flightmode.model.wal.lsn import Lsn
 
@@ -14,7 +15,7 @@ def parse(text: str, *, pg_major: int, standby_signal: bool, unfinished: str | N
     found = parse_fields(text)
     # The program only warns of a file of NUL bytes, and prints zeros.
     if found.get("Database system identifier") == "0":
-        raise DataUnreadable("global/pg_control is damaged")
+        raise DataUnreadable("global/pg_control is damaged", case=ErrorCase.DAMAGED)
     try:
         checkpoint = Lsn.parse(found["Latest checkpoint location"])
         recovered = Lsn.parse(found["Minimum recovery ending location"])

@@ -3,15 +3,20 @@
 import os
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from flightmode.errors import DataUnreadable, PostgresError
+from flightmode.errors.base import ErrorCase
 from flightmode.model.postgres.postgres_state import DataDirectory
 from flightmode.postgres.datadir import controldata
-from flightmode.postgres.settings import SIGNAL, PostgresConfig
+from flightmode.postgres.settings import CONF, SIGNAL, PostgresConfig
 from flightmode.postgres.system import build_program_argv
 from flightmode.postgres.system.durable_file_operations import is_empty, unfinished_marker_path
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 from flightmode.postgres.system.run_program import run_as_postgres
+
+_CONTROL_BYTES: Final = 8192
+"""The size of pg_control in every version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +53,9 @@ class DataDirReader:
             text = await run_as_postgres(self._config, build_program_argv.controldata_argv(self._config))
         except PostgresError as error:
             raise DataUnreadable(str(error)) from None
+        # The file of another major version has another layout, and so never the right checksum.
+        if found.major == self._config.pg_major and "CRC checksum does not match" in text:
+            raise DataUnreadable("global/pg_control is damaged", case=ErrorCase.DAMAGED)
         data = controldata.parse(text, pg_major=found.major, standby_signal=found.signal, unfinished=found.unfinished)
         self._last = (found, data)
         return data
@@ -67,7 +75,11 @@ class DataDirReader:
         try:
             control = os.stat(data_dir / "global" / "pg_control")
         except FileNotFoundError:
+            if (data_dir / CONF).exists():
+                raise DataUnreadable("global/pg_control is missing", case=ErrorCase.DAMAGED) from None
             raise DataUnreadable(f"{data_dir} is not empty and holds no PostgreSQL data") from None
+        if control.st_size < _CONTROL_BYTES:
+            raise DataUnreadable("global/pg_control is too short", case=ErrorCase.DAMAGED)
         marker = unfinished_marker_path(data_dir)
         begun = (marker.read_text().strip("\0 \n") or "rewind") if marker.exists() else None
         identity = (control.st_dev, control.st_ino, control.st_mtime_ns)
@@ -79,4 +91,4 @@ def read_major_version(data_dir: Path) -> int:
     try:
         return int((data_dir / "PG_VERSION").read_text().strip().partition(".")[0])
     except (FileNotFoundError, ValueError):
-        raise DataUnreadable(f"{data_dir}/PG_VERSION cannot be read") from None
+        raise DataUnreadable(f"{data_dir}/PG_VERSION cannot be read", case=ErrorCase.DAMAGED) from None
