@@ -21,6 +21,12 @@ def test_nothing_that_was_offered_is_gone(version: Path, today: set[str]) -> Non
     assert [line for line in then if line not in today] == []
 
 
+def test_the_manual_names_each_released_commit() -> None:
+    page = (Path(__file__).parents[2] / "docs/development/releasing.md").read_text()
+    table = page.partition("## The released commits")[2].partition("\n## ")[0]
+    assert [path.stem for path in RELEASED if path.stem not in table] == []
+
+
 def test_every_kind_of_promise_is_listed(today: set[str]) -> None:
     kinds = {line.partition(" ")[0] for line in today}
     assert kinds == {"verb", "key", "route", "metric", "error", "console"}
