@@ -69,7 +69,7 @@ def they_become_a_cluster(me: Founder, page: Page, storage: ObjectStorage, ntfy:
     assert "nothing to do" in me.does("provision").out
     assert "nothing had to restart" in page.types("flightmode config apply").out
     page.on_primary("runuser -u postgres -- psql -h /run/flightmode/postgres -c 'CREATE DATABASE shop OWNER app'")
-    page.on_app("apt-get install -y postgresql-client-15")
+    page.on_app("apt-get install -y postgresql-client")
     assert "CREATE TABLE" in page.on_app(
         "PGPASSWORD=$(cat /etc/flightmode/secrets/app) psql -h 127.0.0.1 -p 6432 -U app shop "
         "-c 'CREATE TABLE orders (id bigint PRIMARY KEY)'"
