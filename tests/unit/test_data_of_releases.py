@@ -1,6 +1,7 @@
 """This version reads the files and etcd records that an earlier release's agent left.
 
-`recorded/` holds them, from a cluster that ran commit eba9a44.  Newer fields get their defaults.
+Each folder of `recorded/` holds them, from a cluster that ran the commit of its name.  Newer fields get their defaults.
+For 29227828, that commit's codec made the requests, the outcome and `paused.json`, because they last only a moment.
 """
 
 import json
