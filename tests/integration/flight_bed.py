@@ -29,11 +29,13 @@ from flightmode.operations.backups.parse_time import parse_deadline
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.preflight_fly_land import run_preflight_checks
 from flightmode.pki import client_context
+from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Delete, Put, Store
 from tests.apt import Apt
 from tests.contract.notify_servers import NtfyServer
+from tests.integration.backups_setup import backed_up
 from tests.integration.live_cluster import BIN, TIMING, Live, Ran
 from tests.integration.server_dirs import with_logs
 from tests.wait import until
@@ -107,6 +109,15 @@ class Bed:
         await until(self.no_goes, "GO", within_s, equals=[], not_yet=FlightmodeError)
         await until(self.against, "the command says GO", within_s, equals=[])
 
+    async def prepare_for_go(self) -> None:
+        """Do what a new cluster lacks for GO: wait for a backup, rehearse a restore, and test the phones."""
+        await backed_up(self.live)
+        pressing = asyncio.create_task(self.press_all())
+        try:
+            await asyncio.gather(self.live.done("people", "test", "--wait", 100), self.live.done("backup", "rehearse"))
+        finally:
+            pressing.cancel()
+
     async def restart_stewards(self, *names: str) -> None:
         for name in names or NODES:
             await self.stop_steward(name)
@@ -162,6 +173,8 @@ async def flight_bed(
 
     `prepare` may change the cluster's files before it starts.
     """
+    # The library's first build downloads PostgreSQL's headers, which the imitated apt does not have.
+    bin_dir_with_library(BIN)
     phones, site = NtfyServer(), Website()
     authorities = room / "authorities.pem"
     site.authority.cert_pem.write_to_path(str(authorities))

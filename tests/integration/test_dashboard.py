@@ -1,16 +1,8 @@
-"""The dashboard of a live cluster, through the local port.  It makes the manual's screenshots:
+"""The dashboard of a live cluster, through the local port."""
 
-FLIGHTMODE_SCREENSHOTS=docs/images ./dev test tests/integration/test_dashboard.py
-pngquant --force --ext .png --strip 128 docs/images/dashboard-*.png
-"""
-
-import asyncio
-import os
 import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Literal
 
 import pytest
 import pytest_asyncio
@@ -23,7 +15,6 @@ from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.model.monitoring.history_record import FILE
 from tests.browser import browser
 from tests.dashboard_page import complaints_of, forwarded, greens, show_month
-from tests.integration.backups_setup import backed_up
 from tests.integration.flight_bed import Bed, flight_bed
 from tests.integration.live_cluster import needs_servers
 from tests.record_month import fill_month
@@ -41,15 +32,12 @@ pytestmark = [
 class Open:
     bed: Bed
     page: Page
-    room: Path
 
-    async def shoot(self, name: str, width: int, scheme: Literal["light", "dark"]) -> None:
-        page, path = self.page, self.room / f"dashboard-{name}.png"
+    async def check_fit(self, width: int) -> None:
+        """Check that the page needs no sideways scrolling in a window of this width."""
+        page = self.page
         await page.set_viewport_size({"width": width, "height": 844 if width < 600 else 1080})
-        await page.emulate_media(color_scheme=scheme)
-        await page.evaluate("scrollTo(0, 0)")
         await page.evaluate("new Promise(done => requestAnimationFrame(() => setTimeout(done)))")
-        await page.screenshot(path=path)
         assert await page.evaluate("document.documentElement.scrollWidth") <= width
 
 
@@ -77,19 +65,14 @@ async def opened(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Open
         complaints = complaints_of(page)
         await page.goto(session.new_login_link())
         await page.locator("[data-contact=live]").wait_for()
-        yield Open(bed, page, Path(os.environ.get("FLIGHTMODE_SCREENSHOTS", room)))
+        yield Open(bed, page)
         assert complaints == []
 
 
 async def test_the_page_says_go_when_the_command_does(opened: Open) -> None:
     bed, page = opened.bed, opened.page
     await page.locator("#ready", has_text="NO-GO").wait_for()
-    await backed_up(bed.live)
-    pressing = asyncio.create_task(bed.press_all())
-    try:
-        await asyncio.gather(bed.live.done("people", "test", "--wait", 100), bed.live.done("backup", "rehearse"))
-    finally:
-        pressing.cancel()
+    await bed.prepare_for_go()
     await bed.goes(70)
     await expect(page.locator("#ready b")).to_have_text("GO", timeout=30_000)
 
@@ -97,8 +80,8 @@ async def test_the_page_says_go_when_the_command_does(opened: Open) -> None:
 async def test_a_healthy_cluster_is_green_and_has_its_month(opened: Open) -> None:
     page = opened.page
     await show_month(page)
-    await opened.shoot("overview", 1280, "light")
-    await opened.shoot("phone", 390, "light")
+    await opened.check_fit(1280)
+    await opened.check_fit(390)
     await expect(page.locator("#headline.green")).to_contain_text("Customers are served")
     await expect(page.locator("#restore")).to_contain_text("ago")
     await expect(page.locator("#periods rect.restorable")).to_have_count(1)
@@ -131,6 +114,6 @@ async def test_the_open_page_follows_a_failover_and_tells_its_story(opened: Open
     incident = page.locator(".incidents button", has_text="going on")
     await incident.filter(has_text=f"from {old} to {new}").filter(has_text="stopped").click()
     await page.locator(".timeline", has_text=f"{new} took over from {old}").wait_for()
-    await opened.shoot("failover", 390, "dark")
+    await opened.check_fit(390)
     await page.get_by_role("button", name="Pause failovers").click()
     await page.get_by_text("Failovers are paused until").wait_for()
