@@ -286,5 +286,6 @@ def _render_small_commands() -> Iterator[str]:
     yield rolling_update._render_wait_for_units(("one.service", "two.service"))
     yield install_postgres_packages.simulate_install_command(install_postgres_packages.required_packages(CONFIG))
     yield psql_commands.interactive_psql_command(CONFIG, "ams", "app", "app", [])
+    yield psql_commands.pg_dump_command(CONFIG, "ams", "app", "UTF8")
     yield plan_cluster_from_backup.restore_step(CONFIG, "ams", BackupStartPoint(None)).command
     yield from (render_nginx_unit(), serve_restore_command.COMMAND, build_respawn_argv(1)[2])

@@ -1,16 +1,21 @@
 """The setup that `test_import.py` shares with other tests."""
 
 from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
+from unittest.mock import AsyncMock, patch
 
 import psycopg
 import pytest
 
+from flightmode.model.monitoring.status import Status
+from flightmode.operations import database_url_and_shell
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import News
 from flightmode.parts.imports.operations.dispatch_import_request import perform_request
 from flightmode.parts.imports.postgres.fact_types import ImportRequest
-from tests.integration.import_bed import PASSWORD, Managed, managed
+from tests.integration.import_bed import PASSWORD, Managed, managed, over_ssh
 from tests.integration.postgres_server import Machine, Node
 
 SHOP = """
@@ -91,6 +96,15 @@ class Bed:
     async def is_clean(self) -> bool:
         dump = self.node.config.data_dir.with_name("data.import")
         return not (self.source.leftovers() or await self.node.sql(OURS) or dump.exists())
+
+
+@asynccontextmanager
+async def operate(bed: Bed, machine: Machine) -> AsyncIterator[ClusterDir]:
+    node, path = bed.node.config, machine.base / "flightmode.toml"
+    path.write_text(_TOML.format(node=node, tls=str(node.tls_dir is not None).lower()))
+    with patch.object(database_url_and_shell, "fetch_status", AsyncMock(return_value=Status(writes="ams"))):
+        async with over_ssh(path):
+            yield load_cluster_dir(path)
 
 
 @pytest.fixture

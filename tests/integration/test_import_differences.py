@@ -2,20 +2,16 @@
 
 import asyncio
 import subprocess
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, patch
+from unittest.mock import patch
 
 import pytest
 
 from flightmode.cli.import_report import choose_exit_status
 from flightmode.errors import ImportRefused
-from flightmode.model.monitoring.status import Status
-from flightmode.operations import database_url_and_shell
-from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
+from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.exports.export import export_database
 from flightmode.parts.imports.operations.ssh_to_primary import run_on_primary
 from flightmode.parts.imports.postgres import locales, source_inspection
@@ -23,8 +19,8 @@ from flightmode.parts.imports.postgres.fact_types import ImportRequest, TextSamp
 from flightmode.parts.imports.postgres.temporary_target_database import ImportTarget
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.provision.commands import locale_generation as of_nodes
-from tests.integration.import_bed import Managed, managed, over_ssh
-from tests.integration.import_setup import _TOML, Bed, source  # noqa: F401
+from tests.integration.import_bed import Managed, managed
+from tests.integration.import_setup import Bed, operate, source  # noqa: F401
 from tests.integration.postgres_server import Machine
 
 # ruff: noqa: F811
@@ -45,15 +41,6 @@ async def bed(machine: Machine, source: Managed) -> Bed:
     node = await machine.primary()
     await node.sql("CREATE DATABASE shop OWNER app")
     return Bed(source, node)
-
-
-@asynccontextmanager
-async def operate(bed: Bed, machine: Machine) -> AsyncIterator[ClusterDir]:
-    node, path = bed.node.config, machine.base / "flightmode.toml"
-    path.write_text(_TOML.format(node=node, tls=str(node.tls_dir is not None).lower()))
-    with patch.object(database_url_and_shell, "fetch_status", AsyncMock(return_value=Status(writes="ams"))):
-        async with over_ssh(path):
-            yield load_cluster_dir(path)
 
 
 def make_locale_dir(path: Path, name: str = "", *recipe: str) -> Path:

@@ -27,6 +27,7 @@ from flightmode.postgres.limits.measure_per_database_usage import DatabaseLimits
 from flightmode.postgres.limits.measure_server_wide_usage import measure_server_limits
 from flightmode.postgres.major_upgrade.rebuild_text_search_indexes import rebuild_marked_indexes
 from flightmode.postgres.replication_origins import ReplicationOrigins
+from flightmode.postgres.sql.lift_import_workers import lift_import_workers
 from flightmode.postgres.wal.sync_standby_logical_slots import LogicalSlots
 from flightmode.postgres.wal.user_archive_command import UserArchive
 from flightmode.process.symlink_safe_path import GuardedPath
@@ -41,6 +42,8 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Store
 
 _log = structlog.get_logger("daemon")
+
+_IMPORTS_EVERY_S = 10.0
 
 
 def build_database_duties(config: Config, node: str, store: Store) -> Iterator[Duty]:
@@ -75,6 +78,7 @@ def build_database_duties(config: Config, node: str, store: Store) -> Iterator[D
     rebuild, record = partial(rebuild_marked_indexes, server), partial(record_outdated_indexes, server)
     reindex = reindex_after_upgrade.ReindexDuty(rebuild, record)
     yield Duty(reindex_after_upgrade.NAME, DutyPlacement.LEADER, reindex_after_upgrade.EVERY_S, reindex.work)
+    yield Duty("imports", DutyPlacement.LEADER, _IMPORTS_EVERY_S, lambda _: lift_import_workers(server))
 
 
 def _build_first_aid_duty(config: Config, node: str, store: Store) -> Duty:

@@ -59,11 +59,12 @@ async def export_database(
 async def _hash_views(cluster_dir: ClusterDir, host: SshHost, database: str, facts: ExportFacts) -> ExportFacts:
     """Log in as each view's owner, because the planner can run the functions of its indexes."""
     hashes = dict[str, str]()
+    lift = psql_commands.build_lift_script(cluster_dir.config, host.name)
     for owner in {each for each in facts.views.values() if each}:
         views = [name for name, each in facts.views.items() if each == owner]
         options = ("-XqAtw", "-vON_ERROR_STOP=1", "-f-")
         command = psql_commands.interactive_psql_command(cluster_dir.config, host.name, database, owner, options)
-        script = build_hash_script(views, facts.path).encode()
+        script = (lift + build_hash_script(views, facts.path)).encode()
         ran = await host.run(command, stdin=script, within_s=_HASHING_S)
         if ran.status == 0:
             hashes.update(zip(views, ran.out.splitlines()[-len(views) :], strict=True))

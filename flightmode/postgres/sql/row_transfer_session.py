@@ -51,7 +51,7 @@ _LONG_WORK: Final = {
 _NEVER_TAKEN: Final = {
     *_LONG_WORK,
     *("role", "session_authorization", "client_encoding", "application_name"),
-    *("synchronous_commit", "temp_buffers", "temp_tablespaces"),
+    *("synchronous_commit", "temp_buffers", "temp_tablespaces", "max_parallel_workers"),
     *("transaction_isolation", "transaction_read_only", "transaction_deferrable"),
 }
 _STORED: Final = """

@@ -15,6 +15,7 @@ import psycopg
 from flightmode.errors import PostgresError, ServerRefusedConnection
 from flightmode.postgres.settings import STAND_IN, SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.connection import Connection, fetch_rows, no_event_trigger_options
+from flightmode.postgres.sql.lift_memory_limit import NO_PARALLEL_WORKERS, build_lift_statement
 from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.login import connect_with_raw_names
 from flightmode.postgres.sql.queries import NO_TIMEOUTS
@@ -62,7 +63,7 @@ class TemporaryRole:
         await self.superuser.query(*await self.superuser.query_column(_LACKS_ENTRY.format(name)))
 
     async def log_in(self) -> DataSession:
-        """Open a session of the role.  The caller closes it."""
+        """Open a session of the role, without the limit on memory.  The caller closes it."""
         return await _log_in(self.config, self.superuser, self.name)
 
     async def drop(self) -> None:
@@ -89,6 +90,8 @@ async def _log_in(config: PostgresConfig, superuser: DataSession, role: str, opt
     except ServerRefusedConnection as refusal:
         raise ServerRefusedConnection(f"the role {role} can't log in: {refusal.message}") from None
     try:
+        await superuser.query(build_lift_statement(link.info.backend_pid))
+        await link.execute(NO_PARALLEL_WORKERS)
         return await DataSession.start(link)
     except BaseException:
         await link.close()

@@ -5,6 +5,7 @@ process, and that stops the whole server.  Shared memory does not count (getrlim
 
 Recovery has no limit: it needs twice the size of a WAL record, and a server that can't replay one
 never starts again.  So the postmaster gets its limit only after it has forked that process.
+Our own maintenance lifts the limit of its processes (`sql/lift_memory_limit.py`).
 """
 
 import os
@@ -22,6 +23,8 @@ from flightmode.model.hosts.build_swap_file import SWAP_FILE, SWAP_MB
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.postmaster import find_postmaster
 
+LIFTED_BYTES: Final = 1 << 60
+"""The limit of a process that does maintenance.  It differs from "unlimited", so that we can leave it alone."""
 _OF_THE_REST_MB: Final = 600
 """What the system and Flightmode's other programs use.
 
@@ -61,5 +64,6 @@ def apply_memory_limit(config: PostgresConfig) -> None:
         postmaster.rlimit(resource.RLIMIT_DATA, (wanted, hard))
         for child in postmaster.children():
             with suppress(psutil.Error):
-                if not _RECOVERY.match(" ".join(child.cmdline())):
+                is_lifted = child.rlimit(resource.RLIMIT_DATA)[0] == LIFTED_BYTES
+                if not is_lifted and not _RECOVERY.match(" ".join(child.cmdline())):
                     child.rlimit(resource.RLIMIT_DATA, (wanted, hard))

@@ -10,7 +10,9 @@ from flightmode.config import Config, locations_of
 from flightmode.config.rules.database_owner_rules import password_file_name
 from flightmode.postgres.settings import SUPERUSER
 from flightmode.postgres.sql.connection import session_options_for_major
+from flightmode.postgres.sql.lift_memory_limit import NO_PARALLEL_WORKERS, build_lift_statement
 from flightmode.postgres.sql.login import FOR_OPERATOR
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import ETC
 
 
@@ -57,12 +59,37 @@ def pg_dump_command(config: Config, node: str, database: str, encoding: str) -> 
     spelling = "-c lc_monetary=C -c quote_all_identifiers=off"
     variables = _connection_variables(config, node, database, SUPERUSER) | {
         "PGOPTIONS": f"{session_options_for_major(major)} {spelling}",
-        "PGAPPNAME": "flightmode export",
+        "PGAPPNAME": "flightmode script",
     }
     program = f"{config.postgres.bin_dir or f'/usr/lib/postgresql/{major}/bin'}/pg_dump"
     without = ("owner", "acl", "tablespaces", "publications", "subscriptions", "password")
-    options = ("--compress=3", f"--encoding={encoding}", *(f"--no-{each}" for each in without))
-    return _render_exec_with_env(program, variables, options)
+    options = ("--compress=3", "--no-sync", f"--encoding={encoding}", *(f"--no-{each}" for each in without))
+    return render_program(
+        __file__,
+        "dump_without_limit.sh",
+        variables=shlex.join(f"{name}={value}" for name, value in variables.items()),
+        pg_dump=shlex.join((program, *options)),
+        lift_backend=build_lift_statement("$backend"),
+    )
+
+
+def build_lift_script(config: Config, node: str) -> str:
+    """Return the lines with which a script for `interactive_psql_command` lifts its limit on memory.
+
+    The session may be any role's, so a second psql does it as the superuser, in the same database.
+    """
+    variables = {
+        "PGHOST": str(locations_of(config, node).socket_dir),
+        "PGUSER": SUPERUSER,
+        "PGOPTIONS": session_options_for_major(config.cluster.postgres_major),
+    }
+    superuser_psql = _render_exec_with_env("psql", variables, ("-Xqw", "-c"))
+    return (
+        "SELECT pg_catalog.pg_backend_pid() AS pid \\gset\n"
+        "\\setenv backend :pid\n"
+        f'\\! {superuser_psql} "{build_lift_statement("$backend")}"\n'
+        f"{NO_PARALLEL_WORKERS};\n"
+    )
 
 
 def _connection_variables(config: Config, node: str, database: str, role: str) -> dict[str, str]:

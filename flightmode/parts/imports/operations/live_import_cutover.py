@@ -21,6 +21,7 @@ from flightmode.parts.imports.postgres.subscription import ImportSlot, ImportSub
 from flightmode.parts.imports.postgres.temporary_target_database import ImportRecord
 from flightmode.polling import Poll
 from flightmode.postgres.sql.connection import Connection
+from flightmode.postgres.sql.lift_import_workers import lift_import_workers
 
 _STALLED_S: Final = 120.0
 _SILENT_S: Final = 25.0
@@ -58,6 +59,7 @@ async def wait_for_catch_up(steps: ImportSteps, record: ImportRecord, link: Conn
         nonlocal slot
         moved_s = time.monotonic()
         while slot.confirmed < goal:
+            await lift_import_workers(steps.target.config)
             await asyncio.sleep(_POLL_S)
             before, slot = slot, await look()
             if slot.confirmed > before.confirmed:

@@ -18,6 +18,7 @@ from flightmode.parts.imports.postgres.checks import list_changed_keys
 from flightmode.parts.imports.postgres.connections import begin_snapshot, fetch_rows, fetch_value, open_source_session
 from flightmode.parts.imports.postgres.dump_archive import ImportDumpArchive
 from flightmode.parts.imports.postgres.fact_types import ImportRequest, SourceFacts, TargetFacts, format_name_list
+from flightmode.parts.imports.postgres.lift_restore_sessions import allow_lifting
 from flightmode.parts.imports.postgres.search_path_dependents import find_load_order
 from flightmode.parts.imports.postgres.search_path_parsing import split_path
 from flightmode.parts.imports.postgres.source_address_and_provider import ImportSource
@@ -133,8 +134,9 @@ async def _copy_and_verify(steps: ImportSteps, plan: ImportPlan, record: ImportR
     steps.delete_dump()
     try:
         expected, snapshot_wall_s = await _dump_and_hash_source(steps, plan, record, archive)
-        restore = _restore_dump(steps, theirs, record, archive, schemas)
-        await steps.run_with_progress("restoring the tables, then their indexes", restore, restored)
+        async with allow_lifting(target, record):
+            restore = _restore_dump(steps, theirs, record, archive, schemas)
+            await steps.run_with_progress("restoring the tables, then their indexes", restore, restored)
     finally:
         steps.delete_dump()
     await steps.refresh_views(record, theirs.views)
@@ -175,8 +177,8 @@ async def _restore_dump(
     """Restore the dump, so that users' expressions compute what they compute on the source."""
     target = steps.target
     restore = partial(archive.restore, target.conninfo(record), target.password, record.owner)
-    if equals := [each.partition(".= in ")[0] for each in theirs.operators if ".= in " in each]:
-        archive.set_search_path([*theirs.path, *split_path(", ".join(equals))])
+    equals = [each.partition(".= in ")[0] for each in theirs.operators if ".= in " in each]
+    archive.prepare_sessions([*theirs.path, *split_path(", ".join(equals))] if equals else ())
     order = find_load_order(theirs.definitions, [(one.schema, one.name) for one in theirs.tables])
     stages = await archive.list_stages(schemas, order)
     await steps.set_function_search_paths(record, theirs)

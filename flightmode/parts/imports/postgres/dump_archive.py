@@ -10,6 +10,7 @@ from flightmode import process
 from flightmode.errors import ImportFailed
 from flightmode.parts.imports.postgres.dump_splitter import hash_entries
 from flightmode.parts.imports.postgres.fact_types import SourceFacts
+from flightmode.parts.imports.postgres.lift_restore_sessions import LIFT_OWN_LIMIT
 from flightmode.parts.imports.postgres.search_path_dependents import LoadOrder
 from flightmode.parts.imports.postgres.search_path_parsing import join_path, list_ddl_schemas
 from flightmode.parts.imports.postgres.source_address_and_provider import ImportSource
@@ -154,12 +155,13 @@ class ImportDumpArchive:
         arguments = dump_arguments(source, theirs, snapshot, jobs)
         await self._run_pg_tool("pg_dump", [*arguments, f"--file={self._directory}"], source.password)
 
-    def set_search_path(self, schemas: Sequence[str]) -> None:
-        """Let the statements of the restore find operators in these schemas."""
-        path, contents = join_path(list_ddl_schemas(schemas)), self._directory / "toc.dat"
+    def prepare_sessions(self, schemas: Sequence[str]) -> None:
+        """Let each session of the restore lift its limit on memory, and find operators in these schemas."""
+        path = join_path(list_ddl_schemas(schemas)) if schemas else ""
+        contents = self._directory / "toc.dat"
         # The statement must be readable in any encoding of the dump.
         text = f"pg_catalog.convert_from(pg_catalog.decode('{path.encode().hex()}', 'hex'), 'UTF8')"
-        statement = SET_PATH.format(text).encode()
+        statement = (SET_PATH.format(text) + LIFT_OWN_LIMIT).encode()
         contents.write_bytes(replace_toc_search_path(contents.read_bytes(), statement))
 
     async def list_stages(self, schemas: Collection[str], order: LoadOrder) -> RestoreStages:

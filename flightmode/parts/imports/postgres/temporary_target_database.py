@@ -25,6 +25,7 @@ from flightmode.parts.imports.postgres.locales import ImportLocale
 from flightmode.postgres.settings import IMPORT_PREFIX, PostgresConfig
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.sql.connection import Connection, local_connection
+from flightmode.postgres.sql.lift_memory_limit import NO_PARALLEL_WORKERS, build_lift_statement
 from flightmode.postgres.sql.row_transfer_session import EXACT_TEXT, READING_TEXT, DataSession
 
 _CONNECT_S: Final = 30.0
@@ -117,9 +118,14 @@ class ImportTarget:
 
     @asynccontextmanager
     async def connect_to_copy(self, record: ImportRecord) -> AsyncIterator[Connection]:
-        """Open a session on the copy, as the import's role.  `allow_role_login` must come first."""
+        """Open a session on the copy, as the import's role.  `allow_role_login` must come first.
+
+        The session has no limit on memory, but its parallel workers have.
+        """
         link = await connect(self.conninfo(record), password=self.password)
         try:
+            async with self.connect_as_superuser() as superuser:
+                await superuser.execute(build_lift_statement(link.info.backend_pid).encode())
             await DataSession.start(link)
             yield link
         finally:
@@ -133,6 +139,7 @@ class ImportTarget:
             own = await session.read_role_settings(record.owner)
             # The login has applied the others, and has skipped those with an invalid value.
             await session.set_settings({name: own[name] for name in EXACT_TEXT})
+            await link.execute(NO_PARALLEL_WORKERS)
             yield link
 
     async def allow_role_login(self, record: ImportRecord) -> None:
