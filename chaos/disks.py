@@ -1,9 +1,9 @@
-"""Gives each node its own disk: a file system in a file, which can fill, stall and lose power.
+"""Gives each node its own disk: a file system in a file, which can fill, stall, be slow and lose power.
 
 To fill it, a file takes the remaining space.  To stall it, the file system is frozen (fsfreeze(8)),
 so writes and syncs wait and reads continue, as on a volume whose network is gone.  For a power
 loss, it is shut down without writing its journal (FS_IOC_SHUTDOWN, in ext4 since Linux 4.11), so
-all unsynced data is gone after the next mount.
+all unsynced data is gone after the next mount.  `SlowDisks` delay each flush (`slow_file.py`).
 """
 
 import fcntl
@@ -11,6 +11,7 @@ import os
 import shutil
 import struct
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -63,14 +64,19 @@ class Disks:
         """Mount the disk unless it is mounted."""
         home = self._where.get(node)
         if home is not None and not home.is_mount():
-            _wait_until_detached(self._images[node])
-            device = run(["losetup", "--find", "--show", str(self._images[node])]).strip()
+            image = self._open_image(node)
+            _wait_until_detached(image)
+            device = run(["losetup", "--find", "--show", str(image)]).strip()
             try:
                 # After a power loss, the kernel first replays the file system's journal.
                 run(["mount", "-o", "noatime", device, str(home)], within_s=120.0)
             finally:
                 # The kernel detaches the device when its last user is gone.
                 run(["losetup", "--detach", device])
+
+    def _open_image(self, node: str) -> Path:
+        """Return the file for the loop device."""
+        return self._images[node]
 
     def lose_power(self, node: str) -> None:
         """Drop all unsynced data, and unmount.  The node's processes must be gone already."""
@@ -126,6 +132,44 @@ class Disks:
         if not home.is_mount():
             raise RehearsalFailed(f"the disk of {node} is not mounted")
         return home
+
+
+class SlowDisks(Disks):
+    """Disks that can also be slow.  They need /dev/fuse, and `close` once nothing uses them."""
+
+    def __init__(self, scratch: Path, nodes: Sequence[str]) -> None:
+        super().__init__(scratch, nodes)
+        self._scratch = scratch
+        self._servers: dict[str, subprocess.Popen[bytes]] = {}
+
+    def delay_flushes(self, node: str, delay_s: float) -> None:
+        """Let each flush of the disk take that long."""
+        draft = self._images[node].with_suffix(".draft")
+        draft.write_text(str(delay_s))
+        draft.replace(draft.with_suffix(".delay"))
+
+    def close(self) -> None:
+        """Unmount the disks, and then the files under them."""
+        try:
+            for node in self._where:
+                self.delay_flushes(node, 0.0)
+                unmount_all(self._where[node])
+            unmount_all(self._scratch)
+        finally:
+            for server in self._servers.values():
+                server.kill()
+                server.wait()
+
+    def _open_image(self, node: str) -> Path:
+        image = self._images[node]
+        served = image.with_suffix(".slow")
+        if node not in self._servers:
+            served.touch()
+            self.delay_flushes(node, 0.0)
+            argv = [sys.executable, "-m", "chaos.slow_file", str(image), str(served), str(image.with_suffix(".delay"))]
+            self._servers[node] = subprocess.Popen(argv, cwd=Path(__file__).parents[1], start_new_session=True)
+            _retry(lambda: "" if served.stat().st_size else "it is not mounted", f"cannot serve {served}")
+        return served
 
 
 def thaw_all(scratch: Path) -> None:
