@@ -12,6 +12,7 @@ import structlog
 from flightmode.agent.clock import Clock
 from flightmode.agent.witness_logs_ahead import WitnessTailReader
 from flightmode.errors import FlightmodeError
+from flightmode.machine.disk_write_meter import DiskWriteMeter
 from flightmode.machine.pressure import PressureMeter
 from flightmode.model.cluster.failover_readiness_results import (
     NOT_SURVEYED,
@@ -55,6 +56,7 @@ class ReadinessSurveyor:
         state_dir: Path,
         read_secrets: Callable[[], SecretsProgress] = SecretsProgress,
         tails: WitnessTailReader | None = None,
+        wal_disk: DiskWriteMeter | None = None,
     ) -> None:
         """`self_test`: None on a witness.  `state_dir`: where the node keeps its journal."""
         self._clock = clock
@@ -63,6 +65,7 @@ class ReadinessSurveyor:
         self._state_dir = state_dir
         self._read_secrets = read_secrets
         self._tails = tails
+        self._wal_disk = wal_disk
         self._disk = NonblockingReader()
         self.seen: ReadinessSurvey = NOT_SURVEYED
 
@@ -73,6 +76,14 @@ class ReadinessSurveyor:
             tasks.create_task(self._run_self_tests(last_view))
             tasks.create_task(self._measure_load())
             tasks.create_task(self._watch_secrets())
+            if self._wal_disk is not None:
+                tasks.create_task(self._watch_disk_speed(self._wal_disk))
+
+    async def _watch_disk_speed(self, meter: DiskWriteMeter) -> None:
+        with meter.running():
+            while True:
+                self.seen = replace(self.seen, slow_disk=meter.slow_disk)
+                await asyncio.sleep(_LOAD_EVERY_S)
 
     async def _watch_secrets(self) -> None:
         """These files change without a restart.  After a failed look, the last result stands."""

@@ -40,6 +40,7 @@ from flightmode.daemon.startup.tls_buffers import shrink_tls_buffers
 from flightmode.errors import FileMissing
 from flightmode.fence.client import FenceClient
 from flightmode.heartbeat.network import NetworkHeartbeats
+from flightmode.machine.disk_write_meter import DiskWriteMeter
 from flightmode.machine.nat_listen_address import listen_address
 from flightmode.model.cluster.failover_readiness_results import SecretsProgress
 from flightmode.model.cluster.member import ClusterNode, NodeKind
@@ -228,7 +229,9 @@ async def _open_adapters(
         placing = EtcdPlacement(store.members, nodes)
         secrets = partial(read_secrets_progress, me.kind, places.secrets_dir)
         tails = _build_tail_reader(config, me.name)
-        surveyor = ReadinessSurveyor(clock, placing, postgres, places.state_dir, secrets, tails)
+        wal_dir = places.state_dir if me.kind is NodeKind.WITNESS else places.data_dir / "pg_wal"
+        wal_disk = DiskWriteMeter(wal_dir, config.provision.fsync_max_ms / 1e3)
+        surveyor = ReadinessSurveyor(clock, placing, postgres, places.state_dir, secrets, tails, wal_disk)
         keeper = EtcdSpaceKeeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
         adapters = AgentAdapters(
             clock, guard, name, postgres, fence, placing, heartbeats, surveyor, keeper, logins=logins

@@ -183,6 +183,7 @@ def _build_member_record(view: View, decision: Decision) -> MemberRecord:
         round_trips=view.listening.round_trips,
         upgrade=local_upgrade_report(view),
         secrets=view.survey.secrets,
+        slow_disk=view.survey.slow_disk,
         knows_witness_wal=True,
         has_replayed_all=is_at_end and not server.is_marked_ahead,
     )

@@ -17,6 +17,7 @@ from flightmode.health import (
     replication_origins_check,
     secret_checks,
     server_library_checks,
+    slow_disk_check,
     standby_checks,
     witness_wal_checks,
 )
@@ -54,6 +55,7 @@ _CHECKS: Final[tuple[HealthCheck | CheckStage, ...]] = (
     node_checks.check_fences_answer,
     node_checks.check_disk_space,
     node_checks.check_file_access,
+    slow_disk_check.check_disk_speed,
     node_checks.check_certificate_expiry,
     node_checks.check_clock_skew,
     latency_checks.check_node_latency,

@@ -227,6 +227,13 @@ class FilesInaccessible(Shortfall):
     hint = "flightmode explain FM693"
 
 
+class DiskSlow(Shortfall):
+    """A node's disk keeps needing over a quarter of a second for a small write, so commits may be slow."""
+
+    code = "FM695"
+    hint = "flightmode explain FM695"
+
+
 class CertificateEnds(Shortfall):
     """The certificates expire soon; after that, new connections fail."""
 

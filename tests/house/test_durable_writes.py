@@ -37,6 +37,7 @@ EXCEPTIONS = {
     },
     "scratch that nothing reads after a boot": {
         "agent/other_copies.py": 1,
+        "machine/disk_write_meter.py": 1,
         "operations/backups/fetch_witness_log.py": 1,
         "operations/nodes/cluster_move_precheck.py": 1,
         "parts/app/operations/wheel_survey.py": 3,

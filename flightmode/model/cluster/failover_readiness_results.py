@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
+from flightmode.model.cluster.slow_disk import SlowDisk
 from flightmode.model.postgres.replaced_dir import ReplacedDir
 
 SEEN_FOR_S: Final = 60.0
@@ -98,6 +99,7 @@ class ReadinessSurvey:
     load: str = ""
     """How the machine was overloaded in the last seconds.  Empty: nothing was measured."""
     secrets: SecretsProgress | None = None
+    slow_disk: SlowDisk | None = None
 
     def readiness_if_fresh(self, now_s: float) -> NodeReadiness | None:
         """Return the readiness if it was checked recently, or else None."""

@@ -7,6 +7,7 @@ from typing import Final
 from flightmode.model.backups.witness_wal import WitnessWalProgress
 from flightmode.model.cluster.failover_readiness_results import NodeReadiness, SecretsProgress
 from flightmode.model.cluster.heartbeat import RoundTrip
+from flightmode.model.cluster.slow_disk import SlowDisk
 from flightmode.model.postgres.login_refusal import LoginRefusal
 from flightmode.model.postgres.major_upgrade import UpgradeReport
 from flightmode.model.postgres.old_data import AHEAD_SUFFIX
@@ -105,6 +106,8 @@ class MemberRecord:
     """A leader's last look at the witness in this term.  It is current only while `run` is PRIMARY."""
     witness_lacks_since_wall_s: float | None = None
     """Since when a witness that should keep up does not, by the clock of `wall_s`."""
+    slow_disk: SlowDisk | None = None
+    """The disk of its WAL, while that is slow.  An older release does not measure it."""
     waited_because: str | None = None
     """With `suspects`: why it waited longer than `suspect_after_s`. Only for the failover's reason."""
     has_replayed_all: bool = False

@@ -13,6 +13,7 @@ from flightmode.health.facts import CheckStage, CustomerEvidence, ExpectedReport
 from flightmode.health.finding import Finding, Level
 from flightmode.model.cluster.failover_readiness_results import NOT_SURVEYED, InaccessibleFiles
 from flightmode.model.cluster.member import NO_FENCE, MemberRecord, NodeKind
+from flightmode.model.cluster.slow_disk import SlowDisk
 from flightmode.model.cluster.view import JobKind, StoreView, View
 from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.model.wal.lsn import Lsn
@@ -90,6 +91,11 @@ DEFECTS: dict[str, tuple[dict[str, object], str, str]] = {
         {"store": told(member("ams", fence_level=NO_FENCE))},
         "FM663",
         "can't be started or promoted",
+    ),
+    "a slow disk": (
+        {"store": told(member("fra", slow_disk=SlowDisk("/data/pg_wal", "/dev/sdb1", 1.0)))},
+        "FM695",
+        "the disk of fra (/dev/sdb1, with /data/pg_wal) takes 1.0 s for each write",
     ),
     "a disk fills": ({"store": told(member("ams", disk_free=0.15))}, "FM664", "15%"),
     "a disk is nearly full": ({"store": told(member("fra", disk_free=0.05))}, "FM665", "5%"),

@@ -12,7 +12,8 @@ AGREED = {
         "0": "fence_term",
         "False": "has_replayed_all knows_witness_wal parting takes_up",
         "Lsn(0/0)": "oldest_wal",
-        "None": "certificate_ends_wall_s readiness refused_login secrets suspects upgrade waited_because wall_s "
+        "None": "certificate_ends_wall_s readiness refused_login secrets slow_disk "
+        "suspects upgrade waited_because wall_s "
         "witness_lacks_since_wall_s witness_wal writes_fail",
     },
     "NodeReadiness": {
