@@ -80,19 +80,25 @@ class SimCompleter:
         newest = data.history_of(data.newest_timeline()) or data.history
         return StandbyWal(data.system, data.history, server.replayed, newest)
 
-    async def survey(self, standby: StandbyWal, *, asks_witness: bool, within_s: float = math.inf) -> CopySurvey:
-        witness, storage, copies = self._witness, self._witness.storage, list[Copy | SilentCopy]()
+    async def survey(
+        self, standby: StandbyWal, *, asks_witness: bool, within_s: float = math.inf, unasked: tuple[str, ...] = ()
+    ) -> CopySurvey:
+        witness = self._witness
+        storage = witness.storage
+        copies: list[Copy | SilentCopy] = []
         note_reachable_copies(witness, self._server)
-        log, answers = witness.logs.get(max(witness.logs, default=0)), _does_witness_answer(witness, self._server)
+        log = witness.logs.get(max(witness.logs, default=0))
+        answers = WITNESS_COPY not in unasked and _does_witness_answer(witness, self._server)
         if asks_witness and answers and log is not None and log.system == standby.system_identifier:
             copies.append(Copy(WITNESS_COPY, log.history, (WalRange(Lsn(log.begin), Lsn(log.end)),)))
             self._offered[WITNESS_COPY] = list(log.records)
         elif asks_witness:
-            copies.append(SilentCopy(WITNESS_COPY, "it has no WAL" if answers else "it is silent"))
+            copies.append(SilentCopy(WITNESS_COPY, "it has no WAL" if answers else "it is silent", is_final=answers))
         if storage is not None:
-            copies.append(SilentCopy(STORAGE, "it is silent") if storage.outages else storage.as_copy())
+            is_silent = storage.outages or STORAGE in unasked
+            copies.append(SilentCopy(STORAGE, "it is silent") if is_silent else storage.as_copy())
             self._offered[STORAGE] = storage.records
-        await self._take_time(_STEP_S if answers else min(within_s, _SILENT_S))
+        await self._take_time(_STEP_S if answers or WITNESS_COPY in unasked else min(within_s, _SILENT_S))
         return CopySurvey(tuple(copies))
 
     async def fetch_wal(self, plan: LongestHistory) -> tuple[Piece, str] | None:

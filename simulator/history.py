@@ -137,6 +137,10 @@ class Forgot:
     at_s: float
     node: str
     rows: frozenset[int]
+    awaited: frozenset[int] = frozenset()
+    """Those that a machine has for which the next primary must wait."""
+    unnoticed: frozenset[int] = frozenset()
+    """Those that only a silent old primary has.  They look like commits that were never acknowledged."""
 
 
 @dataclass(frozen=True, slots=True)

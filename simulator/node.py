@@ -152,7 +152,7 @@ class SimNode:
         nodes = tuple(node for node in self._policy.nodes if node.name not in self.unknown)
         peers = tuple(node.name for node in nodes if node.name != self.name)
         self.heartbeats = SimHeartbeatService(self.host, peers, self._gate, lambda: self._etcd.moods.round_trip_s)
-        placing = SimPlacing(self._etcd, self._gate)
+        placing = SimPlacing(self._etcd, self.host.name, self._gate)
         clock, heartbeats = self.host.clock, self.heartbeats
         adapters = AgentAdapters(
             clock, store, CLUSTER, postgres, fence, placing, heartbeats, refilling=postgres, local_wal=postgres

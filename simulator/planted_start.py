@@ -5,9 +5,14 @@ from types import MappingProxyType
 
 from simulator.planted import Mutant
 
-_START, _ONLY = "decide/compare_at_start.py", "decide/only_copy.py"
+_START = "decide/recovery/after_boot.py"
+_SURVEY = "decide/recovery/survey.py"
+_AWAIT = "decide/recovery/await_copies.py"
+_ONLY = "decide/only_copy.py"
 _SYNC, _SOLO = "a-leader-forgets-in-a-power-cut", "a-lone-leader-forgets"
 _LATE = "a-standby-that-was-ahead-returns-late"
+_STARTS_LATE = "the-only-good-copy-starts-late"
+_STANDBY_FORGETS = "a-standby-forgets-and-boots-first"
 _Edit = tuple[str, str, str]
 
 OVERLOOKS_SKIP = (_ONLY, "_ENDLESS, leader) is not None", "Lsn(0), leader) is not None")
@@ -18,7 +23,12 @@ COMPARES_NOTHING = (_START, "if not _must_compare(view):", "if True:")
 
 _BUGS: tuple[tuple[str, str, str, *tuple[_Edit, ...]], ...] = (
     ("a leader trusts its own disk", _SYNC, "S14", COMPARES_NOTHING),
-    ("a leader asks only its standby", _SOLO, "S14", (_START, "own, [*heard, *stores])", "own, heard)")),
+    (
+        "a leader asks only its standby",
+        _SOLO,
+        "S14",
+        (_SURVEY, "self.own, (*self.nodes, *self.stores))", "self.own, self.nodes)"),
+    ),
     (
         "a standby that was ahead is rewound",
         _LATE,
@@ -30,7 +40,26 @@ _BUGS: tuple[tuple[str, str, str, *tuple[_Edit, ...]], ...] = (
         "a leader writes over the positions of a silent standby",
         _LATE,
         "I10",
-        (_START, "if (lacking or unknown) and", "if lacking and"),
+        (_START, "    if survey.unknown:\n", "    if False:\n"),
+    ),
+    (
+        "a machine that shows signs of life is not awaited",
+        _STARTS_LATE,
+        "I2",
+        (_AWAIT, "    return is_member_fresh(view, name) or name in survey.live_machines", "    return False"),
+    ),
+    ("a silent standby of the sync set is awaited too briefly", _LATE, "I2", (_AWAIT, "Final = 60.0", "Final = 10.0")),
+    (
+        "a standby ignores that its last record had more WAL",
+        _STANDBY_FORGETS,
+        "I2",
+        (_SURVEY, "evidence = list(view.memory.reported_wal)", "evidence = []"),
+    ),
+    (
+        "a start that may lack commits takes the next number",
+        _LATE,
+        "I10",
+        (_START, "may_lack_commits or is_loss_accepted(view)", "is_loss_accepted(view)"),
     ),
 )
 

@@ -167,7 +167,7 @@ _BY_PLAN = (
             "a forced standby claims before its replay is proven",
             (
                 (
-                    "decide/complete_standby.py",
+                    "decide/recovery/forced_failover.py",
                     "is None:\n        return _handle_failure(view, request, result)",
                     "is None:\n        return None",
                 ),
@@ -181,7 +181,7 @@ _BY_PLAN = (
             "a witness that is behind overwrites a forced standby",
             (
                 (
-                    "decide/plan_completion.py",
+                    "decide/recovery/plan_completion.py",
                     "own = build_node_copy(THIS_NODE, standby.history, standby.end)",
                     "own = build_node_copy(THIS_NODE, standby.history, survey.copies[0].wal[0].begin)",
                 ),
@@ -202,7 +202,7 @@ _BY_PLAN = (
         "a-forced-standby-with-another-history",
         Mutant(
             "a forced node with unsent WAL ignores the newer history",
-            (("decide/plan_completion.py", "find_newest_history([*led, *ours, own])", "own.history"),),
+            (("decide/recovery/plan_completion.py", "find_newest_history([*led, *ours, own])", "own.history"),),
             breaks=("S14",),
         ),
     ),
@@ -224,7 +224,7 @@ _BY_PLAN = (
         "a-forced-standby-that-cannot-be-rebuilt",
         Mutant(
             "a forced failover drops the witness's commits unasked",
-            (("decide/complete_standby.py", "drops_commits=request.drop_commits", "drops_commits=True"),),
+            (("decide/recovery/forced_failover.py", "drops_commits=request.drop_commits", "drops_commits=True"),),
             breaks=("S14",),
         ),
     ),

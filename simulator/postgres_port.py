@@ -33,6 +33,7 @@ from flightmode.model.postgres.postgres_state import (
 )
 from flightmode.model.wal.longest_history import Copy, build_node_copy
 from flightmode.model.wal.lsn import NOWHERE, Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S, StartCommand
 from simulator.data_copy import begin_timeline, clone, initdb, refill, rewind
 from simulator.logins import check_login
@@ -455,7 +456,7 @@ class SimPostgres:
             raise ArchiveUnreachable("the backup storage does not answer")
         await refill(self._server, member, self._takes)
 
-    async def rewind(self, member: str) -> None:
+    async def rewind(self, member: str, history: TimelineHistory | None = None) -> None:
         if self._server.data is None:
             raise SourceNotReady("there is no data directory")
         await rewind(self._server, member, self._takes)

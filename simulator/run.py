@@ -18,7 +18,13 @@ from simulator.checkers import Violation
 from simulator.conditions import Weather
 from simulator.fault import Fault
 from simulator.fault_plan import Faults
-from simulator.forgetful_disks import draw_forgetting, is_lack_reported, is_only_link_to_witness
+from simulator.forgetful_disks import (
+    ForgetfulDisks,
+    draw_power_cut,
+    is_absent_node_awaited,
+    is_lack_reported,
+    is_only_link_to_witness,
+)
 from simulator.history import UNTOLD, Calm, Healed, History, Standing, Struck
 from simulator.host import WALL_S
 from simulator.loop import VirtualLoop
@@ -41,8 +47,10 @@ _BACKUPS = 0.5
 """How many have backups."""
 _WITNESS = 0.3
 """How many of those with a witness send it WAL, and wait for it in mode solo."""
-_FORGETS = 0.15
-"""In how many of those a disk forgets, in place of the other faults."""
+_POWER_CUT = 0.15
+"""In how many runs all machines lose power, in place of the other faults."""
+_SILENT_MACHINE_S = 60.0
+"""How long a leader that has booted waits for a machine that may have the only copy of a commit."""
 _QUIET_S = 3.0
 _SWITCHED_S = 3.0
 _CALM_S = 32.0
@@ -103,7 +111,19 @@ class Result:
 
 def plan_of(seed: int, *, slow: bool = False) -> Plan:
     """The plan that a seed stands for; `slow`: a lost leader is always waited for to the ttl."""
-    plan, dice = _draw_plan(seed, slow=slow), Random(f"{seed} witness")
+    plan = _add_witness(_draw_plan(seed, slow=slow))
+    dice = Random(f"{seed} disk")
+    if dice.random() >= _POWER_CUT:
+        return plan
+    faults = draw_power_cut(dice, _UP_S + 8.0, has_witness_wal=plan.witness)
+    lasts_s = dice.choice((45.0, 70.0))
+    return replace(plan, faults=tuple(fault for fault in faults if fault.at_s < lasts_s), lasts_s=lasts_s)
+
+
+def _add_witness(plan: Plan) -> Plan:
+    """Let some plans send WAL to the witness, and add its faults."""
+    seed = plan.seed
+    dice = Random(f"{seed} witness")
     if plan.three or dice.random() >= _WITNESS:
         return plan
     faults = sorted((*plan.faults, *witness_faults.draw_faults(dice, _UP_S, plan.lasts_s)), key=lambda one: one.at_s)
@@ -111,8 +131,6 @@ def plan_of(seed: int, *, slow: bool = False) -> Plan:
         faults = sorted((*faults, *witness_faults.draw_forced_failover(forcing, _UP_S)), key=lambda one: one.at_s)
     faults += witness_faults.draw_overflow(Random(f"{seed} overflow"), _UP_S, plan.lasts_s) if plan.backups else ()
     plan = replace(plan, witness=True, faults=tuple(sorted(faults, key=lambda one: one.at_s)))
-    if (disk := Random(f"{seed} disk")).random() < _FORGETS:
-        plan = replace(plan, faults=draw_forgetting(disk, _UP_S + 8.0), lasts_s=60.0)
     if plan.then != "one fault":
         return plan
     after, within_s = witness_faults.draw_last_story(dice, plan.policy)
@@ -189,7 +207,7 @@ def run(plan: Plan) -> Result:
 
 async def _play(plan: Plan, history: History) -> float:
     world = World(plan.seed, plan.weather, history, plan.policy)
-    nemesis = witness_faults.WitnessFaults(world, has_backups=plan.backups) if plan.witness else Faults(world)
+    nemesis = witness_faults.WitnessFaults(world, has_backups=plan.backups) if plan.witness else ForgetfulDisks(world)
     start_old_data_expiry(world)
     world.start()
     nemesis.plan(plan.faults)
@@ -309,12 +327,18 @@ async def _recover(world: World, without: str = "") -> bool:
     # What was acknowledged before says nothing of what is served now.
     world.served.clear()
     well_since_s: float | None = None
+    has_waited = False
     while loop.time() < from_s + _LIVENESS_S:
         await asyncio.sleep(_LOOK_S)
         look = world.look(without)
         if without and _alone_away(world, without):
             world.history.add(Healed(loop.time(), loop.time(), without=UNTOLD))
             return False
+        if without and not has_waited and is_absent_node_awaited(world, without):
+            has_waited = True
+            from_s = max(from_s, now_s + _SILENT_MACHINE_S)
+            world.history.add(Healed(loop.time(), loop.time(), without=UNTOLD))
+            world.history.add(Healed(loop.time(), from_s, without))
         world.history.add(look)
         well = look.served and look.routed if without else look.whole
         well_since_s = (well_since_s or loop.time()) if well else None

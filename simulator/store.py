@@ -308,13 +308,15 @@ class _News(asyncio.Event):
 class SimPlacing:
     """One agent's way to move etcd's leader; a `StoreLeaderPlacement`."""
 
-    def __init__(self, etcd: Etcd, gate: Callable[[], Any]) -> None:
+    def __init__(self, etcd: Etcd, host: str, gate: Callable[[], Any]) -> None:
         self._etcd = etcd
+        self._host = host
         self._gate = gate
 
     async def find_leader(self) -> EtcdLeaderLocation:
         await self._gate()
-        well = tuple(member for member in self._etcd.members if self._etcd.works(member))
+        reached = (member for member in self._etcd.members if self._etcd.network.talk(self._host, member))
+        well = tuple(member for member in reached if self._etcd.works(member))
         return EtcdLeaderLocation(self._etcd.leader, well)
 
     async def move_leader(self, node: str) -> None:

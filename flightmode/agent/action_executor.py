@@ -15,7 +15,7 @@ import structlog
 from flightmode.agent.adapter_interfaces import AgentAdapters
 from flightmode.agent.complete_standby import CompletionJob
 from flightmode.agent.job_runner import JobRunner
-from flightmode.agent.list_copies import list_copies
+from flightmode.agent.list_copies import list_copies, read_wal_end
 from flightmode.agent.major_upgrade_steps import MajorSteps
 from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.stop_postgres_gracefully import stop_postgres
@@ -206,10 +206,13 @@ class ActionExecutor:
                 self._require_term(action.term)
                 self._jobs.begin(JobKind.COMPLETE, action.term, self._complete_standby(action), source=action.leader)
             case verbs.ListCopies():
-                self._jobs.begin(JobKind.COPIES, action.term, list_copies(action, self._wal, self._adapters.completer))
+                survey = list_copies(action, self._wal, self._adapters.completer, self._adapters.placing)
+                self._jobs.begin(JobKind.COPIES, action.term, survey)
+            case verbs.ReadWalEnd():
+                self._jobs.begin(JobKind.WAL_END, action.term, read_wal_end(self._wal))
             case verbs.Rewind():
                 self._require_term(action.term)
-                self._jobs.begin(JobKind.REWIND, action.term, postgres.rewind(action.leader))
+                self._jobs.begin(JobKind.REWIND, action.term, self._rewind(action.leader))
             case (
                 verbs.SwapState()
                 | verbs.Publish()
@@ -359,6 +362,10 @@ class ActionExecutor:
         judge = None if state is None or source is None else partial(judge_old_data, self._me, state, source)
         return self._postgres.clone(leader, None if action.keeps_old else judge)
 
+    def _rewind(self, leader: str) -> Coroutine[None, None, None]:
+        source = self._tracker.cached_member(keys.member(self._adapters.cluster, leader))
+        return self._postgres.rewind(leader, None if source is None else source.history)
+
     async def _refill_wal(self, leader: str) -> None:
         if self._adapters.refilling is None:
             raise AgentError("this node has no access to the backups")
@@ -388,16 +395,14 @@ class ActionExecutor:
         command = await self._postgres.write_start_config(
             action.role, following=action.following, admit=action.role is PostgresRole.STANDBY
         )
-        if (
-            action.skipped
-            and action.role is PostgresRole.PRIMARY
-            and not await self._wal.begin_timeline(action.skipped)
-        ):
+        is_primary = action.role is PostgresRole.PRIMARY
+        if is_primary and action.begins_timeline and not await self._wal.begin_timeline(action.skipped):
+            _log.warning("the agent can't write in a tablespace, so a promotion begins the new timeline")
             await self._start_postgres(verbs.StartPostgres(PostgresRole.STANDBY, action.term, None, None), counted_s)
             return
         self._require_term(action.term)
         until_s = action.deadline_s
-        if action.role is PostgresRole.PRIMARY:
+        if is_primary:
             self._require_leadership(action.term)
             if until_s is None:
                 async with self._leases.telling:

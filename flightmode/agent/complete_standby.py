@@ -10,7 +10,7 @@ from typing import Final
 
 import structlog
 
-from flightmode.decide.plan_completion import (
+from flightmode.decide.recovery.plan_completion import (
     describe_dropped,
     describe_unknown,
     is_end_new,
@@ -50,7 +50,7 @@ class CompletionJob:
         """Raises FlightmodeError if the standby may lack commits that a reachable copy has."""
         try:
             standby = await self.copies.await_replay()
-            survey = await self.copies.survey(standby, asks_witness=self.order.asks_witness)
+            survey = await self.copies.survey(standby, asks_witness=self.order.asks_witness, unasked=self.order.unasked)
             plan, goal = await self._prepare_best_plan(standby, survey)
             self._require_consent(plan, survey)
             completion = await self._carry_out(standby, survey, plan, goal)

@@ -71,9 +71,17 @@ class JobRunner:
             _log.exception("job failed unexpectedly", job=job.kind, term=job.term)
         finally:
             completion = value if isinstance(value, StandbyCompletion) else None
-            copies = value.copies if isinstance(value, CopySurvey) else ()
+            survey = value if isinstance(value, CopySurvey) else CopySurvey()
             self._results[job.kind] = JobResult(
-                job.kind, job.term, self._clock.now_s(), error, completion, copies, case, preview
+                job.kind,
+                job.term,
+                self._clock.now_s(),
+                error,
+                completion,
+                survey.copies,
+                case,
+                preview,
+                survey.live_machines,
             )
             self.running = None
             self._wakeup.set()

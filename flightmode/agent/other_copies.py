@@ -43,7 +43,10 @@ _FETCH_S: Final = 30.0
 _SLOWEST_BYTES_PER_S: Final = 100_000
 """A fetch may take `_FETCH_S`, and the time that its WAL needs at this speed."""
 _LOOK_S: Final = 1.0
+_SILENT_S: Final = 15.0
+"""A storage that takes longer for its first answer is silent.  `flightmode-wal` gives the witness the same time."""
 _LIST_S: Final = 120.0
+_WITNESS_LIST_S: Final = 2.0
 _MOST_OLDER_LOGS: Final = 16
 """A witness must not hold up a failover with an endless list."""
 _LEAST_REBUILD_BYTES: Final = 1 << 30
@@ -68,7 +71,9 @@ class WitnessAndStorages:
     async def await_replay(self, until: Lsn | None = None) -> StandbyWal:
         return await add_to_standby.await_replay(self.read_config(), until)
 
-    async def survey(self, standby: StandbyWal, *, asks_witness: bool, within_s: float = math.inf) -> CopySurvey:
+    async def survey(
+        self, standby: StandbyWal, *, asks_witness: bool, within_s: float = math.inf, unasked: tuple[str, ...] = ()
+    ) -> CopySurvey:
         config = self.read_config()
         await self.remove_fetched()
         # The fetch of an agent that was killed may still write to its own directory.
@@ -76,12 +81,17 @@ class WitnessAndStorages:
         for each in (self._place.parent, self._place, *(self._locate_files(name) for name in self.storages)):
             await run_in_thread(create_empty_directory, config, each)
         self._size = await add_to_standby.read_segment_bytes(config)
-        looks = asyncio.gather(*(self._ask_storage(name, standby, min(within_s, _LIST_S)) for name in self.storages))
+        asked = [name for name in self.storages if name not in unasked]
+        looks = asyncio.gather(*(self._ask_storage(name, standby, min(within_s, _LIST_S)) for name in asked))
+        skipped = [
+            SilentCopy(name, "it has not answered") for name in (WITNESS_COPY, *self.storages) if name in unasked
+        ]
         try:
-            found = await self._ask_witness(standby, within_s) if asks_witness and self.source else CopySurvey()
+            has_witness = asks_witness and self.source and WITNESS_COPY not in unasked
+            found = await self._ask_witness(standby, within_s) if has_witness else CopySurvey()
             # An older log comes last, so that it only gives what no other copy has.
             stored = [each for each in await looks if each is not None]
-            copies = (*found.copies[:1], *stored, *found.copies[1:])
+            copies = (*found.copies[:1], *stored, *found.copies[1:], *skipped)
         finally:
             looks.cancel()
             await asyncio.gather(looks, return_exceptions=True)
@@ -97,12 +107,16 @@ class WitnessAndStorages:
         try:
             if (archive := await run_in_thread(self.storages[name])) is None:
                 return None
+            if within_s > _SILENT_S:
+                # A long listing gets its time only from a storage that has shown a sign of life.
+                async with limit_time(_SILENT_S):
+                    await archive.read_lineage()
             async with limit_time(within_s):
                 catalog = await read_catalog(archive)
         except NoBackups:
             return None
         except TimeoutError:
-            return SilentCopy(name, f"it did not answer within {within_s:g} s")
+            return SilentCopy(name, "it did not answer in time")
         except FlightmodeError as failure:
             return SilentCopy(name, failure.message)
         if catalog.contents.system_identifier != standby.system_identifier:
@@ -126,14 +140,25 @@ class WitnessAndStorages:
         except WitnessWalUnavailable as failure:
             # The first segment may hold only what the standby has.
             has_more = has_more or len(await run_in_thread(_list_segment_sizes, place)) > 1
-            return CopySurvey((SilentCopy(WITNESS_COPY, failure.message),), failure.message if has_more else None)
+            silent = SilentCopy(WITNESS_COPY, failure.message, await self._has_witness_no_more(standby, until_s))
+            return CopySurvey((silent,), failure.message if has_more else None)
         if log.system_identifier != standby.system_identifier:
-            return CopySurvey((SilentCopy(WITNESS_COPY, "its newest WAL is of another database"),))
+            return CopySurvey((SilentCopy(WITNESS_COPY, "its newest WAL is of another database", is_final=True),))
         older = await self._ask_older_logs(log, history, since, until_s)
         damage = None if log.problem is None else f"the witness's WAL broke off at {log.end}: {log.problem}"
         if damage is not None and not has_more and log.end <= find_shared_end(standby.history, history, standby.end):
-            return CopySurvey((SilentCopy(WITNESS_COPY, damage), *older))
+            return CopySurvey((SilentCopy(WITNESS_COPY, damage, is_final=True), *older))
         return CopySurvey((Copy(WITNESS_COPY, history, (WalRange(log.begin, log.end),)), *older), damage)
+
+    async def _has_witness_no_more(self, standby: StandbyWal, until_s: float) -> bool:
+        """Whether a witness that gave no WAL lists none beyond this node's end either, as a new one does."""
+        try:
+            async with limit_time(min(until_s - time.monotonic(), _WITNESS_LIST_S)):
+                logs = await list_logs(self.source or ())
+        except (WitnessWalUnavailable, TimeoutError):
+            return False
+        ours = [log for log in logs if log.system_identifier == standby.system_identifier and log.begin < log.end]
+        return all((log.timeline, log.end) <= (standby.history.timeline, standby.end) for log in ours)
 
     async def _ask_older_logs(
         self, newest: FetchedWal, history: TimelineHistory, since: Lsn, until_s: float

@@ -19,6 +19,7 @@ from flightmode.decide.invariants import check_invariants
 from flightmode.decide.leader import decide_as_leader
 from flightmode.decide.major_upgrade.background_steps import add_background_step
 from flightmode.decide.member_record import add_publish_if_due
+from flightmode.decide.recovery.answer_survey import add_wal_end_job
 from flightmode.decide.situation import NodeSituation, classify_situation
 from flightmode.decide.update_memory import refresh_memory
 from flightmode.decide.witness import decide_as_witness
@@ -44,7 +45,7 @@ def decide(view: View) -> Decision:
         case NodeSituation.LEADING:
             decision = add_background_step(view, decide_as_leader(view))
         case NodeSituation.FOLLOWING:
-            decision = add_background_step(view, decide_as_follower(view))
+            decision = add_background_step(view, add_wal_end_job(view, decide_as_follower(view)))
         case never:
             assert_never(never)
     decision = add_publish_if_due(view, report_duplicate_name(view, add_witness_step(view, decision)))

@@ -31,6 +31,8 @@ def describe_action(action: Action) -> str:
             return f"keep the {action.request.kind} request open"
         case verbs.ListCopies():
             return "ask the witness and the storages how much WAL they have"
+        case verbs.ReadWalEnd():
+            return "read where this node's WAL ends, because the leader asks"
         case verbs.CompleteStandby():
             return "get the WAL of the witness and the backups, and replay it"
         case verbs.ExtendFence():

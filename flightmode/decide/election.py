@@ -9,7 +9,6 @@ term, or another node changed the state first and nothing was lost.
 from dataclasses import dataclass, replace
 
 from flightmode.decide.builders import AT_ONCE_S, SOON_S, make_decision
-from flightmode.decide.complete_standby import await_completion, build_forced_outcome, decide_completion, is_completing
 from flightmode.decide.detect_leader_host_loss import (
     find_second_observer,
     leader_silence_s,
@@ -21,6 +20,12 @@ from flightmode.decide.duplicate_node_name import find_duplicate_machine
 from flightmode.decide.next_timeline import list_skips_for, timeline_for_claim
 from flightmode.decide.operator_requests import request_for_this_node
 from flightmode.decide.primary_permission import build_swap, cluster_state_of, leader_ttl_s, state_unchanged_s
+from flightmode.decide.recovery.forced_failover import (
+    await_completion,
+    build_forced_outcome,
+    decide_completion,
+    is_completing,
+)
 from flightmode.decide.unusable_data import unusable_data_reason
 from flightmode.model.cluster.action import Detach, FinishRequest, SwapState
 from flightmode.model.cluster.cluster_state import ClusterRequest, CommitMode, RequestKind

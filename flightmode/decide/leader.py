@@ -16,11 +16,6 @@ from flightmode.decide.builders import (
     prepend_actions,
     recent_job_error,
 )
-from flightmode.decide.compare_at_start import (
-    give_term_if_start_fails,
-    hold_for_longest_history,
-    timelines_to_skip_at_start,
-)
 from flightmode.decide.detect_restored_etcd import hold_if_state_outdated
 from flightmode.decide.fence_stop_reason import build_stop_record, explain_fence_stop
 from flightmode.decide.forgotten_renewals import kill_resumed_primary
@@ -43,6 +38,11 @@ from flightmode.decide.promotion import (
     decide_promotion,
     hand_back_unused_term,
     handle_crash_in_promotion,
+)
+from flightmode.decide.recovery.after_boot import (
+    add_new_timeline,
+    give_term_if_start_fails,
+    hold_for_longest_history,
 )
 from flightmode.decide.refused_logins import kill_refusing_primary
 from flightmode.decide.successor import crash_loop_guard_message, find_successor, is_crash_looping
@@ -487,7 +487,7 @@ def _start_in_place(view: View) -> Decision:
         return make_decision(view, "leading: take up", why, accept_given_term(view), wake_s=SOON_S)
     if data.was_primary and (held := hold_for_longest_history(view)) is not None:
         return held
-    start = StartPostgres(role, state.term, end_s, following=None, skipped=timelines_to_skip_at_start(view))
+    start = add_new_timeline(view, StartPostgres(role, state.term, end_s, following=None))
     memory = replace(view.memory, crashed=False, starting_since_s=view.now_s)
     reason = explain_fence_stop(view) or crash_loop_guard_message(view)
     why = f"this node leads term {state.term}: starting PostgreSQL"

@@ -12,6 +12,7 @@ from flightmode.decide.detect_leader_host_loss import (
 from flightmode.decide.duplicate_node_name import must_not_publish
 from flightmode.decide.etcd_upkeep import etcd_quota_warnings
 from flightmode.decide.major_upgrade.shared_rules import local_upgrade_report
+from flightmode.decide.recovery.answer_survey import add_wal_end, has_replayed_all
 from flightmode.decide.wal_order import summarize_witness_wal
 from flightmode.model.cluster.action import Detach, Publish, SwapState
 from flightmode.model.cluster.cluster_state import RequestKind
@@ -60,7 +61,7 @@ def add_publish_if_due(view: View, decision: Decision) -> Decision:
     if not (view.store.reachable or refuses) or must_not_publish(view):
         return decision
     memory = decision.memory
-    member = add_witness_wal(view, _build_member_record(view, decision))
+    member = add_wal_end(view, add_witness_wal(view, _build_member_record(view, decision)))
     hurries = _is_changing_leader(view, decision)
     every_s = view.policy.renew_every_s + (_max_publish_delay_s(view) if hurries else 0.0)
     due = view.now_s - memory.published_s >= every_s
@@ -145,7 +146,6 @@ def _slots_without_active_flag(slots: tuple[PhysicalSlot, ...]) -> list[object]:
 
 def _build_member_record(view: View, decision: Decision) -> MemberRecord:
     server, data = view.server, view.server.data
-    is_at_end = server.run is PostgresRunState.STANDBY and view.memory.starved_at == server.replayed
     return MemberRecord(
         name=view.me.name,
         kind=view.me.kind,
@@ -185,7 +185,9 @@ def _build_member_record(view: View, decision: Decision) -> MemberRecord:
         secrets=view.survey.secrets,
         slow_disk=view.survey.slow_disk,
         knows_witness_wal=True,
-        has_replayed_all=is_at_end and not server.is_marked_ahead,
+        has_replayed_all=has_replayed_all(view),
+        survey_id=decision.memory.survey_id,
+        reports_wal_end=True,
     )
 
 

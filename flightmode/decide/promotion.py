@@ -8,12 +8,10 @@ S7).
 from dataclasses import replace
 
 from flightmode.decide.builders import AT_ONCE_S, SOON_S, backoff_delay_s, make_decision
-from flightmode.decide.compare_at_start import hold_for_longest_history, is_claimant_stuck
-from flightmode.decide.complete_standby import is_completing
 from flightmode.decide.detect_restored_etcd import hold_if_state_outdated
+from flightmode.decide.major_upgrade.shared_rules import pg_upgrade_may_have_run
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.next_timeline import list_skips_for, timeline_for_promotion, timelines_to_skip
-from flightmode.decide.operator_requests import request_for_this_node
 from flightmode.decide.primary_permission import (
     build_renewal,
     build_swap,
@@ -22,14 +20,15 @@ from flightmode.decide.primary_permission import (
     is_solo_confirmed,
     is_state_confirmed,
 )
+from flightmode.decide.recovery.after_boot import hold_for_longest_history
+from flightmode.decide.recovery.forced_failover import is_completing
 from flightmode.model.cluster.action import Promote, SetSyncNames, StopPostgres, SwapState
-from flightmode.model.cluster.cluster_state import CommitMode, RequestKind
+from flightmode.model.cluster.cluster_state import CommitMode
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.decision_memory import DecisionMemory
 from flightmode.model.cluster.member import NO_FENCE
 from flightmode.model.cluster.term_cause import TermCause, TermKind
 from flightmode.model.cluster.view import View
-from flightmode.model.postgres.major_upgrade import UpgradePhase
 from flightmode.model.postgres.postgres_state import PostgresRunState
 
 # A promotion is stuck after this many times `promote_patience_s` without replay progress.
@@ -49,7 +48,7 @@ def decide_promotion(view: View) -> Decision:
     since_s = view.memory.promoting_since_s
     if since_s is not None:
         return _await_promotion(view, since_s)
-    held = hold_if_state_outdated(view) or _hold_or_give_up(view)
+    held = hold_if_state_outdated(view) or hold_for_longest_history(view)
     if held is not None:
         return held
     if view.server.sync_names and is_solo_confirmed(view):
@@ -61,23 +60,6 @@ def decide_promotion(view: View) -> Decision:
     actions = (*fence_actions(view), *_swap_before_promotion(view, promote, timeline), promote)
     why = f"this node leads term {state.term} ({state.reason}): promoting PostgreSQL"
     return make_decision(view, "leading: promote", why, *actions, memory=memory, wake_s=AT_ONCE_S)
-
-
-def _hold_or_give_up(view: View) -> Decision | None:
-    """Wait for the longest history, unless only the previous leader has it.  That node waits for this one.
-
-    `handle_crash_in_promotion` hands the lead back after the stop, which proves that no promotion is pending.
-    """
-    state, held = cluster_state_of(view), hold_for_longest_history(view)
-    if held is None or not is_claimant_stuck(view) or _handback_target(view) is None:
-        return held
-    is_person_deciding = state.pause is not None or request_for_this_node(view, RequestKind.FAILOVER) is not None
-    if is_person_deciding or state.term_cause.kind in (TermKind.FORCED, TermKind.RETURNED):
-        return held
-    why = f"this node can't get all the WAL of {state.previous}: stopping PostgreSQL to give the lead back"
-    stop = StopPostgres(state.term, fast=False, patience_s=0)
-    memory = replace(view.memory, promoting_since_s=view.now_s)
-    return make_decision(view, "leading: give up", why, stop, memory=memory, wake_s=0.1)
 
 
 def _swap_before_promotion(view: View, promote: Promote, timeline: int) -> tuple[SwapState, ...]:
@@ -175,20 +157,11 @@ def _handback_target(view: View) -> str | None:
         return None
     if cluster_state_of(view).term_cause.kind == TermKind.LONGEST_HISTORY:
         return None
-    if _pg_upgrade_may_have_run(view):
+    if pg_upgrade_may_have_run(view):
         return None
     sound = member.run in (PostgresRunState.STOPPED, PostgresRunState.STANDBY) and member.job is None
     able = member.problem is None and member.fence_level != NO_FENCE
     return previous if sound and able else None
-
-
-def _pg_upgrade_may_have_run(view: View) -> bool:
-    """Whether this term ended an upgrade that may have used up the previous leader's data (S12)."""
-    state = cluster_state_of(view)
-    upgrade = state.upgrade
-    if upgrade is None or upgrade.phase is not UpgradePhase.FAILED:
-        return False
-    return bool(upgrade.stopped_at) and state.term == upgrade.term + 1
 
 
 def _hand_back_leadership(view: View, previous: str, why: str, memory: DecisionMemory) -> Decision:

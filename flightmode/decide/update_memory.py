@@ -1,6 +1,6 @@
 """Updates the memory from the current observations, before anything is decided.
 
-A new term clears everything except the last published record, what is known of a namesake, and `is_wal_unproven`.
+A new term clears everything except the last published record, and what is known of a namesake and of the own WAL.
 """
 
 from dataclasses import replace
@@ -19,6 +19,8 @@ from flightmode.model.cluster.decision_memory import DecisionMemory, WatchedStan
 from flightmode.model.cluster.term_cause import TermKind
 from flightmode.model.cluster.view import JobKind, View
 from flightmode.model.postgres.postgres_state import PostgresRunState, ReplicationRow
+from flightmode.model.wal.longest_history import Copy, build_node_copy
+from flightmode.model.wal.lsn import NOWHERE
 
 # How long a standby that stopped streaming stays watched. A dying primary loses its walsenders
 # first, which looks the same for a moment.
@@ -52,6 +54,7 @@ def refresh_memory(view: View) -> View:
             namesake=memory.namesake,
             namesake_s=memory.namesake_s,
             is_wal_unproven=memory.is_wal_unproven or is_given or is_like_boot,
+            reported_wal=memory.reported_wal,
         )
     memory = _track_own_wal(view, memory)
     memory = _track_duplicate_name(view, memory)
@@ -70,15 +73,41 @@ def refresh_memory(view: View) -> View:
 
 def _track_own_wal(view: View, memory: DecisionMemory) -> DecisionMemory:
     """Note where this standby's WAL ends, and when the node's WAL needs no more comparing (S15)."""
-    server, state = view.server, view.store.state
+    server = view.server
     if server.starved and memory.starved_at != server.replayed:
         memory = replace(memory, starved_at=server.replayed)
     if not memory.is_wal_unproven:
         return memory
-    follows = state is not None and server.following == state.leader
-    streams = follows and server.receiver is not None and server.receiver.streaming
-    is_proven = streams or server.run is PostgresRunState.PRIMARY or (state is None and view.store.reachable)
-    return replace(memory, is_wal_unproven=False) if is_proven else memory
+    if _is_wal_proven(view):
+        return replace(memory, is_wal_unproven=False, reported_wal=(), survey_id=0)
+    # This agent's first record replaces the last one from before the boot.
+    is_first_read = memory.published is None and not memory.reported_wal
+    return replace(memory, reported_wal=_read_reported_wal(view)) if is_first_read else memory
+
+
+def _is_wal_proven(view: View) -> bool:
+    """Whether this node runs a primary, or a standby that has caught up with its leader."""
+    server = view.server
+    state = view.store.state
+    if server.run is PostgresRunState.PRIMARY:
+        return True
+    if state is None:
+        return view.store.reachable
+    is_streaming = server.following == state.leader and server.receiver is not None and server.receiver.streaming
+    leader = view.store.find_member(state.leader)
+    return is_streaming and (leader is None or server.position >= leader.position)
+
+
+def _read_reported_wal(view: View) -> tuple[Copy, ...]:
+    state = view.store.state
+    record = view.store.find_member(view.me.name)
+    if state is None or record is None or record.history is None:
+        return ()
+    if record.system_identifier != state.system_identifier:
+        return ()
+    # A primary's position may lie inside a record that it never completed.
+    end = record.replayed if record.run is PostgresRunState.STANDBY else NOWHERE
+    return (build_node_copy(record.name, record.history, end),)
 
 
 def _track_duplicate_name(view: View, memory: DecisionMemory) -> DecisionMemory:

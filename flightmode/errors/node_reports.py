@@ -144,7 +144,7 @@ class StandbyWasAhead(NodeProblem):
 
 
 class LeaderLacksWal(NodeProblem):
-    """The leader lacks commits. Another copy has them, but the leader can't get them, so it waits."""
+    """The leader waits for a copy that has, or may have, commits which the leader lacks."""
 
     code = "FM634"
     hint = "flightmode explain FM634"

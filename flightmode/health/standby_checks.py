@@ -29,6 +29,7 @@ _WORK: Final[Mapping[str, str]] = {
     JobKind.REFILL: "fetching missing WAL from the backups",
     JobKind.COMPLETE: "getting WAL from the witness and the backups",
     JobKind.COPIES: "comparing its WAL with the other copies",
+    JobKind.WAL_END: "reading where its WAL ends",
     JobKind.REWIND: "rewinding its data",
     JobKind.START: "starting PostgreSQL",
     JobKind.STOP: "stopping PostgreSQL",

@@ -1,6 +1,6 @@
 """Manual failover: when it is refused, which node to promote, and which commits are lost."""
 
-from flightmode.decide.complete_standby import describe_unproven_copy, describe_unproven_death
+from flightmode.decide.recovery.forced_failover import describe_unproven_copy, describe_unproven_death
 from flightmode.errors import NotNeeded, RequestWrong
 from flightmode.errors.node_reports import LeaderLacksWal
 from flightmode.model.cluster.policy import Policy

@@ -17,6 +17,7 @@ from flightmode.model.postgres.postgres_state import FenceView, PostgresRole, Po
 from flightmode.model.wal.copy_survey import CopySurvey
 from flightmode.model.wal.longest_history import Copy, LongestHistory, Piece
 from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 
 PROBE_S: Final = 1.5
 """How long a probe may take."""
@@ -172,9 +173,10 @@ class Postgres(Protocol):
         The old directory is kept under another name (I10), unless `judge` finds it outdated and the clone
         needs its room.  Raises PostgresError."""
 
-    async def rewind(self, member: str) -> None:
+    async def rewind(self, member: str, history: TimelineHistory | None = None) -> None:
         """Run pg_rewind against `member`.  The directory is marked as unfinished meanwhile.
 
+        With that member's `history`, the start of the diverged WAL is first copied aside.
         Raises PostgresError.  The directory may then be unusable,
         and keeps the mark (`unfinished`).
         """
@@ -189,8 +191,13 @@ class OtherCopies(Protocol):
     async def await_replay(self, until: Lsn | None = None) -> StandbyWal:
         """Wait until the detached standby has replayed up to `until`, or has stopped.  Raises PostgresError."""
 
-    async def survey(self, standby: StandbyWal, *, asks_witness: bool, within_s: float = ...) -> CopySurvey:
-        """Ask each copy what it has.  PostgreSQL need not run.  Call `remove_fetched` in the end."""
+    async def survey(
+        self, standby: StandbyWal, *, asks_witness: bool, within_s: float = ..., unasked: tuple[str, ...] = ()
+    ) -> CopySurvey:
+        """Ask each copy what it has.  PostgreSQL need not run.  Call `remove_fetched` in the end.
+
+        A copy counts as silent if it is in `unasked`, or takes longer than `within_s`.
+        """
 
     async def fetch_wal(self, plan: LongestHistory) -> tuple[Piece, str] | None:
         """Fetch the plan's WAL, or return a part that can't be read, and why.  Raises StandbyIncomplete."""

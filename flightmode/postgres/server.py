@@ -17,6 +17,7 @@ from flightmode.errors import (
 from flightmode.model.postgres.old_data import OldDataJudge
 from flightmode.model.postgres.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView, SyncProof
 from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.postgres import post_promotion_steps, roles, settings
 from flightmode.postgres.conf import standby_minimums
 from flightmode.postgres.conf.hba import HbaFile
@@ -24,6 +25,7 @@ from flightmode.postgres.conf.login_repair import LoginRepair
 from flightmode.postgres.conf.write_conf_with_fallback import ConfFile, ConfigRereader
 from flightmode.postgres.datadir import initdb_clone_rewind as copying
 from flightmode.postgres.datadir import preserve_wal_across_rewind, timeline_history
+from flightmode.postgres.datadir.diverged_wal import keep_diverged_wal
 from flightmode.postgres.datadir.free_space import FreeSpaceCache, is_wal_limit_outdated
 from flightmode.postgres.datadir.offline_state import DataDirReader
 from flightmode.postgres.health import parse_status
@@ -78,7 +80,7 @@ class PostgresServer:
         self._disk_of_data = NonblockingReader()
         self._room = FreeSpaceCache(config.data_dir, self._disk_of_data)
         self._is_marked_ahead: bool | None = None
-        """None: the mark has not been read yet.  This release writes none, so one read is enough."""
+        """Whether the data has an older release's mark, or None before the first read.  This release writes none."""
         self._failures = FailureLogReader(config.log, self._disk_of_data)
         self._admitted = True
         """Whether the last pg_hba.conf that we wrote admits clients.  Used while the disk hangs."""
@@ -477,10 +479,12 @@ class PostgresServer:
         await copying.clone(self._config, member, judge)
         await run_in_thread(self._failures.skip_to_end)
 
-    async def rewind(self, member: str) -> None:
+    async def rewind(self, member: str, history: TimelineHistory | None = None) -> None:
         await self._writing.wait_for_pending_write()
         await run_in_thread(password_files.write_pgpass, self._config)
         await self._conf.refit_buffers()
+        if history is not None:
+            await run_in_thread(keep_diverged_wal, self._config.data_dir, history)
         await copying.rewind(self._config, member)
 
     async def close(self) -> None:

@@ -15,7 +15,8 @@ def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[V
     A person who forces a failover accepts that the new leader lacks some of it, unless that node
     was in the sync set.  They also accept what the old leader tells clients until it learns of the
     failover.  A person who restores the leader's data accepts what that lacks, but only once the
-    leader has given up the standby.  The rows that a disk forgets are left to `reachable_copies.py`.
+    leader has given up the standby.  A row that a disk forgets must be kept if a machine has it that
+    the next primary must wait for.  The other ones are left to `reachable_copies.py`.
     """
     kept: dict[int, str] = {}
     claimed: StateChanged | None = None
@@ -30,7 +31,8 @@ def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[V
                 if FORCED in new.reason and not counted_on:
                     kept = {row: how for row, how in kept.items() if row in fact.holds}
             case Forgot():
-                kept = {row: how for row, how in kept.items() if row not in fact.rows}
+                given_up = fact.rows - fact.awaited
+                kept = {row: how for row, how in kept.items() if row not in given_up}
             case Restored():
                 restored = fact
             case StateChanged(new=ClusterState(sync=()) as new) if restored is not None:

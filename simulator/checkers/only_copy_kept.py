@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from flightmode.model.cluster.cluster_state import ClusterState
 from flightmode.model.cluster.policy import Policy
 from simulator.checkers.checker import Violation
-from simulator.history import Acknowledged, Discarded, History, Standing
+from simulator.history import Acknowledged, Discarded, Forgot, History, Standing
 
 
 def no_copy_is_thrown_away(history: History, policy: Policy) -> Iterator[Violation]:
@@ -18,6 +18,8 @@ def no_copy_is_thrown_away(history: History, policy: Policy) -> Iterator[Violati
         match fact:
             case Acknowledged():
                 told.add(fact.row)
+            case Forgot():
+                told -= fact.unnoticed
             case Discarded():
                 lost = (fact.lost & told) - fact.source
                 if lost:

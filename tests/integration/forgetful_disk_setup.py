@@ -1,12 +1,19 @@
-"""The setup that `test_forgetful_disk.py` shares with other tests."""
+"""The setup that the tests of power cuts and forgetful disks share."""
 
 import asyncio
+import os
 import time
 
 import psycopg
 
+from flightmode.demo.cluster.host_names import NODES
+from flightmode.model.backups.backup_archive import WalSegment
+from flightmode.model.wal.lsn import Lsn
+from tests.integration.backups_setup import by_superuser
 from tests.integration.live_cluster import Live
 from tests.wait import until
+
+PAYMENTS = "CREATE TABLE payments (id uuid DEFAULT gen_random_uuid())"
 
 
 async def pay(here: Live, node: str, count: int = 200) -> set[str]:
@@ -16,6 +23,19 @@ async def pay(here: Live, node: str, count: int = 200) -> set[str]:
         for _ in range(count):
             cursor = await link.execute("INSERT INTO payments DEFAULT VALUES RETURNING id::text")
             ledger.update(*await cursor.fetchall())
+    return ledger
+
+
+async def pay_and_forget(here: Live, leader: str, forgetful: str | None = None) -> set[str]:
+    """Cut all power after some commits, whose WAL the disk of `forgetful`, or else of the leader, then lacks."""
+    await by_superuser(here, leader, "CHECKPOINT")
+    ((position,),) = await here.sql(leader, "SELECT pg_current_wal_flush_lsn()::text")
+    ledger = await pay(here, leader)
+    await asyncio.gather(*map(here.lab.power_off, NODES))
+    for path in (here.home(forgetful or leader) / "data" / "pg_wal").glob("?" * 24):
+        size = path.stat().st_size
+        os.truncate(path, min(size, max(0, Lsn.parse(position) - WalSegment.parse(path.name, size).start_lsn(size))))
+        os.truncate(path, size)
     return ledger
 
 

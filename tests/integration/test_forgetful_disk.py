@@ -13,35 +13,19 @@ from chaos import disks
 from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import RequestRefused
-from flightmode.model.backups.backup_archive import WalSegment
 from flightmode.model.monitoring.status import Status
-from flightmode.model.wal.lsn import Lsn
 from flightmode.operations.clients.api import decode_status
 from flightmode.operations.nodes.only_copy_check import check_data_dispensable
 from flightmode.process import ProgramUser, run_program
-from tests.integration.backups_setup import backed_up, by_superuser, restored
+from tests.integration.backups_setup import backed_up, restored
 from tests.integration.forced_failover_with_backups_setup import write_and_store
-from tests.integration.forgetful_disk_setup import find_lost, pay
-from tests.integration.live_cluster import BIN, Live, live, needs_servers, unborn
+from tests.integration.forgetful_disk_setup import PAYMENTS, find_lost, pay, pay_and_forget
+from tests.integration.live_cluster import BIN, live, needs_servers, unborn
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(400), needs_servers]
 
-_TABLE = "CREATE TABLE payments (id uuid DEFAULT gen_random_uuid())"
 _AWAITED = "SELECT 1 WHERE current_setting('synchronous_standby_names') LIKE '%wit%'"
-
-
-async def pay_and_forget(here: Live, leader: str) -> set[str]:
-    """Cut all power after some commits, whose WAL the leader's disk then no longer has."""
-    await by_superuser(here, leader, "CHECKPOINT")
-    ((position,),) = await here.sql(leader, "SELECT pg_current_wal_flush_lsn()::text")
-    ledger = await pay(here, leader)
-    await asyncio.gather(*map(here.lab.power_off, NODES))
-    for path in (here.home(leader) / "data" / "pg_wal").glob("?" * 24):
-        size = path.stat().st_size
-        os.truncate(path, min(size, max(0, Lsn.parse(position) - WalSegment.parse(path.name, size).start_lsn(size))))
-        os.truncate(path, size)
-    return ledger
 
 
 async def read_kept_rows(kept: Path, database: str) -> str:
@@ -55,7 +39,7 @@ async def read_kept_rows(kept: Path, database: str) -> str:
 async def test_the_standby_leads_or_else_keeps_what_the_leader_forgot() -> None:
     async with live(LoopbackLab) as here:
         await here.whole()
-        await here.sql("ams", _TABLE)
+        await here.sql("ams", PAYMENTS)
         ledger = await pay_and_forget(here, "ams")
         await asyncio.gather(*map(here.cluster.power_on, NODES))
         assert await find_lost(here, ledger, "ams", "fra") == ("fra", 0)
@@ -83,7 +67,7 @@ async def test_a_restore_refuses_a_moment_whose_commits_only_silent_copies_had()
     async with live(LoopbackLab, backups=True) as here:
         await backed_up(here)
         await here.whole()
-        await here.sql("ams", f"{_TABLE}; CREATE TABLE orders (a text); CREATE TABLE later ()")
+        await here.sql("ams", f"{PAYMENTS}; CREATE TABLE orders (a text); CREATE TABLE later ()")
         await write_and_store(here, "ams", "old", 1)
         steward = here.cluster.find_process("ams", "steward")
         steward.send_signal(signal.SIGSTOP)
@@ -93,6 +77,8 @@ async def test_a_restore_refuses_a_moment_whose_commits_only_silent_copies_had()
         damaged = next(here.home("wit").rglob("header.json")).parent.with_name("0000000099")
         damaged.mkdir()
         await asyncio.gather(*map(here.cluster.power_on, ("ams", "wit")))
+        await here.tells("ams is waiting for wit")
+        await here.done("failover", "--to", "ams", "--accept-data-loss", "--drop-commits", "--yes")
         assert await find_lost(here, ledger, "ams") == ("ams", 200)
         await here.cluster.power_on("fra")
         await here.tells("it was ahead of the primary")
@@ -110,7 +96,7 @@ async def test_a_lone_leader_that_was_reset_gets_its_wal_from_the_storage_and_th
     async with live(LoopbackLab, backups=True) as here:
         await backed_up(here)
         await here.whole()
-        await here.sql("ams", f"{_TABLE}; CREATE TABLE orders (a text); CREATE TABLE later ()")
+        await here.sql("ams", f"{PAYMENTS}; CREATE TABLE orders (a text); CREATE TABLE later ()")
         ledger = await pay(here, "ams")
         await asyncio.gather(*map(here.lab.power_off, ("ams", "fra")))
         data, snapshot = here.home("ams") / "data", here.home("ams") / "snapshot"
@@ -143,7 +129,7 @@ async def test_a_standby_without_room_deletes_its_outdated_copy() -> None:
         try:
             await here.cluster.start()
             await here.cluster.make_database()
-            await here.sql("ams", f"{_TABLE}; CREATE TABLE wide (a text) WITH (fillfactor = 10)")
+            await here.sql("ams", f"{PAYMENTS}; CREATE TABLE wide (a text) WITH (fillfactor = 10)")
             await here.sql("ams", "INSERT INTO wide SELECT repeat('x', 500) FROM generate_series(1, 30000)")
             ledger = await pay(here, "ams")
             await here.whole()

@@ -1,6 +1,7 @@
 """A server comes back after a crash or a long absence: stale pids, missing WAL, full disks."""
 
 import asyncio
+import os
 import shutil
 import signal
 
@@ -9,6 +10,7 @@ import pytest
 from flightmode.errors import NoRoomForCopy, PostgresCommandFailed
 from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState, PostgresView
 from flightmode.postgres.datadir import initdb_clone_rewind as copying
+from flightmode.postgres.datadir.diverged_wal import locate_diverged_wal
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system import durable_file_operations
 from tests.integration.postgres_server import SMALL, Machine, Node
@@ -143,6 +145,29 @@ async def test_a_rewound_primary_finds_the_wal_that_its_successor_has_removed(
     await ams.start(PostgresRole.STANDBY, fra)
     await ams.until("it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming))
     assert await ams.sql("SELECT count(*) FROM rows WHERE i = 0") == [(1,)]
+
+
+@pytest.mark.slow
+async def test_a_rewind_keeps_the_wal_that_it_undoes(machine: Machine) -> None:
+    ams = await machine.primary()
+    fra = await machine.standby("fra", ams)
+    await ams.sql("CREATE TABLE notes (body text)")
+    position = (await ams.observe()).position
+    await fra.until("it has all", lambda seen: seen.replayed >= position)
+    await fra.server.detach()
+    await fra.until("no receiver is left", lambda seen: seen.receiver is None)
+    await ams.sql("INSERT INTO notes VALUES ('only the old primary has this')")
+    await ams.stop(signal.SIGKILL)
+    await fra.server.promote()
+    promoted = await fra.until("it is a primary", lambda seen: seen.run is PostgresRunState.PRIMARY)
+    await fra.server.prepare_primary(("ams",))
+    place = locate_diverged_wal(ams.config.data_dir)
+    place.mkdir()
+    (place / "expired").touch()
+    os.utime(place / "expired", (0, 0))
+    await ams.server.rewind("fra", promoted.history)
+    (kept,) = place.iterdir()
+    assert b"only the old primary has this" in kept.read_bytes()
 
 
 @pytest.mark.slow

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide import compare_at_start
+from flightmode.decide.recovery import await_copies
 from flightmode.model.cluster.cluster_state import CommitMode
 from simulator.checkers.solo_not_fenced import who_is_alone_is_not_fenced
 from simulator.history import StateKnown, Struck
@@ -32,6 +32,7 @@ def test_only_an_agent_that_dies_within_a_renewal_gets_more_time(at_s: float, wi
 
 @pytest.mark.slow
 def test_a_leader_that_waits_for_wal_without_an_alarm_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(compare_at_start, "_patience_s", lambda *_: 1000.0)
+    monkeypatch.setattr(await_copies, "SILENT_MACHINE_S", 1000.0)
+    monkeypatch.setattr("simulator.run.is_lack_reported", lambda _: False)
     result = run(load(KEPT / "only-the-absent-standby-links-leader-and-witness.json"))
     assert any("not writable 30 s after the healing of all but fra" in each.what for each in result.violations)

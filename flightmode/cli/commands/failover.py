@@ -60,7 +60,7 @@ def failover(
     alive, the command is refused.
     The node first gets what the witness and the backups have, if necessary by a rebuild that keeps its old data.
     If a reachable copy has commits that it can't get, the command names them and promotes nothing.
-    If a copy does not answer or can't be compared, the command names it first, and asks again unless you gave --yes.
+    If a copy does not answer, the command names it first, and asks again unless you gave --yes.
     First make sure that the old machine is off. If it is only cut off from etcd, it still
     acknowledges commits, and the cluster loses all of them.
     During a pause, the command promotes a node that has every commit. Then nothing is lost.

@@ -124,7 +124,8 @@ class StartPostgres:
     following: str | None
     """The member that a standby follows; None: it starts without an upstream."""
     skipped: tuple[int, ...] = ()
-    """If there are any, a primary first begins the timeline after these numbers (S15)."""
+    begins_timeline: bool = False
+    """A primary first begins a new timeline, which gets none of the `skipped` numbers (S15)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -283,6 +284,13 @@ class ListCopies:
 
 
 @dataclass(frozen=True, slots=True)
+class ReadWalEnd:
+    """Read where this node's WAL ends, for a leader that has booted (S15); a job."""
+
+    term: int
+
+
+@dataclass(frozen=True, slots=True)
 class CompleteStandby:
     """Get the longest history that the witness and the backups give, and prove its replay; a job.
 
@@ -307,6 +315,8 @@ class CompleteStandby:
     preview: LossPreview | None = None
     rejected: tuple[str, ...] = ()
     """The storages whose WAL a person has called a clone's."""
+    unasked: tuple[str, ...] = ()
+    """The witness or the storages that have just been silent, and are not waited for again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -354,6 +364,7 @@ Action = (
     | Clone
     | Refill
     | ListCopies
+    | ReadWalEnd
     | CompleteStandby
     | Rewind
     | UpgradeStep

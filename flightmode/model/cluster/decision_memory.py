@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from flightmode.model.cluster.cluster_state import ClusterRequest
 from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.wal.longest_history import Copy
 from flightmode.model.wal.lsn import NOWHERE, Lsn
 
 
@@ -73,7 +74,7 @@ class DecisionMemory:
     """The state that a node keeps between decisions. Losing it in an agent restart is safe."""
 
     term: int = 0
-    """The term of the other fields. A new term clears all but `published*`, `namesake*` and `is_wal_unproven`."""
+    """The term of the other fields. A new term clears all but those that `refresh_memory` copies."""
     primary_since_s: float | None = None
     """Since when Postgres has been seen running here as this term's primary."""
     crashed: bool = False
@@ -138,11 +139,19 @@ class DecisionMemory:
     astray_since_s: float | None = None
     """Since when this standby has not been streaming although it should."""
     is_wal_unproven: bool = False
-    """This agent has seen neither a primary nor a streaming standby here, so the disk may have lost WAL (S15)."""
+    """This agent has seen neither a primary nor a caught-up standby here, so the disk may have lost WAL (S15)."""
+    reported_wal: tuple[Copy, ...] = ()
+    """What this node had according to its last record from before this agent, if there is one."""
     comparing_since_s: float | None = None
-    """When this leader asked how much WAL the other copies have."""
+    """When this leader first asked how much WAL the other copies have."""
+    survey_id: int = 0
+    """Tells the answers to that question from older ones.  0: this node asks nothing."""
+    sign_of_life_s: float = 0.0
+    """When a machine that this leader awaits last showed a sign of life."""
+    answering: tuple[int, float] | None = None
+    """The `survey_id` of the leader for which this node has read its WAL, and when it began."""
     reserved_before: int = 0
-    """The timeline that was reserved then."""
+    """The timeline that was reserved when this leader first asked."""
     new_timeline: int | None = None
     """The number that it has reserved, because a copy was silent or had more."""
     was_promotable: tuple[str, ...] = ()

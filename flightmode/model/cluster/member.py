@@ -44,6 +44,15 @@ class ClusterNode:
 
 
 @dataclass(frozen=True, slots=True)
+class WalEndReport:
+    """Where a node's WAL ends, as read from its files for the leader's survey (S15)."""
+
+    survey_id: int
+    end: Lsn | None
+    """A position on the record's `history`.  None: the data is damaged."""
+
+
+@dataclass(frozen=True, slots=True)
 class MemberRecord:
     """A node's report about itself."""
 
@@ -112,6 +121,11 @@ class MemberRecord:
     """With `suspects`: why it waited longer than `suspect_after_s`. Only for the failover's reason."""
     has_replayed_all: bool = False
     """This standby has found no WAL after `replayed`.  Otherwise its positions may be lower bounds."""
+    survey_id: int = 0
+    """This leader has booted, and asks the other nodes where their WAL ends.  0: it does not."""
+    wal_end: WalEndReport | None = None
+    reports_wal_end: bool = False
+    """False: its release never sets `wal_end`."""
 
     @property
     def kept_ahead(self) -> tuple[str, ...]:

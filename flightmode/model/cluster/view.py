@@ -83,6 +83,7 @@ class JobKind:
     REFILL = "refill"
     COMPLETE = "complete"
     COPIES = "compare WAL"
+    WAL_END = "read WAL"
     REWIND = "rewind"
     START = "start"
     STOP = "stop"
@@ -115,9 +116,11 @@ class JobResult:
     completion: StandbyCompletion | None = None
     """What a job of the kind COMPLETE has proven."""
     copies: tuple[Copy | SilentCopy, ...] = ()
-    """What a job of the kind COPIES has found."""
+    """What a job of the kind COPIES or WAL_END has found."""
     error_case: str = ""
     error_preview: LossPreview | None = None
+    live_machines: tuple[str, ...] = ()
+    """The nodes whose etcd member has answered a job of the kind COPIES."""
 
     @property
     def error_code(self) -> str | None:

@@ -19,3 +19,5 @@ class CopySurvey:
     """Why the witness has given less than it has."""
     rebuild_bytes: int = 0
     """A rebuild is quicker if it saves the replay of more WAL than this.  0: it never is."""
+    live_machines: tuple[str, ...] = ()
+    """The nodes whose etcd member has answered."""

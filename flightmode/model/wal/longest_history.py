@@ -59,6 +59,8 @@ class SilentCopy:
 
     name: str
     why: str
+    is_final: bool = False
+    """It has answered, but with nothing that can be used.  So waiting for it does not help."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,12 +21,13 @@ _SETTINGS = ("--restore_command=false", "--recovery_target_timeline=current", "-
 
 
 async def begin_timeline(config: PostgresConfig, skipped: tuple[int, ...]) -> bool:
-    """Recover, and shut down on the timeline after `skipped`.  Raises PostgresError.
+    """Recover, and shut down on a new timeline, which has none of the `skipped` numbers.  Raises PostgresError.
 
     False: nothing was done, because this process can't write in a tablespace.  The agent's sandbox hides /home.
     """
     if not await run_in_thread(_can_write_tablespaces, config):
         return False
+    before = await DataDirReader(config).read()
     await run_in_thread(postmaster.remove_stale_pid_file, config)
     await run_in_thread(timeline_history.add_placeholders, config, skipped)
     await run_in_thread(durable_file_operations.write_durably, config, config.data_dir / RECOVERY_SIGNAL, "")
@@ -35,7 +36,7 @@ async def begin_timeline(config: PostgresConfig, skipped: tuple[int, ...]) -> bo
     done = await run_program(argv, environment, user=ProgramUser(config.uid, config.gid), given=b"\n")
     # The exit status also reports the login, which does not matter.
     data = await DataDirReader(config).read()
-    if data is None or data.timeline <= max(skipped) or not data.was_primary:
+    if before is None or data is None or data.timeline <= max([before.timeline, *skipped]) or not data.was_primary:
         raise PostgresCommandFailed(f"PostgreSQL's recovery has failed: {done.complaint.strip()[-600:]}")
     await run_in_thread(timeline_history.mark_resumed, config, data.timeline)
     return True

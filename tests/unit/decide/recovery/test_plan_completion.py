@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.decide.plan_completion import plan_completion
+from flightmode.decide.recovery.plan_completion import plan_completion
 from flightmode.model.backups.witness_wal import StandbyWal
 from flightmode.model.cluster.action import CompleteStandby
 from flightmode.model.wal.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey

@@ -1,4 +1,4 @@
-"""The setup that `test_compare_at_start.py` shares with other tests."""
+"""The setup that `test_after_boot.py` shares with other tests."""
 
 from dataclasses import replace
 
@@ -34,21 +34,25 @@ from tests.unit.decide.views import (
 )
 
 MORE = Lsn(HERE + 8)
+SURVEY = 41
 
 
 def fra(end: Lsn = HERE, *, ago_s: float = 0.3, is_final: bool = True) -> ObservedMember:
-    return seen(member(FRA, DETACHED, replayed=end, has_replayed_all=is_final), ago_s=ago_s)
+    return seen(member(FRA, DETACHED, replayed=end, has_replayed_all=is_final, reports_wal_end=True), ago_s=ago_s)
 
 
 def booted(
     state: ClusterState, standby: ObservedMember, witness: Copy | SilentCopy, waited_s: float = 1, **known: object
 ) -> View:
+    """Return the view of ams, whose survey began `waited_s` ago, and has just ended."""
+    since_s = NOW_S - waited_s
+    comparing = memory(3, is_wal_unproven=True, comparing_since_s=since_s, sign_of_life_s=since_s, survey_id=SURVEY)
     return view(
         store=store(state, members=(standby,)),
         server=replace(CRASHED, history=ON_3),
         fence=IDLE,
         results=(replace(result(JobKind.COPIES), copies=(build_node_copy("ams", ON_3, HERE), witness)),),
-        memory=memory(3, is_wal_unproven=True, comparing_since_s=NOW_S - waited_s, **known),
+        memory=replace(comparing, **known),
     )
 
 

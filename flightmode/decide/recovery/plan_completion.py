@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from flightmode.decide.strange_storages import list_strange_storages
+from flightmode.decide.recovery.foreign_storages import list_strange_storages
 from flightmode.model.backups.witness_wal import StandbyWal
 from flightmode.model.cluster.action import CompleteStandby
 from flightmode.model.cluster.old_sentences import describe_end, name_silent_copy

@@ -9,7 +9,7 @@ import pytest
 
 from flightmode.agent.list_copies import list_copies
 from flightmode.decide import decide
-from flightmode.decide.plan_completion import plan_completion
+from flightmode.decide.recovery.plan_completion import plan_completion
 from flightmode.errors.base import LossPreview
 from flightmode.model.backups.witness_wal import StandbyWal
 from flightmode.model.cluster.action import (
@@ -27,19 +27,18 @@ from flightmode.model.cluster.cluster_state import (
     StandbyCompletion,
     TimelineSkip,
 )
-from flightmode.model.cluster.member import ObservedMember
+from flightmode.model.cluster.member import ObservedMember, WalEndReport
 from flightmode.model.cluster.old_sentences import FORCED, LONGEST
-from flightmode.model.cluster.term_cause import TermCause, TermKind
 from flightmode.model.cluster.view import JobKind, JobResult, View
 from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.model.wal.copy_survey import CopySurvey
 from flightmode.model.wal.longest_history import Copy, LongestHistory, SilentCopy, WalRange, build_node_copy
 from flightmode.model.wal.lsn import Lsn
-from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.postgres.datadir.begin_timeline import begin_timeline
 from flightmode.store import codec
-from tests.unit.decide.compare_at_start_setup import FAILED, MORE, answered, booted, fra, stored_on_5
+from tests.unit.decide.recovery.after_boot_setup import FAILED, MORE, SURVEY, answered, booted, fra, stored_on_5
 from tests.unit.decide.views import (
+    AMS,
     CRASHED,
     DETACHED,
     FRA,
@@ -47,10 +46,13 @@ from tests.unit.decide.views import (
     IDLE,
     NOW_S,
     ON_3,
+    PRIMARY,
     SOLO,
+    STANDBY,
     STOPPED,
     STOPPED_STANDBY,
     SYNC,
+    follower,
     member,
     memory,
     request,
@@ -73,23 +75,18 @@ DEAD = fra(ago_s=99)
     ("seen_now", "step"),
     [
         (replace(booted(SYNC, fra(), EQUAL), results=()), "ListCopies"),
-        (booted(SYNC, fra(), SILENT), "StartPostgres"),
+        (booted(SYNC, fra(), EQUAL), "StartPostgres"),
         (booted(SOLO, fra(), EQUAL), "StartPostgres"),
         (booted(SOLO, fra(), build_node_copy("abandoned", ON_3.truncate_at(2), MORE)), "StartPostgres"),
-        (replace(booted(SYNC, DEAD, EQUAL), server=STOPPED), "reserve timeline"),
-        (replace(booted(SOLO, fra(), SILENT), server=STOPPED), "StartPostgres"),
+        (booted(SYNC, fra(), SILENT), "reserve timeline"),
+        (replace(booted(SOLO, DEAD, EQUAL), server=STOPPED), "reserve timeline"),
         (booted(SYNC, fra(MORE), EQUAL), "switch over"),
         (booted(SOLO, fra(MORE), AHEAD), "switch over"),
         (booted(RESERVED, fra(MORE), EQUAL, was_promotable=("fra",)), "switch over"),
         (booted(RESERVED, fra(), EQUAL, starting_since_s=NOW_S, was_promotable=("fra",)), "switch over"),
-        (booted(SYNC, fra(is_final=False), EQUAL), ""),
-        (booted(SYNC, fra(MORE, ago_s=99), EQUAL, 59), ""),
-        (booted(SYNC, fra(MORE, ago_s=99), EQUAL, 61), "reserve timeline"),
-        (booted(SYNC, DEAD, EQUAL), "reserve timeline"),
-        (booted(SOLO, fra(), SILENT), "reserve timeline"),
         (booted(SYNC, fra(), AHEAD), "reserve timeline"),
         (booted(RESERVED, fra(), EQUAL), "reserve timeline"),
-        (replace(booted(SOLO, DEAD, AHEAD), server=DETACHED), "pass over"),
+        (replace(booted(SOLO, DEAD, AHEAD), server=DETACHED), "CompleteStandby"),
         (replace(booted(replace(SOLO, reason=FORCED), DEAD, AHEAD), server=DETACHED), "CompleteStandby"),
     ],
 )
@@ -113,7 +110,7 @@ async def test_half_a_record_is_no_further_wal_and_a_failed_look_keeps_our_end(
     own, ports = build_node_copy("ams", ON_3, Lsn(8000)), AsyncMock()
     ports.read_local_copy.return_value = own, Lsn(16384)
     ports.survey.side_effect = [CopySurvey((build_node_copy("wit", ON_3, Lsn(theirs)),)) if theirs else OSError()]
-    first, second = (await list_copies(ListCopies(3, "1", Copy("ams", ON_3), 2), ports, ports)).copies
+    first, second = (await list_copies(ListCopies(3, "1", Copy("ams", ON_3), 2), ports, ports, None)).copies
     assert (first, second.end if isinstance(second, Copy) else None) == (own, counted)
 
 
@@ -122,20 +119,13 @@ def test_the_journal_and_the_api_can_read_the_copies() -> None:
     assert codec.load(View, codec.dump(before)) == before
 
 
-@pytest.mark.parametrize("server", [DETACHED, STOPPED_STANDBY])
-@pytest.mark.parametrize(("end", "step"), [(HERE, "StartPostgres"), (MORE, "reserve timeline")])
-def test_a_clean_stop_does_not_excuse_a_live_standby_that_had_more(server: Any, end: Lsn, step: str) -> None:
-    last = seen(member(FRA, server, history=ON_3, position=end))
-    assert verbs(decide(replace(booted(SYNC, last, EQUAL, 61), server=STOPPED))) == [step]
-
-
 def test_a_start_without_the_standby_skips_a_timeline() -> None:
-    reserve = decide(before := booted(SYNC, DEAD, EQUAL))
+    reserve = decide(before := booted(SYNC, DEAD, EQUAL, 61))
     swap = reserve.actions[0]
     assert isinstance(swap, SwapState)
     assert (swap.state.mode, swap.state.timeline, swap.state.previous) == (CommitMode.SOLO, 5, None)
     start = decide(replace(before, store=replace(before.store, state=swap.state), memory=reserve.memory))
-    assert StartPostgres(PostgresRole.PRIMARY, 3, None, None, (4,)) in start.actions
+    assert StartPostgres(PostgresRole.PRIMARY, 3, None, None, (4,), True) in start.actions
 
 
 def test_only_a_person_gives_up_wal_that_was_seen() -> None:
@@ -155,7 +145,7 @@ def test_only_a_person_gives_up_wal_that_was_seen() -> None:
 
 
 def forced_and_booted(*ended: JobResult, **options: bool) -> View:
-    before = booted(replace(SOLO, reason=FORCED, passed_over=("fra",)), DEAD, AHEAD)
+    before = booted(replace(SOLO, reason=FORCED, passed_over=("fra",), timeline=5), DEAD, AHEAD, 99, new_timeline=5)
     asked = (request(RequestKind.FAILOVER, "ams", **options),) if options else ()
     return replace(
         before, server=DETACHED, results=(*before.results, *ended), store=replace(before.store, requests=asked)
@@ -235,14 +225,16 @@ def test_each_boot_tells_a_foreign_timeline_from_one_that_the_disks_have_lost(
     for timeline in (7, 9):
         before = booted(state, DEAD, stored_on_5(fork, is_guessed=is_guessed), 61)
         asked = decide(replace(before, results=())).memory
-        reserve = decide(replace(before, memory=replace(asked, comparing_since_s=NOW_S - 61)))
+        reserve = decide(
+            replace(before, memory=replace(asked, comparing_since_s=NOW_S - 61, sign_of_life_s=NOW_S - 61))
+        )
         swap = reserve.actions[0]
         assert isinstance(swap, SwapState)
         state = swap.state
         assert state.timeline == timeline
         start = decide(replace(before, store=replace(before.store, state=state), memory=reserve.memory))
         role, skipped = (PostgresRole.STANDBY, ()) if is_lacking else (PostgresRole.PRIMARY, tuple(range(4, timeline)))
-        assert StartPostgres(role, 3, None, None, skipped) in start.actions
+        assert StartPostgres(role, 3, None, None, skipped, not is_lacking) in start.actions
 
 
 @pytest.mark.parametrize("reserved", [5, 6])
@@ -266,7 +258,7 @@ def test_a_claimant_of_the_sync_set_drops_no_wal_that_it_has_seen(ended: JobResu
 async def test_the_listing_keeps_that_a_history_is_guessed() -> None:
     own, storage, ports = build_node_copy("ams", ON_3, HERE), stored_on_5(HERE, is_guessed=True), AsyncMock()
     ports.read_local_copy.return_value, ports.survey.return_value = (own, HERE), CopySurvey((storage,))
-    assert (await list_copies(ListCopies(3, "1", own, 2), ports, ports)).copies == (own, storage)
+    assert (await list_copies(ListCopies(3, "1", own, 2), ports, ports, None)).copies == (own, storage)
 
 
 async def test_a_hidden_tablespace_leaves_the_new_timeline_to_a_promotion(tmp_path: Path) -> None:
@@ -292,7 +284,7 @@ def test_the_number_of_a_new_claim_does_not_vouch_for_a_stored_timeline() -> Non
     assert "--trust-backups" in str(decide(replace(before, store=replace(before.store, saw_term_begin=True))).problem)
 
 
-def with_copy(before: View, copy: Copy) -> View:
+def with_copy(before: View, copy: Copy | SilentCopy) -> View:
     return replace(before, results=(replace(before.results[0], copies=(*before.results[0].copies, copy)),))
 
 
@@ -320,7 +312,7 @@ def test_the_leader_goes_on_after_either_answer(fork: int) -> None:
     complete = replace(DETACHED, history=stored.history, replayed=stored.end)
     assert Promote(3, (6,)) in decide(replace(trusted, server=complete)).actions
     rejected = answered(before, drop_commits=True)
-    assert StartPostgres(PostgresRole.PRIMARY, 3, None, None, (4, 5, 6)) in decide(rejected).actions
+    assert StartPostgres(PostgresRole.PRIMARY, 3, None, None, (4, 5, 6), True) in decide(rejected).actions
     plan = plan_of(with_copy(rejected, AHEAD), AHEAD, stored)
     assert (plan.history, plan.end, plan.left_out) == (ON_3, MORE, ())
 
@@ -339,38 +331,85 @@ def test_a_storage_that_answers_only_the_job_adds_no_unknown_timeline() -> None:
     assert (plan.history, plan.end, len(plan.left_out)) == (ON_3, MORE, 1)
 
 
-CLAIMED = replace(SOLO, passed_over=("fra",))
-BACK = seen(member(FRA, CRASHED))
-HOLE = replace(FAILED, error_preview=LossPreview(HERE, ()))
-SERVED = build_node_copy("the witness", TimelineHistory(4, (*ON_3.ancestors, TimelineSwitch(3, HERE))), MORE)
+def read_swap(before: View) -> ClusterState:
+    (state,) = (action.state for action in decide(before).actions if isinstance(action, SwapState))
+    return state
 
 
-def stuck(
-    state: ClusterState = CLAIMED, previous: ObservedMember = BACK, witness: Copy = AHEAD, ended: JobResult = HOLE
-) -> View:
-    before = booted(state, previous, witness)
-    return replace(before, server=DETACHED, results=(*before.results, ended))
+def test_a_start_that_has_every_commit_takes_the_next_number_beside_a_silent_copy() -> None:
+    """A longer log of the witness then raises no alarm, because nothing in its tail was acknowledged."""
+    before = booted(SYNC, fra(), SILENT)
+    reserved = read_swap(before)
+    assert (reserved.timeline, reserved.skips) == (4, ())
+    start = decide(replace(before, store=replace(before.store, state=reserved), memory=decide(before).memory))
+    assert StartPostgres(PostgresRole.PRIMARY, 3, None, None, (), begins_timeline=True) in start.actions
 
 
-def test_a_claimant_that_cannot_get_the_wal_stops_and_hands_the_lead_back() -> None:
-    stop = decide(stuck())
-    assert verbs(stop) == ["StopPostgres"]
-    swap = decide(replace(stuck(), server=STOPPED_STANDBY, memory=stop.memory)).actions[0]
-    assert isinstance(swap, SwapState)
-    assert (swap.state.leader, swap.state.passed_over) == ("fra", ())
+@pytest.mark.parametrize(("state", "timeline"), [(SYNC, 4), (SOLO, 5)])
+def test_only_a_longer_standby_outside_the_sync_set_skips_a_number(state: ClusterState, timeline: int) -> None:
+    given = read_swap(booted(state, fra(MORE), SILENT))
+    assert (given.leader, given.timeline, given.passed_over) == ("fra", timeline, ("ams",))
+
+
+def test_a_person_who_gives_commits_up_makes_the_leader_skip_a_number_after_all() -> None:
+    before = booted(replace(SOLO, previous=None, timeline=4), fra(), AHEAD, new_timeline=4)
+    consent = request(RequestKind.FAILOVER, "ams", drop_commits=True)
+    assert read_swap(replace(before, store=replace(before.store, requests=(consent,)))).timeline == 6
+
+
+def old_primary(end: Lsn | None, survey_id: int = SURVEY) -> ObservedMember:
+    return seen(member(FRA, CRASHED, history=ON_3, reports_wal_end=True, wal_end=WalEndReport(survey_id, end)))
+
+
+def claimant(previous: ObservedMember, witness: Copy = EQUAL, waited_s: float = 1, **known: object) -> View:
+    return replace(booted(replace(SOLO, timeline=4), previous, witness, waited_s, **known), server=DETACHED)
+
+
+def test_a_claimant_gives_the_lead_back_to_an_old_primary_that_alone_has_more() -> None:
+    given = read_swap(claimant(old_primary(MORE)))
+    assert (given.leader, given.timeline, given.passed_over) == ("fra", 4, ())
+
+
+def test_a_claimant_takes_the_wal_from_the_witness_while_that_works() -> None:
+    before = claimant(old_primary(MORE), AHEAD)
+    assert verbs(decide(before)) == ["CompleteStandby"]
+    assert read_swap(replace(before, results=(*before.results, FAILED))).leader == "fra"
 
 
 @pytest.mark.parametrize(
-    "before",
-    [
-        stuck(previous=DEAD),
-        stuck(witness=SERVED),
-        stuck(ended=FAILED),
-        stuck(ended=replace(HOLE, error_preview=LossPreview(HERE, ("the storage",)))),
-        stuck(replace(CLAIMED, reason=FORCED)),
-        stuck(replace(CLAIMED, cause=TermCause(3, TermKind.RETURNED))),
-        replace(stuck(), store=replace(stuck().store, requests=(request(RequestKind.FAILOVER, "ams"),))),
-    ],
+    ("previous", "is_promoted"),
+    [(old_primary(HERE), True), (old_primary(None), True), (DEAD, True), (old_primary(HERE, SURVEY - 1), False)],
 )
-def test_a_claimant_keeps_the_lead_unless_handing_back_is_safe_and_helps(before: View) -> None:
-    assert not {"StopPostgres", "hand back", "Promote"} & {*verbs(decide(before))}
+def test_a_claimant_waits_only_for_an_old_primary_that_lives_and_has_not_answered(
+    previous: ObservedMember, is_promoted: bool
+) -> None:
+    assert (Promote(3, ()) in decide(claimant(previous)).actions) == is_promoted
+
+
+@pytest.mark.parametrize(("waited_s", "is_promoted"), [(59, False), (61, True)])
+def test_a_silent_old_primary_gets_a_minute_if_the_witness_had_fallen_behind(
+    waited_s: float, is_promoted: bool
+) -> None:
+    lagging = build_node_copy("the witness", ON_3, Lsn(HERE - 8))
+    assert (Promote(3, ()) in decide(claimant(DEAD, lagging, waited_s)).actions) == is_promoted
+
+
+def test_a_claimant_whose_last_record_shows_lost_wal_waits_a_minute_and_then_skips_a_number() -> None:
+    reported = (build_node_copy("ams", ON_3, MORE),)
+    assert verbs(decide(claimant(DEAD, waited_s=59, reported_wal=reported))) == []
+    assert read_swap(claimant(DEAD, waited_s=61, reported_wal=reported)).timeline == 6
+
+
+def test_a_new_agent_remembers_its_last_record_until_its_standby_has_caught_up() -> None:
+    members = (seen(member(AMS, PRIMARY, position=MORE)), seen(member(FRA, STANDBY, replayed=MORE)))
+    behind = follower(store=store(members=members), memory=memory(is_wal_unproven=True))
+    assert decide(behind).memory.reported_wal == (build_node_copy("fra", ON_3, MORE),)
+    assert decide(behind).memory.is_wal_unproven
+    assert not decide(replace(behind, server=replace(STANDBY, position=MORE))).memory.is_wal_unproven
+
+
+def test_only_the_second_attempt_to_add_wal_asks_a_silent_storage_again() -> None:
+    before = with_copy(claimant(DEAD, AHEAD, 99), SilentCopy("the first storage", "it hangs"))
+    again = replace(before, results=(*before.results, replace(FAILED, ended_s=NOW_S - 60)))
+    orders = [action for step in (before, again) for action in decide(step).actions]
+    assert [order.unasked for order in orders if isinstance(order, CompleteStandby)] == [("the first storage",), ()]

@@ -9,7 +9,7 @@ from flightmode.model.cluster.action import ExtendRequest, FinishRequest
 from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
 from flightmode.model.cluster.view import JobKind, RunningAgentJob, View
 from tests.unit.decide import views as v
-from tests.unit.decide.compare_at_start_setup import FAILED, MORE, answered, booted, fra, stored_on_5
+from tests.unit.decide.recovery.after_boot_setup import FAILED, MORE, answered, booted, fra, stored_on_5
 
 TRUST = v.request(RequestKind.FAILOVER, "ams", trust_backups=True)
 ASKING = booted(v.SYNC, fra(), stored_on_5(v.HERE, is_guessed=False))
@@ -44,7 +44,7 @@ def test_a_primary_alone_is_no_success(answer: ClusterRequest | None) -> None:
 
 
 def test_the_request_ends_before_another_node_gets_the_lead() -> None:
-    behind = answered(booted(v.SYNC, fra(MORE), stored_on_5(MORE, is_guessed=False)), trust_backups=True)
+    behind = booted(v.SYNC, fra(MORE), stored_on_5(MORE, is_guessed=False), storage_answer=TRUST)
     assert list_outcomes(behind) == [False]
 
 

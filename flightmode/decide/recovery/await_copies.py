@@ -1,0 +1,109 @@
+"""Holds a leader's start while a copy that may have more WAL can still answer (S15).
+
+A timeout may cost availability, but never a commit.  So there is no time limit while a machine shows a sign of
+life.  A storage has no such sign except its answer, and is not awaited.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+from flightmode.decide.builders import SOON_S, make_decision
+from flightmode.decide.member_freshness import is_member_fresh
+from flightmode.decide.operator_requests import request_for_this_node
+from flightmode.decide.primary_permission import cluster_state_of
+from flightmode.decide.recovery.add_wal import is_loss_accepted
+from flightmode.decide.recovery.survey import (
+    Survey,
+    build_survey_action,
+    has_lost_wal,
+    has_term_served,
+    is_every_commit_found,
+    list_lacking,
+)
+from flightmode.errors.base import LossPreview
+from flightmode.model.cluster.action import FinishRequest
+from flightmode.model.cluster.cluster_state import RequestKind
+from flightmode.model.cluster.decision import Decision
+from flightmode.model.cluster.member import MemberRecord, NodeKind
+from flightmode.model.cluster.view import View
+from flightmode.model.wal.copy_survey import WITNESS_COPY
+from flightmode.model.wal.longest_history import build_node_copy
+
+SILENT_MACHINE_S: Final = 60.0
+"""How long a machine without any sign of life is awaited, if it may have the only copy of a commit."""
+_MAY_HAVE_MORE: Final = "which may have commits that this node lacks"
+_ASK_AGAIN_S: Final = 2.0
+_LOOK_S: Final = 0.1
+
+
+def await_copies(view: View, survey: Survey) -> Decision | None:
+    """Return the next step of the wait.  None: nothing is awaited, or a person has ended the wait."""
+    if view.memory.new_timeline is not None:
+        return None
+    unanswered = list_unanswered(view, survey)
+    alive = [name for name in unanswered if _is_machine_alive(view, survey, name)]
+    # A node that has more WAL gets the lead as soon as it can take it.
+    alive += [node.name for node in survey.nodes if survey.exceeds_stores(node)]
+    if alive:
+        heard = replace(view, memory=replace(view.memory, sign_of_life_s=view.now_s))
+        return _wait(heard, survey, f"waiting for {' and '.join(alive)}, {_MAY_HAVE_MORE}")
+    if unanswered:
+        why = f"waiting up to {SILENT_MACHINE_S:g} s for {' and '.join(unanswered)}, {_MAY_HAVE_MORE}"
+        return _wait(view, survey, why)
+    return None
+
+
+def list_unanswered(view: View, survey: Survey) -> list[str]:
+    """Return the machines whose answer is still awaited."""
+    if view.memory.new_timeline is not None or is_every_commit_found(view, survey):
+        return []
+    silent_s = view.now_s - max(view.memory.sign_of_life_s, view.store.answers_since_s)
+    is_in_time = silent_s < SILENT_MACHINE_S
+    awaited = []
+    for member in survey.silent_nodes:
+        if _is_machine_alive(view, survey, member.name) or (is_in_time and _may_have_only_copy(view, survey, member)):
+            awaited.append(member.name)
+    witness = view.store.find_member(view.policy.wal_witness or "")
+    may_answer = any(copy.name == WITNESS_COPY and not copy.is_final for copy in survey.silent_stores)
+    if witness is None or not witness.knows_witness_wal or not may_answer:
+        return awaited
+    return [*awaited, witness.name] if is_in_time or _is_machine_alive(view, survey, witness.name) else awaited
+
+
+def _may_have_only_copy(view: View, survey: Survey, member: MemberRecord) -> bool:
+    """Whether a commit that this node's disk has lost would be on that silent node alone."""
+    if member.name in cluster_state_of(view).sync or has_lost_wal(view, survey):
+        return True
+    if has_term_served(view, survey) or member.name != cluster_state_of(view).previous or member.history is None:
+        return False
+    # A standby takes over from a silent primary at once only if a third copy has kept up with that primary.
+    last_report = build_node_copy(member.name, member.history, member.position)
+    return all(list_lacking(copy, (last_report,)) for copy in (*survey.nodes, *survey.stores))
+
+
+def _is_machine_alive(view: View, survey: Survey, name: str) -> bool:
+    """Whether its agent or its etcd member runs.  A database node of an older release may never answer."""
+    member = view.store.find_member(name)
+    if member is None or (member.kind is NodeKind.DATABASE and not member.reports_wal_end):
+        return False
+    return is_member_fresh(view, name) or name in survey.live_machines
+
+
+def _wait(view: View, survey: Survey, why: str) -> Decision | None:
+    """Repeat the survey, and answer a person who wants to go on without the awaited copies."""
+    problem = (
+        f"FM634: {view.me.name} is {why}. To go on without those commits, type "
+        f"`flightmode failover --to {view.me.name} --accept-data-loss --drop-commits`"
+    )
+    request = request_for_this_node(view, RequestKind.FAILOVER)
+    if request is not None and not request.trust_backups:
+        has_seen_loss = request.preview is None or request.preview.covers_silence(set(survey.unknown))
+        if is_loss_accepted(view) and has_seen_loss:
+            return None
+        preview = LossPreview(int(survey.own.end), survey.unknown)
+        refusal = FinishRequest(request, False, f"{view.me.name} was not promoted. {problem}", preview=preview)
+        return make_decision(view, "leading: await copies", why, refusal, problem=problem, wake_s=SOON_S)
+    waited_s = view.now_s - (view.memory.comparing_since_s or view.now_s)
+    ask_again = (build_survey_action(view),) if view.now_s - survey.ended_s >= _ASK_AGAIN_S else ()
+    reported = problem if waited_s >= view.policy.start_patience_s else None
+    return make_decision(view, "leading: await copies", why, *ask_again, problem=reported, wake_s=_LOOK_S)
