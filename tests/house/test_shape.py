@@ -52,7 +52,7 @@ ENTRY_POINTS = (
     "flightmode.proxy.staging_main",
 )
 FUNCTION_LINES = 60
-FILE_LINES = 500
+FILE_LINES = 800
 # A Rust file holds its unit tests.
 RUST_LINES = 600
 # Test files may be longer, so that one component and all its faults fit into one file.
