@@ -8,6 +8,7 @@ leader runs, or for a standby that needs the leader's WAL to become consistent.
 from dataclasses import replace
 
 from flightmode.decide.builders import recent_job_error
+from flightmode.decide.damaged_data import is_failure_caused_by_data
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.model.cluster.action import ReadWalEnd
 from flightmode.model.cluster.decision import Decision
@@ -44,12 +45,19 @@ def add_wal_end(view: View, record: MemberRecord) -> MemberRecord:
     result = _find_result(view, survey_id)
     if result is None:
         return record
-    data = view.server.data
-    is_unusable = view.server.is_marked_ahead or (data is not None and data.unfinished is not None)
     own = next((copy for copy in result.copies if isinstance(copy, Copy)), None)
-    if own is None or is_unusable:
+    if own is None or _is_data_unusable(view):
         return replace(record, wal_end=WalEndReport(survey_id, None))
     return replace(record, history=own.history, wal_end=WalEndReport(survey_id, own.end))
+
+
+def _is_data_unusable(view: View) -> bool:
+    """Whether this node could never lead with its data, however long its WAL is."""
+    server = view.server
+    if server.is_marked_ahead or server.data is None:
+        return server.is_marked_ahead
+    has_start_failed = server.failure is not None and is_failure_caused_by_data(server.failure)
+    return server.data.unfinished is not None or (server.data.was_primary and has_start_failed)
 
 
 def _find_open_survey(view: View) -> int:

@@ -14,6 +14,7 @@ from flightmode.model.cluster.cluster_state import ClusterState, RequestKind
 from flightmode.model.cluster.member import ObservedMember, WalEndReport
 from flightmode.model.cluster.view import JobKind, View
 from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView
+from flightmode.model.postgres.server_failure import FailureStage, ServerFailure
 from flightmode.model.wal.longest_history import SilentCopy, build_node_copy
 from tests.unit.decide import views as v
 from tests.unit.decide.recovery.after_boot_setup import MORE, SURVEY, booted, fra
@@ -147,6 +148,15 @@ def test_a_read_answers_only_the_survey_for_which_it_was_made(
     known = v.memory(answering=(SURVEY, v.NOW_S - 1), published_s=0.0)
     actions = decide(asked_follower(v.CRASHED, survey_id, results=(read,), memory=known)).actions
     assert [action.member.wal_end for action in actions if isinstance(action, Publish)] == [report]
+
+
+@pytest.mark.parametrize(("message", "end"), [("could not locate a valid checkpoint", None), ("No space left", MORE)])
+def test_an_old_primary_that_cannot_start_because_of_its_data_reports_no_wal(message: str, end: int | None) -> None:
+    read = replace(v.result(JobKind.WAL_END), copies=(build_node_copy("fra", v.ON_3, MORE),))
+    known = v.memory(answering=(SURVEY, v.NOW_S - 1), published_s=0.0)
+    server = replace(v.CRASHED, failure=ServerFailure(FailureStage.RECOVERY, message))
+    actions = decide(asked_follower(server, results=(read,), memory=known)).actions
+    assert [action.member.wal_end for action in actions if isinstance(action, Publish)] == [WalEndReport(SURVEY, end)]
 
 
 async def test_only_a_read_that_keeps_failing_counts_as_damage(monkeypatch: pytest.MonkeyPatch) -> None:
