@@ -6,7 +6,7 @@ from typing import Final
 
 import structlog
 
-from flightmode.errors import FlightmodeError, PostgresError, StoreError
+from flightmode.errors import DataUnreadable, FlightmodeError, PostgresError, StoreError
 from flightmode.model.backups.witness_wal import StandbyWal
 from flightmode.model.cluster.action import ListCopies
 from flightmode.model.wal.copy_survey import WITNESS_COPY, CopySurvey
@@ -23,12 +23,12 @@ _READ_AGAIN_S: Final = 1.0
 
 
 async def read_wal_end(local: LocalWal) -> CopySurvey:
-    """Return this node's copy, or none if its data is damaged.  Raises OSError, which proves no damage."""
+    """Return this node's copy, or none if its data is damaged.  Any error that it raises proves no damage."""
     for _ in range(_READ_ATTEMPTS):
         try:
             own, _next_end = await local.read_local_copy()
             return CopySurvey((own,))
-        except PostgresError as failure:
+        except DataUnreadable as failure:
             _log.warning("could not read this node's WAL", why=str(failure))
             await asyncio.sleep(_READ_AGAIN_S)
     return CopySurvey()

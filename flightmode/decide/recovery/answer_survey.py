@@ -15,6 +15,7 @@ from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.member import MemberRecord, WalEndReport
 from flightmode.model.cluster.view import JobKind, JobResult, View
 from flightmode.model.postgres.postgres_state import PostgresRunState
+from flightmode.model.postgres.server_failure import FailureStage
 from flightmode.model.wal.longest_history import Copy
 
 
@@ -33,7 +34,7 @@ def add_wal_end_job(view: View, decision: Decision) -> Decision:
     # A primary that has not been fenced yet may still write.
     if view.server.run in (PostgresRunState.PRIMARY, PostgresRunState.ABSENT):
         return decision
-    if _find_result(view, survey_id) is not None or recent_job_error(view, JobKind.WAL_END):
+    if _is_data_unusable(view) or _find_result(view, survey_id) or recent_job_error(view, JobKind.WAL_END):
         return decision
     memory = replace(decision.memory, answering=(survey_id, view.now_s))
     return replace(decision, actions=(ReadWalEnd(view.memory.term),), memory=memory)
@@ -42,11 +43,13 @@ def add_wal_end_job(view: View, decision: Decision) -> Decision:
 def add_wal_end(view: View, record: MemberRecord) -> MemberRecord:
     """Put the answer into this node's record, for as long as the leader asks."""
     survey_id = _find_open_survey(view)
+    if survey_id and _is_data_unusable(view):
+        return replace(record, wal_end=WalEndReport(survey_id, None))
     result = _find_result(view, survey_id)
     if result is None:
         return record
     own = next((copy for copy in result.copies if isinstance(copy, Copy)), None)
-    if own is None or _is_data_unusable(view):
+    if own is None:
         return replace(record, wal_end=WalEndReport(survey_id, None))
     return replace(record, history=own.history, wal_end=WalEndReport(survey_id, own.end))
 
@@ -54,10 +57,14 @@ def add_wal_end(view: View, record: MemberRecord) -> MemberRecord:
 def _is_data_unusable(view: View) -> bool:
     """Whether this node could never lead with its data, however long its WAL is."""
     server = view.server
-    if server.is_marked_ahead or server.data is None:
-        return server.is_marked_ahead
-    has_start_failed = server.failure is not None and is_failure_caused_by_data(server.failure)
-    return server.data.unfinished is not None or (server.data.was_primary and has_start_failed)
+    if server.is_marked_ahead or (server.data is not None and server.data.unfinished is not None):
+        return True
+    if server.failure is None:
+        return False
+    # A standby with other damage is read all the same, because a shorter WAL proves that the leader's is complete.
+    was_primary = server.data is not None and server.data.was_primary
+    is_unreadable = server.failure.stage is FailureStage.CONTROL_FILES
+    return is_unreadable or (was_primary and is_failure_caused_by_data(server.failure))
 
 
 def _find_open_survey(view: View) -> int:

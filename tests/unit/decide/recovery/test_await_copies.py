@@ -24,6 +24,7 @@ SILENT = SilentCopy("the witness", "it is down")
 STARTING = fra(is_final=False)
 DEAD = fra(ago_s=999)
 HOUR_S = 3600
+ZEROED = PostgresView(PostgresRunState.STOPPED, failure=ServerFailure(FailureStage.CONTROL_FILES, "it is damaged"))
 
 
 def is_waiting(before: View) -> bool:
@@ -124,6 +125,7 @@ def asked_follower(server: PostgresView, survey_id: int = SURVEY, **changes: obj
         (v.CRASHED, SURVEY, True),
         (PostgresView(PostgresRunState.STARTING), SURVEY, True),
         (v.CRASHED, 0, False),
+        (ZEROED, SURVEY, False),
         (replace(v.STANDBY, starved=True), SURVEY, False),
     ],
 )
@@ -157,6 +159,11 @@ def test_an_old_primary_that_cannot_start_because_of_its_data_reports_no_wal(mes
     server = replace(v.CRASHED, failure=ServerFailure(FailureStage.RECOVERY, message))
     actions = decide(asked_follower(server, results=(read,), memory=known)).actions
     assert [action.member.wal_end for action in actions if isinstance(action, Publish)] == [WalEndReport(SURVEY, end)]
+
+
+def test_a_node_with_a_damaged_control_file_says_so_at_once() -> None:
+    actions = decide(asked_follower(ZEROED, memory=v.memory(published_s=0.0))).actions
+    assert [action.member.wal_end for action in actions if isinstance(action, Publish)] == [WalEndReport(SURVEY, None)]
 
 
 async def test_only_a_read_that_keeps_failing_counts_as_damage(monkeypatch: pytest.MonkeyPatch) -> None:
