@@ -93,7 +93,9 @@ class SimCompleter:
             copies.append(Copy(WITNESS_COPY, log.history, (WalRange(Lsn(log.begin), Lsn(log.end)),)))
             self._offered[WITNESS_COPY] = list(log.records)
         elif asks_witness:
-            copies.append(SilentCopy(WITNESS_COPY, "it has no WAL" if answers else "it is silent", is_final=answers))
+            copies.append(
+                SilentCopy(WITNESS_COPY, "it has no WAL" if answers else "it is silent", has_answered=answers)
+            )
         if storage is not None:
             is_silent = storage.outages or STORAGE in unasked
             copies.append(SilentCopy(STORAGE, "it is silent") if is_silent else storage.as_copy())

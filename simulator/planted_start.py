@@ -59,7 +59,7 @@ _BUGS: tuple[tuple[str, str, str, *tuple[_Edit, ...]], ...] = (
         "a start that may lack commits takes the next number",
         _LATE,
         "I10",
-        (_START, "may_lack_commits or is_loss_accepted(view)", "is_loss_accepted(view)"),
+        (_START, "_may_lack_commits(view, survey) or is_loss_accepted(view)", "is_loss_accepted(view)"),
     ),
 )
 

@@ -1,5 +1,6 @@
-"""The job of a forced failover: gives the detached standby the longest history, and proves its replay.
+"""The job that gives a detached standby the longest history, and proves its replay.
 
+A forced failover runs it, and so does a leader that lacks WAL after a boot (`decide/recovery/`).
 An interruption leaves whole segments that continue the standby's WAL, or a rebuilt data directory with all
 of its WAL.  So the job may be repeated.
 """

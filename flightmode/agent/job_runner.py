@@ -73,15 +73,15 @@ class JobRunner:
             completion = value if isinstance(value, StandbyCompletion) else None
             survey = value if isinstance(value, CopySurvey) else CopySurvey()
             self._results[job.kind] = JobResult(
-                job.kind,
-                job.term,
-                self._clock.now_s(),
-                error,
-                completion,
-                survey.copies,
-                case,
-                preview,
-                survey.live_machines,
+                kind=job.kind,
+                term=job.term,
+                ended_s=self._clock.now_s(),
+                error=error,
+                completion=completion,
+                copies=survey.copies,
+                error_case=case,
+                error_preview=preview,
+                live_machines=survey.live_machines,
             )
             self.running = None
             self._wakeup.set()

@@ -82,22 +82,22 @@ class WitnessAndStorages:
             await run_in_thread(create_empty_directory, config, each)
         self._size = await add_to_standby.read_segment_bytes(config)
         asked = [name for name in self.storages if name not in unasked]
-        looks = asyncio.gather(*(self._ask_storage(name, standby, min(within_s, _LIST_S)) for name in asked))
+        storage_queries = asyncio.gather(*(self._ask_storage(name, standby, min(within_s, _LIST_S)) for name in asked))
         skipped = [
             SilentCopy(name, "it has not answered") for name in (WITNESS_COPY, *self.storages) if name in unasked
         ]
         try:
             has_witness = asks_witness and self.source and WITNESS_COPY not in unasked
-            found = await self._ask_witness(standby, within_s) if has_witness else CopySurvey()
+            witness_survey = await self._ask_witness(standby, within_s) if has_witness else CopySurvey()
             # An older log comes last, so that it only gives what no other copy has.
-            stored = [each for each in await looks if each is not None]
-            copies = (*found.copies[:1], *stored, *found.copies[1:], *skipped)
+            stored = [each for each in await storage_queries if each is not None]
+            copies = (*witness_survey.copies[:1], *stored, *witness_survey.copies[1:], *skipped)
         finally:
-            looks.cancel()
-            await asyncio.gather(looks, return_exceptions=True)
+            storage_queries.cancel()
+            await asyncio.gather(storage_queries, return_exceptions=True)
         self._copies = {each.name: each for each in copies if isinstance(each, Copy)}
         sizes = (each.database_bytes for _, catalog in self._stored.values() for each in catalog.contents.complete)
-        return replace(found, copies=copies, rebuild_bytes=max([_LEAST_REBUILD_BYTES, *sizes]))
+        return replace(witness_survey, copies=copies, rebuild_bytes=max([_LEAST_REBUILD_BYTES, *sizes]))
 
     def _locate_files(self, copy: str) -> Path:
         return self._place / copy.replace(" ", "-")
@@ -140,17 +140,17 @@ class WitnessAndStorages:
         except WitnessWalUnavailable as failure:
             # The first segment may hold only what the standby has.
             has_more = has_more or len(await run_in_thread(_list_segment_sizes, place)) > 1
-            silent = SilentCopy(WITNESS_COPY, failure.message, await self._has_witness_no_more(standby, until_s))
+            silent = SilentCopy(WITNESS_COPY, failure.message, await self._witness_has_no_later_wal(standby, until_s))
             return CopySurvey((silent,), failure.message if has_more else None)
         if log.system_identifier != standby.system_identifier:
-            return CopySurvey((SilentCopy(WITNESS_COPY, "its newest WAL is of another database", is_final=True),))
+            return CopySurvey((SilentCopy(WITNESS_COPY, "its newest WAL is of another database", has_answered=True),))
         older = await self._ask_older_logs(log, history, since, until_s)
         damage = None if log.problem is None else f"the witness's WAL broke off at {log.end}: {log.problem}"
         if damage is not None and not has_more and log.end <= find_shared_end(standby.history, history, standby.end):
-            return CopySurvey((SilentCopy(WITNESS_COPY, damage, is_final=True), *older))
+            return CopySurvey((SilentCopy(WITNESS_COPY, damage, has_answered=True), *older))
         return CopySurvey((Copy(WITNESS_COPY, history, (WalRange(log.begin, log.end),)), *older), damage)
 
-    async def _has_witness_no_more(self, standby: StandbyWal, until_s: float) -> bool:
+    async def _witness_has_no_later_wal(self, standby: StandbyWal, until_s: float) -> bool:
         """Whether a witness that gave no WAL lists none beyond this node's end either, as a new one does."""
         try:
             async with limit_time(min(until_s - time.monotonic(), _WITNESS_LIST_S)):

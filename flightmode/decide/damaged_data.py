@@ -51,7 +51,7 @@ def is_login_refused_for_damage(refused: LoginRefusal) -> bool:
 
 
 def is_failure_caused_by_data(failure: ServerFailure) -> bool:
-    """Whether a new copy would end this failure.  The postmaster reads little of the data, so it must name a file."""
+    """Whether a new copy would end this failure.  An error of the postmaster counts only if it names a data file."""
     if failure.stage in (FailureStage.CONTROL_FILES, FailureStage.WAL_GONE):
         return True
     if _is_caused_elsewhere(failure.sqlstate, f"{failure.message} {failure.detail}"):
@@ -60,7 +60,7 @@ def is_failure_caused_by_data(failure: ServerFailure) -> bool:
 
 
 def _is_caused_elsewhere(sqlstate: str, message: str) -> bool:
-    """No copy brings disk space or a library.  The file's name tells, because the words may be in any language."""
+    """Whether the cause lies outside the data directory: resources, permissions, settings or a library."""
     if sqlstate.startswith(_OF_MACHINE) or _OF_MACHINE_WORDS.search(message):
         return True
     if sqlstate == _NO_FILE and _QUOTE.search(message):
@@ -80,7 +80,7 @@ def _has_failure_lasted(view: View) -> bool:
     return since_s is not None and view.now_s - since_s >= COPY_AFTER_S
 
 
-def _has_used_its_copy(view: View) -> bool:
+def _is_copy_rate_limited(view: View) -> bool:
     """Whether the last copy for damage is recent, or has not helped.  A copy that failed does not count."""
     copied_s = view.memory.found_damaged_s
     if copied_s is None:
@@ -94,7 +94,7 @@ def _has_used_its_copy(view: View) -> bool:
 
 
 def _may_take_copy(view: View) -> bool:
-    return view.job is None and cluster_state_of(view).pause is None and not _has_used_its_copy(view)
+    return view.job is None and cluster_state_of(view).pause is None and not _is_copy_rate_limited(view)
 
 
 def stop_for_new_copy(view: View, symptom: str) -> Decision | None:
@@ -147,7 +147,7 @@ def report_damage(view: View, decision: Decision) -> Decision:
         problem += f": {damage.message}"
     if view.job is not None and view.job.kind == JobKind.CLONE:
         outlook = "Its data is damaged, so it is taking a new copy"
-    elif _has_used_its_copy(view):
+    elif _is_copy_rate_limited(view):
         outlook = (
             "It has already taken a new copy because of damaged data, so it takes no other now: "
             f"check its disk, and then type `flightmode reinit {view.me.name}`"

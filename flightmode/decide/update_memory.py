@@ -44,16 +44,16 @@ def refresh_memory(view: View) -> View:
     """Return the view with its memory updated from the current observations."""
     state = view.store.state
     memory = view.memory
-    is_like_boot = memory.has_forgotten_renewals and view.server.run is PostgresRunState.STOPPED
-    if state is not None and (memory.term != state.term or is_like_boot):
-        is_given = state.term_cause.kind == TermKind.LONGEST_HISTORY
+    was_resumed_from_snapshot = memory.has_forgotten_renewals and view.server.run is PostgresRunState.STOPPED
+    if state is not None and (memory.term != state.term or was_resumed_from_snapshot):
+        leads_by_longest_history = state.term_cause.kind == TermKind.LONGEST_HISTORY
         memory = DecisionMemory(
             term=state.term,
             published=memory.published,
             published_s=memory.published_s,
             namesake=memory.namesake,
             namesake_s=memory.namesake_s,
-            is_wal_unproven=memory.is_wal_unproven or is_given or is_like_boot,
+            is_wal_unproven=memory.is_wal_unproven or leads_by_longest_history or was_resumed_from_snapshot,
             reported_wal=memory.reported_wal,
         )
     memory = _track_own_wal(view, memory)

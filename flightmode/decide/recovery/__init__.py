@@ -1,30 +1,42 @@
 """Gives a node the longest history before it becomes primary, if its own WAL may be incomplete (S14, S15).
 
 That is the case after a boot, because a disk may have lost flushed WAL, and in a forced failover, because
-the node is not in the sync set.  The failover of a healthy cluster does not come here.  Both cases take the
-same steps, and differ only in who accepts a silent copy:
+the node is not in the sync set.  The failover of a healthy cluster does not come here.  A *copy* is anything
+that holds WAL: a database node, the witness or a storage.  Both cases take the same steps, and differ in who
+gives up on a copy that does not answer:
 
-    step                         after a boot                            in a forced failover
-    1. Survey the copies         the other database nodes, the witness and both storages
-    2. Another node has more     it gets the lead                        the command names it, and stops
-    3. A copy is silent          wait while its machine shows signs      the command names it, and asks the person
-                                 of life, or until a person decides
-    4. Choose the timeline       skip a number if a commit may be lost   always skip a number
-    5. Add the missing WAL       fetch it from the witness and the storages, and prove its replay
+    step                        after a boot                              in a forced failover
+    1. Survey the copies        where does the WAL of each one end?       the same
+    2. Another node has more    it gets the lead                          the command names it, and stops
+    3. A copy is silent         go on if every acknowledged commit is     the command names it, and asks
+                                found.  Otherwise wait while its machine  the person
+                                is alive, and up to 60 s after that
+    4. Choose the timeline      keep it if all have answered and none     always skip a number
+                                has more.  Otherwise take the next
+                                number, or skip one if a commit may
+                                be lost
+    5. Complete the WAL         fetch what the witness and the storages   the same, if necessary on a
+                                have, and prove its replay                restored backup
 
-A primary continues its old timeline only if every copy has answered, and none has more.  So no two copies
-hold different WAL at one position of one timeline, and positions can be compared without reading any bytes.
-The number of a new timeline records what was left behind: after the next number, nothing beyond the fork was
-acknowledged, and a node with such WAL is rewound.  After a skipped number, that node keeps its data (FM633).
+Because of step 4, no two copies hold different WAL at one position of one timeline, so the survey compares
+only positions.  The number of a new timeline also records what was left behind.  After the next number, nothing
+beyond the fork was acknowledged, and a node with such WAL is rewound.  After a skipped number, that node keeps
+its data (FM633).
 
-Read the modules in this order:
+After a boot, the node already leads, and nobody attends it.  So it takes one step in each iteration of the loop,
+called from `leader.py` and `promotion.py`:
 
-    after_boot.py         steps 1 to 5 for a leader
-    survey.py             what the copies have answered, and what follows from that
-    answer_survey.py      the other database nodes' part of step 1
+    after_boot.py         the five steps; start here
+    survey.py             step 1: what the copies have answered, and what follows from that
+    answer_survey.py      step 1, on the other database nodes
     await_copies.py       step 3
-    add_wal.py            step 5 for a leader
-    forced_failover.py    steps 1 to 5 for a standby, before its claim
-    plan_completion.py    which WAL step 5 fetches; `agent/complete_standby.py` carries that plan out
-    foreign_storages.py   a storage with a timeline that no machine of the cluster knows
+    add_wal.py            step 5: starts the job below, and repeats it until it succeeds
+    foreign_storages.py   asks a person about a timeline that only a storage knows
+
+In a forced failover, the node claims the lead only in the end, and a person sees each refusal.  So one job takes
+steps 1, 2, 3 and 5, and the claim in `election.py` takes step 4:
+
+    forced_failover.py           starts the job, and reports its outcome
+    agent/complete_standby.py    the job, which both cases share
+    plan_completion.py           which WAL the job fetches from which copy
 """

@@ -74,12 +74,12 @@ def _begin_job(view: View, survey: Survey, unasked: tuple[str, ...]) -> Decision
 
 
 def _is_complete(view: View, survey: Survey, result: JobResult) -> bool:
-    """Whether the job has replayed all that the copies gave.  The rest is then only the start of a record."""
+    """Whether all fetched WAL is replayed.  Any bytes that are left are an incomplete record."""
     completion = result.completion
     if completion is None or view.server.replayed < completion.position:
         return False
-    unused = {*view.policy.database_nodes, *completion.silent}
-    is_wal_left = any(piece.copy in unused for piece in survey.lacking)
+    not_fetched_from = {*view.policy.database_nodes, *completion.silent}
+    is_wal_left = any(piece.copy in not_fetched_from for piece in survey.lacking)
     return not is_wal_left or (is_loss_accepted(view) and not _has_loss_grown(view, result))
 
 

@@ -15,8 +15,8 @@ from flightmode.decide.recovery.survey import (
     describe_lack,
     find_job_result,
     has_lost_wal,
-    has_term_served,
     is_every_commit_found,
+    may_have_been_primary,
     read_survey,
 )
 from flightmode.decide.successor import can_take_over
@@ -63,7 +63,7 @@ def add_new_timeline(view: View, start: StartPostgres) -> StartPostgres:
 
 
 def give_term_if_start_fails(view: View) -> Decision | None:
-    """Let the standby lead that was promotable until this start.  No commit was acknowledged since."""
+    """If PostgreSQL fails to start, give the lead to the former synchronous standby, which still has every commit."""
     memory = view.memory
     has_failed = memory.is_wal_unproven and memory.starting_since_s is not None and not memory.promote_asked
     standby = next((name for name in memory.was_promotable if can_take_over(view, name)), None)
@@ -91,7 +91,7 @@ def _begin_survey(view: View) -> Decision:
         comparing_since_s=view.now_s,
         sign_of_life_s=view.now_s,
         survey_id=state.renewal + 1,
-        reserved_before=state.timeline,
+        timeline_reserved_at_survey=state.timeline,
     )
     why = "checking that no copy has more WAL than this node"
     return make_decision(view, "leading: compare", why, build_survey_action(view), memory=memory)
@@ -112,22 +112,22 @@ def _give_term_to_longest(view: View, survey: Survey) -> Decision | None:
     cause = f"the WAL of {own.name} ends at {own.end}"
     may_drop_commits = not is_every_commit_found(view, survey)
     # An old primary that is behind may have pages that are newer than its WAL, which pg_rewind can't repair.
-    needs_copy = has_term_served(view, survey)
+    needs_copy = may_have_been_primary(view, survey)
     return _give_term(view, longest, cause, may_drop_commits=may_drop_commits, needs_copy=needs_copy)
 
 
 def _may_lead(view: View, survey: Survey, node: Copy) -> bool:
-    # Beside a lower bound of this node's WAL, a standby that lacks commits may seem to have more.
+    # If this node's end is only a lower bound, an asynchronous standby may wrongly appear to be ahead.
     if not survey.is_own_end_exact and node.name not in cluster_state_of(view).sync:
         return False
     if can_take_over(view, node.name):
         return True
-    # Nothing shows that a stopped node can start.  So it leads only if no store gives its WAL.
+    # A stopped node may fail to start.  So it leads only if no store has its WAL, or a fetch was already tried.
     member = view.store.find_member(node.name)
     if member is None or member.run is not PostgresRunState.STOPPED or member.fence_level == NO_FENCE:
         return False
-    attempt = find_job_result(view, JobKind.COMPLETE)
-    is_needed = survey.exceeds_stores(node) or attempt is not None
+    fetch_result = find_job_result(view, JobKind.COMPLETE)
+    is_needed = survey.exceeds_stores(node) or fetch_result is not None
     return is_needed and member.job is None and member.problem is None
 
 
@@ -165,18 +165,12 @@ def _reserve_timeline(view: View, survey: Survey) -> Decision | None:
     """
     state = cluster_state_of(view)
     why = _find_reason_for_timeline(view, survey)
-    has_served = has_term_served(view, survey)
-    may_lack_commits = (has_served or has_lost_wal(view, survey)) and not is_every_commit_found(view, survey)
-    may_drop_commits = may_lack_commits or is_loss_accepted(view)
-    if view.memory.new_timeline is None:
-        # A standby has the number of its claim.
-        is_needed = has_served or may_drop_commits or bool(survey.storages.doubted)
-    else:
-        is_needed = is_loss_accepted(view) and state.timeline == survey.own.history.timeline + 1
-    if why is None or not is_needed:
+    must_skip_number = _may_lack_commits(view, survey) or is_loss_accepted(view)
+    if why is None or not _needs_reservation(view, survey, must_skip_number=must_skip_number):
         return None
-    timeline = timeline_for_claim(view, forced=may_drop_commits)
+    timeline = timeline_for_claim(view, forced=must_skip_number)
     if survey.storages.highest_timeline > survey.own.history.timeline:
+        # Skip a number above the stores' timelines too.
         timeline = max(timeline, survey.storages.highest_timeline + 2)
     reserved = replace(
         state,
@@ -191,6 +185,20 @@ def _reserve_timeline(view: View, survey: Survey) -> Decision | None:
     memory = replace(view.memory, new_timeline=timeline, was_promotable=state.sync)
     why = f"{why}: taking timeline {timeline}"
     return make_decision(view, "leading: new timeline", why, swap, memory=memory, wake_s=SOON_S)
+
+
+def _may_lack_commits(view: View, survey: Survey) -> bool:
+    """Whether a copy that has not answered may have acknowledged commits beyond this node's WAL."""
+    is_suspect = may_have_been_primary(view, survey) or has_lost_wal(view, survey)
+    return is_suspect and not is_every_commit_found(view, survey)
+
+
+def _needs_reservation(view: View, survey: Survey, *, must_skip_number: bool) -> bool:
+    if view.memory.new_timeline is None:
+        # A standby that has claimed the lead already has the next number.
+        return may_have_been_primary(view, survey) or must_skip_number or bool(survey.storages.doubted)
+    # The next number is reserved, but a person has accepted a loss since.
+    return is_loss_accepted(view) and cluster_state_of(view).timeline == survey.own.history.timeline + 1
 
 
 def _find_reason_for_timeline(view: View, survey: Survey) -> str | None:

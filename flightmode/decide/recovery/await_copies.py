@@ -1,7 +1,8 @@
 """Holds a leader's start while a copy that may have more WAL can still answer (S15).
 
 A timeout may cost availability, but never a commit.  So there is no time limit while a machine shows a sign of
-life.  A storage has no such sign except its answer, and is not awaited.
+life.  A machine that is silent for 60 s is given up, and keeps its commits when it returns (FM633).
+A storage has no sign of life except its answer, and is not awaited.
 """
 
 from dataclasses import replace
@@ -16,9 +17,9 @@ from flightmode.decide.recovery.survey import (
     Survey,
     build_survey_action,
     has_lost_wal,
-    has_term_served,
     is_every_commit_found,
     list_lacking,
+    may_have_been_primary,
 )
 from flightmode.errors.base import LossPreview
 from flightmode.model.cluster.action import FinishRequest
@@ -32,6 +33,7 @@ from flightmode.model.wal.longest_history import build_node_copy
 SILENT_MACHINE_S: Final = 60.0
 """How long a machine without any sign of life is awaited, if it may have the only copy of a commit."""
 _MAY_HAVE_MORE: Final = "which may have commits that this node lacks"
+_ALARM_AFTER_S: Final = 10.0
 _ASK_AGAIN_S: Final = 2.0
 _LOOK_S: Final = 0.1
 
@@ -41,12 +43,12 @@ def await_copies(view: View, survey: Survey) -> Decision | None:
     if view.memory.new_timeline is not None:
         return None
     unanswered = list_unanswered(view, survey)
-    alive = [name for name in unanswered if _is_machine_alive(view, survey, name)]
+    without_limit = [name for name in unanswered if _is_machine_alive(view, survey, name)]
     # A node that has more WAL gets the lead as soon as it can take it.
-    alive += [node.name for node in survey.nodes if survey.exceeds_stores(node)]
-    if alive:
-        heard = replace(view, memory=replace(view.memory, sign_of_life_s=view.now_s))
-        return _wait(heard, survey, f"waiting for {' and '.join(alive)}, {_MAY_HAVE_MORE}")
+    without_limit += [node.name for node in survey.nodes if survey.exceeds_stores(node)]
+    if without_limit:
+        refreshed_view = replace(view, memory=replace(view.memory, sign_of_life_s=view.now_s))
+        return _wait(refreshed_view, survey, f"waiting for {' and '.join(without_limit)}, {_MAY_HAVE_MORE}")
     if unanswered:
         why = f"waiting up to {SILENT_MACHINE_S:g} s for {' and '.join(unanswered)}, {_MAY_HAVE_MORE}"
         return _wait(view, survey, why)
@@ -63,18 +65,24 @@ def list_unanswered(view: View, survey: Survey) -> list[str]:
     for member in survey.silent_nodes:
         if _is_machine_alive(view, survey, member.name) or (is_in_time and _may_have_only_copy(view, survey, member)):
             awaited.append(member.name)
-    witness = view.store.find_member(view.policy.wal_witness or "")
-    may_answer = any(copy.name == WITNESS_COPY and not copy.is_final for copy in survey.silent_stores)
-    if witness is None or not witness.knows_witness_wal or not may_answer:
-        return awaited
-    return [*awaited, witness.name] if is_in_time or _is_machine_alive(view, survey, witness.name) else awaited
+    witness = _find_unanswered_witness(view, survey)
+    if witness is not None and (is_in_time or _is_machine_alive(view, survey, witness)):
+        awaited.append(witness)
+    return awaited
+
+
+def _find_unanswered_witness(view: View, survey: Survey) -> str | None:
+    name = view.policy.wal_witness
+    member = None if name is None else view.store.find_member(name)
+    may_answer = any(copy.name == WITNESS_COPY and not copy.has_answered for copy in survey.silent_stores)
+    return name if member is not None and member.knows_witness_wal and may_answer else None
 
 
 def _may_have_only_copy(view: View, survey: Survey, member: MemberRecord) -> bool:
     """Whether a commit that this node's disk has lost would be on that silent node alone."""
     if member.name in cluster_state_of(view).sync or has_lost_wal(view, survey):
         return True
-    if has_term_served(view, survey) or member.name != cluster_state_of(view).previous or member.history is None:
+    if may_have_been_primary(view, survey) or member.name != cluster_state_of(view).previous or member.history is None:
         return False
     # A standby takes over from a silent primary at once only if a third copy has kept up with that primary.
     last_report = build_node_copy(member.name, member.history, member.position)
@@ -105,5 +113,5 @@ def _wait(view: View, survey: Survey, why: str) -> Decision | None:
         return make_decision(view, "leading: await copies", why, refusal, problem=problem, wake_s=SOON_S)
     waited_s = view.now_s - (view.memory.comparing_since_s or view.now_s)
     ask_again = (build_survey_action(view),) if view.now_s - survey.ended_s >= _ASK_AGAIN_S else ()
-    reported = problem if waited_s >= view.policy.start_patience_s else None
+    reported = problem if waited_s >= _ALARM_AFTER_S else None
     return make_decision(view, "leading: await copies", why, *ask_again, problem=reported, wake_s=_LOOK_S)

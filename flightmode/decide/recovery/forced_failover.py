@@ -76,13 +76,14 @@ def _begin_completion(view: View, request: ClusterRequest) -> Decision:
     state = cluster_state_of(view)
     memory = replace(view.memory, completing=_name_attempt(view, request))
     why = "asking the witness and the backups for the WAL that this node lacks"
-    nodes, leader = _list_other_nodes(view), view.store.find_member(state.leader)
+    nodes = _list_other_nodes(view)
+    leader = view.store.find_member(state.leader)
     complete = CompleteStandby(
         state.term,
         state.leader,
         history=leader.history if leader and leader.system_identifier == state.system_identifier else None,
-        nodes=tuple(each for each in nodes if isinstance(each, Copy)),
-        silent_nodes=tuple(each for each in nodes if isinstance(each, SilentCopy)),
+        nodes=tuple(node for node in nodes if isinstance(node, Copy)),
+        silent_nodes=tuple(node for node in nodes if isinstance(node, SilentCopy)),
         asks_witness=_find_reason_not_to_ask(view, request) is None,
         may_rebuild=True,
         drops_commits=request.drop_commits,
@@ -101,20 +102,23 @@ def _needs_job(view: View, request: ClusterRequest) -> bool:
 
 def _list_other_nodes(view: View) -> list[Copy | SilentCopy]:
     """Describe the other database nodes.  Of the leader, only a data directory that is still there counts."""
-    state, found = cluster_state_of(view), list[Copy | SilentCopy]()
+    state = cluster_state_of(view)
+    copies: list[Copy | SilentCopy] = []
     # While a machine is being replaced, flightmode.toml lacks a node that holds data.
-    told = (each.member.name for each in view.store.members if each.member.kind is NodeKind.DATABASE)
-    answering = {name for name in told if is_member_fresh(view, name)}
+    reporting_names = (seen.member.name for seen in view.store.members if seen.member.kind is NodeKind.DATABASE)
+    answering = {name for name in reporting_names if is_member_fresh(view, name)}
     for name in sorted({*view.policy.database_nodes, *answering} - {view.me.name}):
         member = view.store.find_member(name) if name in answering else None
         if name == state.leader and (member is None or member.run is not PostgresRunState.STOPPED):
             continue
         if member and member.history and member.system_identifier == state.system_identifier:
-            found.append(build_node_copy(name, member.history, member.position))
+            copies.append(build_node_copy(name, member.history, member.position))
         # A stopped server reports its last checkpoint, and may have more.
         if member is None or member.run not in _KNOWN_END:
-            found.append(SilentCopy(name, "it does not answer" if member is None else "its PostgreSQL does not answer"))
-    return found
+            copies.append(
+                SilentCopy(name, "it does not answer" if member is None else "its PostgreSQL does not answer")
+            )
+    return copies
 
 
 def _handle_failure(view: View, request: ClusterRequest, result: JobResult) -> Decision:
@@ -122,7 +126,8 @@ def _handle_failure(view: View, request: ClusterRequest, result: JobResult) -> D
         why = "the WAL needs higher settings than this standby has: restarting PostgreSQL"
         memory = replace(view.memory, completing=None)
         return make_decision(view, "following: outgrown", why, build_planned_stop(view), memory=memory, wake_s=SOON_S)
-    me, case = view.me.name, result.error_case
+    me = view.me.name
+    case = result.error_case
     why = f"{me} was not promoted. {result.error}"
     if not request.stop_at_any_loss:
         why += ". Remove the cause and repeat the command"
@@ -145,39 +150,43 @@ def _find_reason_not_to_ask(view: View, request: ClusterRequest) -> str | None:
 
 def build_forced_outcome(view: View, request: ClusterRequest) -> FinishRequest:
     """End the request of a claim that `decide_completion` allows, and say what the new primary has."""
-    me, position = view.me.name, view.server.position
+    me = view.me.name
+    position = view.server.position
     if _has_every_commit(view):
         completion = StandbyCompletion(position, witness_unused="this node has every acknowledged commit")
         return FinishRequest(request, True, f"{me} leads now, with every acknowledged commit", completion)
-    result, unasked = view.job_result(JobKind.COMPLETE), _find_reason_not_to_ask(view, request)
+    result = view.job_result(JobKind.COMPLETE)
+    why_witness_not_asked = _find_reason_not_to_ask(view, request)
     proven = result.completion if result is not None and _needs_job(view, request) else None
     completion = proven or StandbyCompletion(position)
-    completion = replace(completion, witness_unused=unasked or completion.witness_unused)
+    completion = replace(completion, witness_unused=why_witness_not_asked or completion.witness_unused)
     return FinishRequest(request, True, f"{me} leads now. {_describe_completion(view, completion)}", completion)
 
 
 def _describe_completion(view: View, completion: StandbyCompletion) -> str:
-    leader, witness, wall_s = cluster_state_of(view).leader, view.policy.wal_witness, completion.last_commit_wall_s
+    leader = cluster_state_of(view).leader
+    witness = view.policy.wal_witness
+    wall_s = completion.last_commit_wall_s
     moment = "" if wall_s is None else f"{datetime.fromtimestamp(wall_s, UTC):%Y-%m-%d %H:%M:%S.%f} UTC, at "
-    said = [f"It has every commit up to {moment}WAL position {completion.position}."]
+    sentences = [f"It has every commit up to {moment}WAL position {completion.position}."]
     if completion.old_data is not None:
-        said.append(f"It was rebuilt from a backup, and its old data is kept in {completion.old_data}.")
-        said.append("A backup has no logical replication slots: if you had any, see `flightmode explain FM648`.")
+        sentences.append(f"It was rebuilt from a backup, and its old data is kept in {completion.old_data}.")
+        sentences.append("A backup has no logical replication slots: if you had any, see `flightmode explain FM648`.")
     if completion.added_bytes and completion.sources:
-        said.append(f"It got {completion.added_bytes:,} bytes of WAL from {' and '.join(completion.sources)}.")
-    said += (f"Given up with --drop-commits: {each}." for each in completion.dropped)
-    said += (f"{each}." for each in completion.unknown)
+        sentences.append(f"It got {completion.added_bytes:,} bytes of WAL from {' and '.join(completion.sources)}.")
+    sentences += (f"Given up with --drop-commits: {loss}." for loss in completion.dropped)
+    sentences += (f"{loss}." for loss in completion.unknown)
     if witness is None or completion.witness_unused is not None:
         if WITNESS_COPY not in completion.silent:
-            said.append(f"It did not use the witness's WAL: {completion.witness_unused}.")
-        said.append(f"Any later commit of {leader} is lost.")
+            sentences.append(f"It did not use the witness's WAL: {completion.witness_unused}.")
+        sentences.append(f"Any later commit of {leader} is lost.")
     else:
         if not (completion.dropped or completion.unknown or completion.silent):
             has_all = f"It has all that {witness} has, and no commit is known to be lost."
             is_compared = WITNESS_COPY in completion.sources
-            said.append(has_all if is_compared else f"{witness} has no WAL beyond that position.")
-        said.append(describe_unproven_copy(leader, witness, is_awaited=view.policy.wait_for_witness))
-    return " ".join([*said, describe_unproven_death(leader)])
+            sentences.append(has_all if is_compared else f"{witness} has no WAL beyond that position.")
+        sentences.append(describe_unproven_copy(leader, witness, is_awaited=view.policy.wait_for_witness))
+    return " ".join([*sentences, describe_unproven_death(leader)])
 
 
 def describe_unproven_copy(leader: str, witness: str, *, is_awaited: bool) -> str:

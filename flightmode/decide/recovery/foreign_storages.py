@@ -38,22 +38,25 @@ def judge_storages(view: View, own: Copy, stores: Sequence[Copy], other_nodes: S
     """Separate the stores' WAL into this cluster's and a clone's."""
     nodes = [own, *other_nodes]
     begun = _list_begun_timelines(view)
+    # A timeline that forks off this node's WAL is foreign.  One that continues it is doubted.
     continuing = {
         store.history.timeline for store in stores if find_shared_end(store.history, own.history, own.end) == own.end
     }
-    strange = list_strange_storages(stores, nodes, begun | continuing)
-    doubted = [store for store in list_strange_storages(stores, nodes, begun) if store not in strange]
+    foreign = list_unknown_timelines(stores, nodes, begun | continuing)
+    doubted = [store for store in list_unknown_timelines(stores, nodes, begun) if store not in foreign]
     answer = view.memory.storage_answer
     rejected = [] if answer is not None and answer.trust_backups else doubted
-    usable = [store for store in stores if store not in (*strange, *rejected)]
-    for store in strange:
+    usable = [store for store in stores if store not in (*foreign, *rejected)]
+    for store in foreign:
         fork = find_shared_end(store.history, own.history, store.end)
         if fork > own.end:
             usable.append(build_node_copy(store.name, own.history, fork))
-    reserved = view.memory.reserved_before
+    reserved = view.memory.timeline_reserved_at_survey
     return JudgedStorages(
         usable=tuple(usable),
-        unusable=tuple(SilentCopy(store.name, "it follows another history", True) for store in (*strange, *rejected)),
+        unusable=tuple(
+            SilentCopy(store.name, "it follows another history", has_answered=True) for store in (*foreign, *rejected)
+        ),
         doubted=tuple(doubted),
         rejected=tuple(store.name for store in rejected),
         reserved_timeline=reserved if reserved in begun else 0,
@@ -63,13 +66,13 @@ def judge_storages(view: View, own: Copy, stores: Sequence[Copy], other_nodes: S
 
 def _list_begun_timelines(view: View) -> set[int]:
     """Return the reserved numbers that a primary may have used.  None ran in a term that this agent saw begin."""
-    reserved = {view.memory.reserved_before}
+    reserved = {view.memory.timeline_reserved_at_survey}
     skipped = {skip.timeline for skip in cluster_state_of(view).skips}
     return skipped - reserved if view.store.saw_term_begin else skipped | reserved
 
 
-def list_strange_storages(stores: Sequence[Copy], nodes: Sequence[Copy], expected: Collection[int]) -> list[Copy]:
-    """Return those with a timeline that no machine has reached, unless it is `expected` and a lineage records it.
+def list_unknown_timelines(stores: Sequence[Copy], nodes: Sequence[Copy], expected: Collection[int]) -> list[Copy]:
+    """Return the storages whose timeline is newer than every machine's, unless it is `expected` and in a lineage.
 
     A reserved number says nothing about the numbers below it: it may have skipped a foreign one.
     """
@@ -81,7 +84,7 @@ def list_strange_storages(stores: Sequence[Copy], nodes: Sequence[Copy], expecte
 
 
 def ask_about_storages(view: View, own: Copy, doubted: Sequence[Copy]) -> Decision | None:
-    """Return the next step until the memory has the answer.  None: it has, or no storage is doubted.
+    """Ask a person whether to trust these storages.  None: the answer is known, or there is nothing to ask.
 
     A request to drop the commits ends at once, so that it can't give up those of another copy.
     A request to add them stays open until a primary runs, or the replay fails.

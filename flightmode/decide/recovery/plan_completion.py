@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from flightmode.decide.recovery.foreign_storages import list_strange_storages
+from flightmode.decide.recovery.foreign_storages import list_unknown_timelines
 from flightmode.model.backups.witness_wal import StandbyWal
 from flightmode.model.cluster.action import CompleteStandby
 from flightmode.model.cluster.old_sentences import describe_end, name_silent_copy
@@ -35,30 +35,35 @@ def plan_completion(
     own = build_node_copy(THIS_NODE, standby.history, standby.end)
     survey = replace(survey, copies=tuple(each for each in survey.copies if each.name not in order.rejected))
     others = (*survey.copies, *order.nodes, *order.silent_nodes)
-    seen = [each for each in others if isinstance(each, Copy)]
+    answered = [each for each in others if isinstance(each, Copy)]
     led = [] if order.history is None else [Copy(order.leader, order.history)]
-    strange = list_strange_storages(seen, [own, *led, *order.nodes], [order.reserved_timeline]) if led else []
-    ours = [each for each in seen if each not in strange]
+    foreign = list_unknown_timelines(answered, [own, *led, *order.nodes], [order.reserved_timeline]) if led else []
+    ours = [each for each in answered if each not in foreign]
     live = find_newest_history([*led, *ours, own])
     stores = [_remove_failed(each, failed) for each in survey.copies if isinstance(each, Copy)]
     # One damaged file spoils a whole chain of backups, so the storages take turns.
     stores.sort(key=lambda copy: sum(isinstance(each, tuple) and each[0] == copy.name for each in failed))
     if not order.may_rebuild:
         stores = [replace(each, bases=()) for each in stores]
-    best = rebuilt = find_longest_history(stores, live)
+    from_backup = find_longest_history(stores, live)
+    best = from_backup
     if _leads_to(standby.newest_history, live):
         best = find_longest_history([_remove_failed(own, failed), *stores], live)
-    if rebuilt.base and rebuilt.end == best.end and 0 < survey.rebuild_bytes < rebuilt.base.start - standby.end:
-        best = rebuilt
+    if (
+        from_backup.base
+        and from_backup.end == best.end
+        and 0 < survey.rebuild_bytes < from_backup.base.start - standby.end
+    ):
+        best = from_backup
     if best.end <= find_shared_end(own.history, live, own.end):
         best = find_longest_history([own])
     else:
         reached = next((each.timeline for each in live.ancestors if best.end <= each.end), live.timeline)
         best = replace(best, history=live.truncate_at(reached))
-    # The cluster has left what they have off the live history before, and this plan does not touch it.
-    held = [build_node_copy(each.name, live, find_shared_end(each.history, live, each.end)) for each in ours]
+    # WAL off the live history was abandoned earlier, so it is no loss of this plan.
+    up_to_fork = [build_node_copy(each.name, live, find_shared_end(each.history, live, each.end)) for each in ours]
     unknown = tuple(each for each in others if isinstance(each, SilentCopy))
-    return replace(best, left_out=list_dropped([*held, *strange, own], best.history, best.end), unknown=unknown)
+    return replace(best, left_out=list_dropped([*up_to_fork, *foreign, own], best.history, best.end), unknown=unknown)
 
 
 def _leads_to(own: TimelineHistory, live: TimelineHistory) -> bool:

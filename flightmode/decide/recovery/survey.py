@@ -17,9 +17,11 @@ from flightmode.model.wal.copy_survey import WITNESS_COPY
 from flightmode.model.wal.longest_history import Copy, Piece, SilentCopy, build_node_copy, list_dropped
 from flightmode.model.wal.timeline import TimelineHistory
 
-_QUICK_S: Final = 2.0
-"""How long the witness and the storages may take at first, if a second database node has every commit."""
-_QUICK_FOR_S: Final = 30.0
+_TIMEOUT_S: Final = 10.0
+"""How long the witness and the storages may take in one survey."""
+_SHORT_TIMEOUT_S: Final = 2.0
+"""The timeout during the first `_SHORT_TIMEOUT_PERIOD_S`, if another database node has every commit."""
+_SHORT_TIMEOUT_PERIOD_S: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,9 +84,9 @@ def build_survey_action(view: View) -> ListCopies:
     """Return the job that reads this node's WAL, and asks the stores."""
     state = cluster_state_of(view)
     since_s = view.memory.comparing_since_s
-    is_early = since_s is None or view.now_s - since_s < _QUICK_FOR_S
-    has_second_node = view.store.saw_term_begin or bool(state.sync)
-    within_s = _QUICK_S if is_early and has_second_node else view.policy.start_patience_s
+    is_early = since_s is None or view.now_s - since_s < _SHORT_TIMEOUT_PERIOD_S
+    other_node_has_every_commit = view.store.saw_term_begin or bool(state.sync)
+    within_s = _SHORT_TIMEOUT_S if is_early and other_node_has_every_commit else _TIMEOUT_S
     return ListCopies(state.term, state.system_identifier, _build_own_copy(view, ()), within_s)
 
 
@@ -108,7 +110,7 @@ def read_survey(view: View) -> Survey | None:
         is_own_end_exact=bool(read_here) or is_replayed,
         nodes=tuple(answer for answer in answers.values() if isinstance(answer, Copy)),
         silent_nodes=tuple(member for member in members if answers[member.name] is None),
-        broken_nodes=tuple(answer.name for answer in answers.values() if isinstance(answer, SilentCopy)),
+        broken_nodes=tuple(name for name, answer in answers.items() if isinstance(answer, str)),
         stores=storages.usable,
         silent_stores=(*silent_stores, *storages.unusable),
         storages=storages,
@@ -141,19 +143,19 @@ def _list_other_nodes(view: View) -> list[MemberRecord]:
     return members
 
 
-def _read_answer(view: View, member: MemberRecord) -> Copy | SilentCopy | None:
-    """Return a node's WAL, or a SilentCopy if it has none that can be read.  None: it has not answered."""
+def _read_answer(view: View, member: MemberRecord) -> Copy | str | None:
+    """Return a node's WAL, or the reason why it has none.  None: it has not answered."""
     if not is_member_fresh(view, member.name):
         return None
     if member.has_replayed_all and member.history is not None:
         return build_node_copy(member.name, member.history, member.replayed)
     if member.run is PostgresRunState.ABSENT:
-        return SilentCopy(member.name, "it has no data")
+        return "it has no data"
     report = member.wal_end
     if report is None or report.survey_id != view.memory.survey_id:
         return None
     if report.end is None or member.history is None:
-        return SilentCopy(member.name, "its data is damaged")
+        return "its data is damaged"
     return build_node_copy(member.name, member.history, report.end)
 
 
@@ -162,7 +164,7 @@ def _list_last_reports(members: Iterable[MemberRecord]) -> list[Copy]:
     return [build_node_copy(member.name, member.history, member.replayed) for member in members if member.history]
 
 
-def has_term_served(view: View, survey: Survey) -> bool:
+def may_have_been_primary(view: View, survey: Survey) -> bool:
     """Whether this node's data may have been the primary's.  If not, it is a standby that has yet to be promoted."""
     state = cluster_state_of(view)
     data = view.server.data
@@ -175,9 +177,9 @@ def has_term_served(view: View, survey: Survey) -> bool:
 
 
 def has_lost_wal(view: View, survey: Survey) -> bool:
-    """Whether this node is proven to have had more WAL.  It is normal that a copy has more than a standby."""
+    """Whether there is proof that this node once had more WAL.  For a standby, a longer copy is no such proof."""
     evidence = list(view.memory.reported_wal)
-    if has_term_served(view, survey):
+    if may_have_been_primary(view, survey):
         evidence += (*survey.nodes, *survey.stores, *_list_last_reports(survey.silent_nodes))
     has_lost_timeline = any(copy.history.timeline > survey.own.history.timeline for copy in evidence)
     return has_lost_timeline or bool(list_lacking(survey.own, evidence))
@@ -195,4 +197,4 @@ def is_every_commit_found(view: View, survey: Survey) -> bool:
     answered = {node.name for node in survey.nodes}
     if state.sync:
         return answered.issuperset(state.sync)
-    return not has_term_served(view, survey) and state.previous in answered
+    return not may_have_been_primary(view, survey) and state.previous in answered

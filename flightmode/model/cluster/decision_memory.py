@@ -150,7 +150,7 @@ class DecisionMemory:
     """When a machine that this leader awaits last showed a sign of life."""
     answering: tuple[int, float] | None = None
     """The `survey_id` of the leader for which this node has read its WAL, and when it began."""
-    reserved_before: int = 0
+    timeline_reserved_at_survey: int = 0
     """The timeline that was reserved when this leader first asked."""
     new_timeline: int | None = None
     """The number that it has reserved, because a copy was silent or had more."""

@@ -59,7 +59,7 @@ class SilentCopy:
 
     name: str
     why: str
-    is_final: bool = False
+    has_answered: bool = False
     """It has answered, but with nothing that can be used.  So waiting for it does not help."""
 
 

@@ -241,7 +241,10 @@ def test_each_boot_tells_a_foreign_timeline_from_one_that_the_disks_have_lost(
 def test_a_claimant_adds_no_foreign_wal(reserved: int) -> None:
     state = replace(SOLO, timeline=reserved, passed_over=("fra",))
     at_end, later = (
-        replace(booted(state, DEAD, stored_on_5(fork, is_guessed=True), reserved_before=reserved), server=DETACHED)
+        replace(
+            booted(state, DEAD, stored_on_5(fork, is_guessed=True), timeline_reserved_at_survey=reserved),
+            server=DETACHED,
+        )
         for fork in (HERE, MORE)
     )
     assert "Promote" in verbs(decide(at_end))
@@ -279,7 +282,9 @@ def test_a_timeline_that_only_the_storage_knows_waits_for_a_person(fork: int, se
 
 def test_the_number_of_a_new_claim_does_not_vouch_for_a_stored_timeline() -> None:
     state = replace(SOLO, timeline=5, skips=(TimelineSkip(5, 0, is_start=True),))
-    before = replace(booted(state, DEAD, stored_on_5(HERE, is_guessed=False), 999, reserved_before=5), server=DETACHED)
+    before = replace(
+        booted(state, DEAD, stored_on_5(HERE, is_guessed=False), 999, timeline_reserved_at_survey=5), server=DETACHED
+    )
     assert decide(before).problem is None
     assert "--trust-backups" in str(decide(replace(before, store=replace(before.store, saw_term_begin=True))).problem)
 
