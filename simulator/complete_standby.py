@@ -92,10 +92,10 @@ class SimCompleter:
         if asks_witness and answers and log is not None and log.system == standby.system_identifier:
             copies.append(Copy(WITNESS_COPY, log.history, (WalRange(Lsn(log.begin), Lsn(log.end)),)))
             self._offered[WITNESS_COPY] = list(log.records)
+        elif asks_witness and answers and within_s < math.inf:
+            copies.append(Copy(WITNESS_COPY, standby.history))
         elif asks_witness:
-            copies.append(
-                SilentCopy(WITNESS_COPY, "it has no WAL" if answers else "it is silent", has_answered=answers)
-            )
+            copies.append(SilentCopy(WITNESS_COPY, "it has no WAL" if answers else "it is silent"))
         if storage is not None:
             is_silent = storage.outages or STORAGE in unasked
             copies.append(SilentCopy(STORAGE, "it is silent") if is_silent else storage.as_copy())

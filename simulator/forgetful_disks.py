@@ -97,8 +97,10 @@ class _Holder:
 
     name: str
     rows: frozenset[int]
-    patience_s: float
     heard_s: float
+    patience_s: float = _SILENT_S
+    is_loss_unnoticed: bool = False
+    """It is the old primary, and nothing shows its standby that these rows were acknowledged."""
 
 
 class ForgetfulDisks(Faults):
@@ -129,21 +131,22 @@ class ForgetfulDisks(Faults):
         now_s = world.loop.time()
         if state is None:
             return []
-        if node != state.leader:
-            # A standby that has booted may take over from a silent leader, unless its last record shows the loss.
-            record = _read_record(world, node)
-            is_loss_shown = record is not None and record.replayed > snapshot.wal.flushed_end
-            leader_rows = rows & world.rows_of(world.servers[state.leader])
-            holders = [_Holder(state.leader, leader_rows, _SILENT_S if is_loss_shown else 0.0, now_s)]
-        else:
-            holders = [
-                _Holder(name, rows & world.rows_of(world.servers[name]), _SILENT_S, now_s) for name in state.sync
-            ]
         sender = world.nodes[node].wal_sender
-        if isinstance(sender, SimWalSender) and sender.witness.logs:
-            log = sender.witness.logs[max(sender.witness.logs)]
-            holders.append(_Holder(WITNESS, rows & {record.row for record in log.records}, _SILENT_S, now_s))
-        return holders
+        logs = sender.witness.logs if isinstance(sender, SimWalSender) else {}
+        log = logs.get(max(logs, default=0))
+        witness = [] if log is None else [_Holder(WITNESS, rows & {record.row for record in log.records}, now_s)]
+        if node == state.leader:
+            return [*(_Holder(name, rows & world.rows_of(world.servers[name]), now_s) for name in state.sync), *witness]
+        record = _read_record(world, node)
+        end = snapshot.wal.flushed_end
+        third_nodes = (server for name, server in world.servers.items() if name not in (node, state.leader))
+        third_ends = [0 if log is None else log.end, *(server.data.wal.end for server in third_nodes if server.data)]
+        leader = _Holder(state.leader, rows & world.rows_of(world.servers[state.leader]), now_s)
+        leader.is_loss_unnoticed = record is None or record.replayed <= end
+        if leader.is_loss_unnoticed and max(third_ends) > end:
+            # The disks then look exactly as if the standby had only lost power first.
+            leader.patience_s = 0.0
+        return [leader, *witness]
 
     def _watch_holders(self, node: str, holders: list[_Holder], boot_s: float) -> None:
         """Give up the rows of each machine that has been silent for too long, or has lost them itself."""
@@ -160,7 +163,7 @@ class ForgetfulDisks(Faults):
             if is_overdue or (holder.name == WITNESS and is_witness_empty):
                 holders.remove(holder)
                 given_up = holder.rows.difference(*(other.rows for other in holders))
-                unnoticed = holder.rows if holder.patience_s == 0 else frozenset()
+                unnoticed = holder.rows if holder.is_loss_unnoticed else frozenset()
                 world.history.add(Forgot(now_s, node, given_up, unnoticed=unnoticed))
         if holders:
             world.loop.call_later(_WATCH_S, self._watch_holders, node, holders, boot_s)

@@ -11,7 +11,7 @@ _AWAIT = "decide/recovery/await_copies.py"
 _ONLY = "decide/only_copy.py"
 _SYNC, _SOLO = "a-leader-forgets-in-a-power-cut", "a-lone-leader-forgets"
 _LATE = "a-standby-that-was-ahead-returns-late"
-_STARTS_LATE = "the-only-good-copy-starts-late"
+_STARTS_LATE = "the-only-good-copy-has-etcd-but-no-agent"
 _STANDBY_FORGETS = "a-standby-forgets-and-boots-first"
 _Edit = tuple[str, str, str]
 
@@ -41,6 +41,7 @@ _BUGS: tuple[tuple[str, str, str, *tuple[_Edit, ...]], ...] = (
         _LATE,
         "I10",
         (_START, "    if survey.unknown:\n", "    if False:\n"),
+        (_START, "    if has_lost_wal(view, survey):\n", "    if False:\n"),
     ),
     (
         "a machine that shows signs of life is not awaited",
@@ -52,8 +53,14 @@ _BUGS: tuple[tuple[str, str, str, *tuple[_Edit, ...]], ...] = (
     (
         "a standby ignores that its last record had more WAL",
         _STANDBY_FORGETS,
-        "I2",
+        "I10",
         (_SURVEY, "evidence = list(view.memory.reported_wal)", "evidence = []"),
+    ),
+    (
+        "a standby that has booted never waits for its silent primary",
+        "a-standby-forgets-what-no-record-and-no-witness-has",
+        "I2",
+        (_AWAIT, "return not _has_third_copy_outlasted(view, survey, member)", "return False"),
     ),
     (
         "a start that may lack commits takes the next number",

@@ -49,7 +49,7 @@ async def list_copies(
     stores, live_machines = await asyncio.gather(_survey_stores(order, own, others), _list_live_machines(etcd))
     ends = [_keep_end(copy, own, next_end) if isinstance(copy, Copy) else copy for copy in stores.copies]
     if stores.witness_damage is not None:
-        # The fetch broke off beyond our end.  So the witness has more, although nobody knows how much.
+        # The witness has more, although it has not shown how much.
         ends.append(build_node_copy(WITNESS_COPY, own.history, Lsn(own.end + 1)))
     return CopySurvey((*read_here, *ends), live_machines=live_machines)
 

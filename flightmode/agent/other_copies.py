@@ -46,7 +46,6 @@ _LOOK_S: Final = 1.0
 _SILENT_S: Final = 15.0
 """A storage that takes longer for its first answer is silent.  `flightmode-wal` gives the witness the same time."""
 _LIST_S: Final = 120.0
-_WITNESS_LIST_S: Final = 2.0
 _MOST_OLDER_LOGS: Final = 16
 """A witness must not hold up a failover with an endless list."""
 _LEAST_REBUILD_BYTES: Final = 1 << 30
@@ -88,7 +87,8 @@ class WitnessAndStorages:
         ]
         try:
             has_witness = asks_witness and self.source and WITNESS_COPY not in unasked
-            witness_survey = await self._ask_witness(standby, within_s) if has_witness else CopySurvey()
+            ask_witness = self._ask_witness if math.isinf(within_s) else self._ask_witness_for_end
+            witness_survey = await ask_witness(standby, within_s) if has_witness else CopySurvey()
             # An older log comes last, so that it only gives what no other copy has.
             stored = [each for each in await storage_queries if each is not None]
             copies = (*witness_survey.copies[:1], *stored, *witness_survey.copies[1:], *skipped)
@@ -125,6 +125,24 @@ class WitnessAndStorages:
         self._stored[name] = archive, catalog
         return build_storage_copy(name, catalog)
 
+    async def _ask_witness_for_end(self, standby: StandbyWal, within_s: float) -> CopySurvey:
+        """Take the end from the witness's list of logs, because a fetch over a slow link may never end in time."""
+        until_s = time.monotonic() + within_s
+        try:
+            async with limit_time(within_s):
+                logs = await list_logs(self.source or ())
+        except (WitnessWalUnavailable, TimeoutError) as failure:
+            return CopySurvey((SilentCopy(WITNESS_COPY, str(failure) or "it did not answer in time"),))
+        ours = [log for log in logs if log.system_identifier == standby.system_identifier and log.begin < log.end]
+        current = [log for log in ours if log is ours[-1] or not log.may_differ]
+        if all(log.timeline <= standby.history.timeline for log in current):
+            wal = tuple(WalRange(log.begin, log.end) for log in current if log.timeline == standby.history.timeline)
+            return CopySurvey((Copy(WITNESS_COPY, standby.history, wal),))
+        # Only a fetch shows the history of a later timeline.
+        fetched = await self._ask_witness(standby, until_s - time.monotonic())
+        first = fetched.copies[0]
+        return CopySurvey(witness_damage=first.why) if isinstance(first, SilentCopy) else fetched
+
     async def _ask_witness(self, standby: StandbyWal, within_s: float) -> CopySurvey:
         place, has_more = self._locate_files(WITNESS_COPY), False
         since, until_s = Lsn(standby.end - 1), time.monotonic() + within_s
@@ -140,25 +158,14 @@ class WitnessAndStorages:
         except WitnessWalUnavailable as failure:
             # The first segment may hold only what the standby has.
             has_more = has_more or len(await run_in_thread(_list_segment_sizes, place)) > 1
-            silent = SilentCopy(WITNESS_COPY, failure.message, await self._witness_has_no_later_wal(standby, until_s))
-            return CopySurvey((silent,), failure.message if has_more else None)
+            return CopySurvey((SilentCopy(WITNESS_COPY, failure.message),), failure.message if has_more else None)
         if log.system_identifier != standby.system_identifier:
-            return CopySurvey((SilentCopy(WITNESS_COPY, "its newest WAL is of another database", has_answered=True),))
+            return CopySurvey((SilentCopy(WITNESS_COPY, "its newest WAL is of another database"),))
         older = await self._ask_older_logs(log, history, since, until_s)
         damage = None if log.problem is None else f"the witness's WAL broke off at {log.end}: {log.problem}"
         if damage is not None and not has_more and log.end <= find_shared_end(standby.history, history, standby.end):
-            return CopySurvey((SilentCopy(WITNESS_COPY, damage, has_answered=True), *older))
+            return CopySurvey((SilentCopy(WITNESS_COPY, damage), *older))
         return CopySurvey((Copy(WITNESS_COPY, history, (WalRange(log.begin, log.end),)), *older), damage)
-
-    async def _witness_has_no_later_wal(self, standby: StandbyWal, until_s: float) -> bool:
-        """Whether a witness that gave no WAL lists none beyond this node's end either, as a new one does."""
-        try:
-            async with limit_time(min(until_s - time.monotonic(), _WITNESS_LIST_S)):
-                logs = await list_logs(self.source or ())
-        except (WitnessWalUnavailable, TimeoutError):
-            return False
-        ours = [log for log in logs if log.system_identifier == standby.system_identifier and log.begin < log.end]
-        return all((log.timeline, log.end) <= (standby.history.timeline, standby.end) for log in ours)
 
     async def _ask_older_logs(
         self, newest: FetchedWal, history: TimelineHistory, since: Lsn, until_s: float

@@ -32,6 +32,8 @@ _OF_MACHINE: Final = ("53", "42501", "F0")
 _OF_MACHINE_WORDS: Final = re.compile(
     "No space left|quota exceeded|Permission denied|not permitted|Read-only file system|Too many open files"
     "|out of (shared )?memory|Cannot allocate|parameter|max_[a-z_]+|recovery[ _]target"
+    # These two may be links to a disk that is not mounted yet.
+    r'|directory "(pg_tblspc/\d+|pg_wal)"'
 )
 """The same causes, for an error whose SQLSTATE is XX000 or is not in the log."""
 _NO_CATALOG: Final = re.compile('(role "postgres"|database "(postgres|template1)") does not exist')

@@ -145,6 +145,9 @@ def hand_back_unused_term(view: View) -> Decision | None:
     data, previous = view.server.data, _handback_target(view)
     if data is None or data.was_primary or previous is None or cluster_state_of(view).pause is not None:
         return None
+    if view.memory.is_wal_unproven and not _is_promotion_unrequested(view):
+        # The disk may have forgotten a promotion.
+        return None
     why = f"PostgreSQL is dead and was never promoted here: {previous} gets the lead back"
     return _hand_back_leadership(view, previous, why, view.memory)
 

@@ -78,10 +78,10 @@ def _track_own_wal(view: View, memory: DecisionMemory) -> DecisionMemory:
         memory = replace(memory, starved_at=server.replayed)
     if not memory.is_wal_unproven:
         return memory
-    if _is_wal_proven(view):
-        return replace(memory, is_wal_unproven=False, reported_wal=(), survey_id=0)
-    # This agent's first record replaces the last one from before the boot.
+    # This agent's first record replaces the last one of the agent before it.
     is_first_read = memory.published is None and not memory.reported_wal
+    if _is_wal_proven(view) or (is_first_read and _has_only_agent_restarted(view)):
+        return replace(memory, is_wal_unproven=False, reported_wal=(), survey_id=0)
     return replace(memory, reported_wal=_read_reported_wal(view)) if is_first_read else memory
 
 
@@ -96,6 +96,14 @@ def _is_wal_proven(view: View) -> bool:
     is_streaming = server.following == state.leader and server.receiver is not None and server.receiver.streaming
     leader = view.store.find_member(state.leader)
     return is_streaming and (leader is None or server.position >= leader.position)
+
+
+def _has_only_agent_restarted(view: View) -> bool:
+    """Whether this new agent finds a running standby, whose WAL the agent before it has proven."""
+    record = view.store.find_member(view.me.name)
+    if record is None or not record.is_wal_proven or record.machine != view.machine:
+        return False
+    return view.server.run is record.run is PostgresRunState.STANDBY and view.server.position >= record.position
 
 
 def _read_reported_wal(view: View) -> tuple[Copy, ...]:

@@ -196,7 +196,8 @@ class OtherCopies(Protocol):
     ) -> CopySurvey:
         """Ask each copy what it has.  PostgreSQL need not run.  Call `remove_fetched` in the end.
 
-        A copy counts as silent if it is in `unasked`, or takes longer than `within_s`.
+        A copy counts as silent if it is in `unasked`, or takes longer than `within_s`.  With that limit,
+        the result shows only where each copy ends, and no WAL can be fetched.
         """
 
     async def fetch_wal(self, plan: LongestHistory) -> tuple[Piece, str] | None:

@@ -28,8 +28,8 @@ INDEX_KINDS: Final = ("archive", "backup")
 _CREATE_S: Final = 120.0
 _INCOMPLETE: Final = re.compile(r"\[(040|055)\]")
 """pgBackRest's errors for a stanza that has files but no index, and for one that has only one of the two."""
-_TEMPORARY_SUFFIX: Final = ".pgbackrest.tmp"
-"""In a directory and over SFTP, pgBackRest writes a file under this suffix, and then renames it."""
+_TEMPORARY_SUFFIX: Final = re.compile(r"\.(pgbackrest|[0-9a-f]{8})\.tmp$")
+"""In a directory and over SFTP, pgBackRest and our own uploads write a file under such a suffix, and then rename it."""
 
 
 async def create_stanza(config: ArchiveConfig) -> None:
@@ -73,14 +73,14 @@ async def _run_stanza_create(config: ArchiveConfig) -> None:
 async def _add_missing_indexes(config: ArchiveConfig) -> bool:
     """Store each index that the stanza lacks.  Returns False, and writes nothing, if it holds any other file.
 
-    An index has the key of the files beside it, so a new one must never take the place of one that was lost.
+    An index holds the encryption key of the files beside it, so a new one must never replace one that was lost.
     Only the copy is written, from which `stanza-create` makes the index itself.  So a write that arrives
     late, from a node that no longer leads, can't replace the index that pgBackRest reads first.
     """
     new_indexes = await _build_new_indexes(config)
     stored_paths = await _list_stanza_files(config)
     index_paths = {path for kind in INDEX_KINDS for path in list_index_paths(config.stanza, kind)}
-    if any(path.removesuffix(_TEMPORARY_SUFFIX) not in index_paths for path in stored_paths):
+    if any(_TEMPORARY_SUFFIX.sub("", path) not in index_paths for path in stored_paths):
         return False
     missing: dict[str, Sections] = {}
     for kind, new_index in new_indexes.items():

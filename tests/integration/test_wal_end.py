@@ -1,5 +1,6 @@
 """The end of a stopped directory's WAL, and what a clone makes of it."""
 
+import asyncio
 import signal
 
 import pytest
@@ -44,6 +45,25 @@ async def test_a_record_that_is_cut_off_shows_its_end_and_a_timeline_begins_befo
     assert own.end + 50000 < next_end == Lsn.parse(at)
     await begin_timeline(ams.config, (2,))
     assert (await read_local_copy(ams.config))[0].history.timeline_end_lsn(1) == own.end
+
+
+async def test_a_bad_sector_between_the_redo_location_and_the_checkpoint_ends_the_wal(machine: Machine) -> None:
+    ams = await machine.primary(parameters=(("checkpoint_timeout", "30s"), ("checkpoint_completion_target", "0.1")))
+    await ams.sql("CREATE TABLE rows AS SELECT i FROM generate_series(1, 100000) i")
+    # The backup's checkpoint is spread, so these rows are written between its REDO location and its record.
+    spread = asyncio.create_task(ams.sql("SELECT pg_backup_start('spread', false)"))
+    while not spread.done():
+        await ams.sql("INSERT INTO rows SELECT generate_series(1, 100)")
+    await spread
+    ((redo, checkpoint),) = await ams.sql("SELECT redo_lsn::text, checkpoint_lsn::text FROM pg_control_checkpoint()")
+    sector = Lsn((Lsn.parse(redo) + Lsn.parse(checkpoint)) // 2 // 512 * 512)
+    ((name, offset),) = await ams.sql(f"SELECT * FROM pg_walfile_name_offset('{sector}')")
+    await ams.stop(signal.SIGQUIT)
+    with (ams.config.data_dir / "pg_wal" / name).open("r+b") as file:
+        file.seek(offset)
+        file.write(bytes(512))
+    own, _ = await read_local_copy(ams.config)
+    assert Lsn.parse(redo) < own.end <= sector + 8
 
 
 async def test_a_clone_marks_the_data_that_was_ahead(machine: Machine) -> None:

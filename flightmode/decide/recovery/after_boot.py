@@ -100,8 +100,7 @@ def _begin_survey(view: View) -> Decision:
 def _give_term_to_longest(view: View, survey: Survey) -> Decision | None:
     """Give the lead to the database node that has the most of the newest history, once all have answered."""
     own = survey.own
-    is_node_awaited = not set(view.policy.database_nodes).isdisjoint(list_unanswered(view, survey))
-    if is_node_awaited or cluster_state_of(view).pause is not None:
+    if list_unanswered(view, survey) or cluster_state_of(view).pause is not None:
         return None
     able = [node for node in survey.nodes if _may_lead(view, survey, node)]
     history = find_newest_history([own, *survey.nodes, *survey.stores])
@@ -110,7 +109,7 @@ def _give_term_to_longest(view: View, survey: Survey) -> Decision | None:
     if longest is None or longest not in (node.name for node in able):
         return None
     cause = f"the WAL of {own.name} ends at {own.end}"
-    may_drop_commits = not is_every_commit_found(view, survey)
+    may_drop_commits = _may_lack_commits(view, survey)
     # An old primary that is behind may have pages that are newer than its WAL, which pg_rewind can't repair.
     needs_copy = may_have_been_primary(view, survey)
     return _give_term(view, longest, cause, may_drop_commits=may_drop_commits, needs_copy=needs_copy)

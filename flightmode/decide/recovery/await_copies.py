@@ -16,6 +16,7 @@ from flightmode.decide.recovery.add_wal import is_loss_accepted
 from flightmode.decide.recovery.survey import (
     Survey,
     build_survey_action,
+    find_job_result,
     has_lost_wal,
     is_every_commit_found,
     list_lacking,
@@ -26,7 +27,7 @@ from flightmode.model.cluster.action import FinishRequest
 from flightmode.model.cluster.cluster_state import RequestKind
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.member import MemberRecord, NodeKind
-from flightmode.model.cluster.view import View
+from flightmode.model.cluster.view import JobKind, View
 from flightmode.model.wal.copy_survey import WITNESS_COPY
 from flightmode.model.wal.longest_history import build_node_copy
 
@@ -74,19 +75,30 @@ def list_unanswered(view: View, survey: Survey) -> list[str]:
 def _find_unanswered_witness(view: View, survey: Survey) -> str | None:
     name = view.policy.wal_witness
     member = None if name is None else view.store.find_member(name)
-    may_answer = any(copy.name == WITNESS_COPY and not copy.has_answered for copy in survey.silent_stores)
-    return name if member is not None and member.knows_witness_wal and may_answer else None
+    is_silent = any(copy.name == WITNESS_COPY for copy in survey.silent_stores)
+    return name if member is not None and member.knows_witness_wal and is_silent else None
 
 
 def _may_have_only_copy(view: View, survey: Survey, member: MemberRecord) -> bool:
     """Whether a commit that this node's disk has lost would be on that silent node alone."""
     if member.name in cluster_state_of(view).sync or has_lost_wal(view, survey):
         return True
-    if may_have_been_primary(view, survey) or member.name != cluster_state_of(view).previous or member.history is None:
+    if may_have_been_primary(view, survey) or member.name != cluster_state_of(view).previous:
         return False
-    # A standby takes over from a silent primary at once only if a third copy has kept up with that primary.
-    last_report = build_node_copy(member.name, member.history, member.position)
-    return all(list_lacking(copy, (last_report,)) for copy in (*survey.nodes, *survey.stores))
+    return not _has_third_copy_outlasted(view, survey, member)
+
+
+def _has_third_copy_outlasted(view: View, survey: Survey, primary: MemberRecord) -> bool:
+    """Whether a third copy has got more from the silent primary than this standby, and all that it has reported.
+
+    That copy would have the commits that this standby's disk has lost.
+    """
+    if find_job_result(view, JobKind.COMPLETE) is not None:
+        # The wait has ended before, and this node has taken that WAL since.
+        return True
+    last_report = build_node_copy(primary.name, primary.history or survey.own.history, primary.position)
+    longer = [copy for copy in (*survey.nodes, *survey.stores) if list_lacking(survey.own, (copy,))]
+    return any(not list_lacking(copy, (last_report,)) for copy in longer)
 
 
 def _is_machine_alive(view: View, survey: Survey, name: str) -> bool:

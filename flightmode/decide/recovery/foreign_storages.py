@@ -54,9 +54,7 @@ def judge_storages(view: View, own: Copy, stores: Sequence[Copy], other_nodes: S
     reserved = view.memory.timeline_reserved_at_survey
     return JudgedStorages(
         usable=tuple(usable),
-        unusable=tuple(
-            SilentCopy(store.name, "it follows another history", has_answered=True) for store in (*foreign, *rejected)
-        ),
+        unusable=tuple(SilentCopy(store.name, "it follows another history") for store in (*foreign, *rejected)),
         doubted=tuple(doubted),
         rejected=tuple(store.name for store in rejected),
         reserved_timeline=reserved if reserved in begun else 0,

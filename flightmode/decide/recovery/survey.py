@@ -1,6 +1,6 @@
 """Sums up what the other copies have told a leader whose disk may have lost WAL (S15)."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -119,11 +119,15 @@ def read_survey(view: View) -> Survey | None:
     )
 
 
-def _build_own_copy(view: View, read_here: Iterable[Copy]) -> Copy:
-    """Describe this node's WAL.  The server's position counts if the WAL was not read, or has grown since."""
+def _build_own_copy(view: View, read_here: Sequence[Copy]) -> Copy:
+    """Describe this node's WAL.  A running standby may have added some since it was read."""
     server = view.server
-    end = server.replayed if server.run is PostgresRunState.STANDBY else server.position
+    is_standby = server.run is PostgresRunState.STANDBY
+    end = server.replayed if is_standby else server.position
     observed = build_node_copy(view.me.name, server.history or TimelineHistory(1), end)
+    if read_here and not is_standby:
+        # The control file's position may lie beyond a damaged record, which no recovery passes.
+        return read_here[0]
     return max([*read_here, observed], key=lambda copy: copy.end)
 
 
@@ -181,6 +185,8 @@ def has_lost_wal(view: View, survey: Survey) -> bool:
     evidence = list(view.memory.reported_wal)
     if may_have_been_primary(view, survey):
         evidence += (*survey.nodes, *survey.stores, *_list_last_reports(survey.silent_nodes))
+    if view.server.run is PostgresRunState.STOPPED and survey.own.end < view.server.position:
+        return True
     has_lost_timeline = any(copy.history.timeline > survey.own.history.timeline for copy in evidence)
     return has_lost_timeline or bool(list_lacking(survey.own, evidence))
 
@@ -192,9 +198,10 @@ def is_every_commit_found(view: View, survey: Survey) -> bool:
     """
     state = cluster_state_of(view)
     if state.term_cause.kind == TermKind.LONGEST_HISTORY and view.store.saw_term_begin:
-        # The previous leader has judged this, and has skipped a timeline number unless it was sure.
+        # The previous leader has waited for the copies, and has skipped a timeline number if a commit may be lost.
         return state.timeline <= survey.own.history.timeline + 1
     answered = {node.name for node in survey.nodes}
     if state.sync:
         return answered.issuperset(state.sync)
-    return not may_have_been_primary(view, survey) and state.previous in answered
+    # An earlier agent process may have run a primary in this term, which the disk has forgotten since.
+    return view.store.saw_term_begin and state.previous in answered

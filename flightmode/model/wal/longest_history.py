@@ -59,8 +59,6 @@ class SilentCopy:
 
     name: str
     why: str
-    has_answered: bool = False
-    """It has answered, but with nothing that can be used.  So waiting for it does not help."""
 
 
 @dataclass(frozen=True, slots=True)

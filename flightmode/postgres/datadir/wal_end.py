@@ -25,12 +25,14 @@ _HEADER_BYTES: Final = 24
 
 
 async def read_local_copy(config: PostgresConfig) -> tuple[Copy, Lsn]:
-    """Return how far a recovery gets: to the last record after the checkpoint whose checksum is right.
+    """Return how far a recovery gets: to the record before the first one with a wrong checksum.
 
+    A recovery starts at the REDO location, and takes a bad record before the checkpoint for the end of the WAL too.
     Also returns where the next record ends at the earliest.  Raises PostgresError, OSError.
     """
     control = controldata.parse_fields(await run_as_postgres(config, build_program_argv.controldata_argv(config)))
-    start, size = Lsn.parse(control["Latest checkpoint location"]), int(control["Bytes per WAL segment"])
+    start = Lsn.parse(control["Latest checkpoint's REDO location"])
+    size = int(control["Bytes per WAL segment"])
     with tempfile.TemporaryDirectory(prefix="flightmode-wal-") as links:
         timelines = await run_in_thread(_link_segments, config.data_dir / "pg_wal", Path(links), start // size, size)
 

@@ -22,7 +22,8 @@ _FATAL: Final = re.compile(
 _SQLSTATE: Final = re.compile(r"\] ([0-9A-Z]{5}) $")
 """The end of `settings.LOG_LINE_PREFIX`."""
 _OF_CLIENTS: Final = re.compile(
-    "the database system is|authentication failed|no pg_hba.conf|does not exist|too many clients"
+    "the database system is|authentication failed|no pg_hba.conf|too many clients"
+    '|(role|database|replication slot) ".*" does not exist'
     "|connection slots|terminating|could not (receive|send|connect)|canceling"
 )
 """FATAL messages about a login or a lost connection.  They don't explain a failed start."""

@@ -41,23 +41,27 @@ async def test_a_fetch_that_breaks_off_beyond_the_own_end_shows_that_wal_is_lack
 
 
 @pytest.mark.parametrize(
-    ("listing", "is_awaited"),
+    ("listing", "verdict"),
     [
-        pytest.param(WitnessWalUnavailable("the connection was refused"), True, id="not started"),
-        pytest.param(TimeoutError(), True, id="slow"),
-        pytest.param([ListedLog(1, "7", 1, Lsn(0), Lsn(OWN.end + 1))], True, id="longer"),
-        pytest.param([ListedLog(1, "7", 2, Lsn(0), Lsn(OWN.end - 1))], True, id="newer timeline"),
-        pytest.param([ListedLog(1, "7", 1, Lsn(0), OWN.end)], False, id="equal"),
-        pytest.param([], False, id="new"),
+        pytest.param(WitnessWalUnavailable("the connection was refused"), "silent", id="not started"),
+        pytest.param(TimeoutError(), "silent", id="slow"),
+        pytest.param([ListedLog(1, "7", 1, Lsn(0), Lsn(OWN.end + 1))], "longer", id="longer"),
+        pytest.param([ListedLog(1, "7", 2, Lsn(0), Lsn(OWN.end - 1))], "longer", id="newer timeline"),
+        pytest.param([ListedLog(1, "7", 1, Lsn(0), OWN.end)], "no more", id="equal"),
+        pytest.param([ListedLog(1, "8", 1, Lsn(0), Lsn(OWN.end + 1))], "no more", id="another database"),
+        pytest.param([], "no more", id="new"),
     ],
 )
-async def test_a_witness_that_gives_no_wal_is_awaited_until_it_lists_nothing_longer(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, listing: Exception | list[ListedLog], is_awaited: bool
+async def test_a_witness_that_gives_no_wal_is_judged_by_its_list_of_logs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, listing: Exception | list[ListedLog], verdict: str
 ) -> None:
     monkeypatch.setattr(other_copies, "fetch_wal", AsyncMock(side_effect=NO_WAL))
     monkeypatch.setattr(other_copies, "list_logs", AsyncMock(side_effect=[listing]))
     monkeypatch.setattr(add_to_standby, "read_segment_bytes", AsyncMock(return_value=SEGMENT_BYTES))
     config = Mock(data_dir=tmp_path / "data", uid=os.getuid(), gid=os.getgid())
     others = WitnessAndStorages(lambda: config, ["wit"], tmp_path, {}, 0.0)
-    survey = await list_copies(ORDER, build_local_wal(), others, None)
-    assert survey.copies == (OWN, SilentCopy(WITNESS_COPY, NO_WAL.message, is_final=not is_awaited))
+    _own, witness = (await list_copies(ORDER, build_local_wal(), others, None)).copies
+    if isinstance(witness, SilentCopy):
+        assert verdict == "silent"
+    else:
+        assert verdict == ("longer" if list_lacking(OWN, [witness]) else "no more")

@@ -111,6 +111,8 @@ def test_a_disk_that_does_not_answer_is_no_damage() -> None:
         ("recovery", "53200", "out of memory", False),
         ("postmaster", "XX000", "could not create any TCP/IP sockets", False),
         ("postmaster", "XX000", "could not map anonymous shared memory: Cannot allocate memory", False),
+        ("postmaster", "XX000", 'required WAL directory "pg_wal" does not exist', False),
+        ("recovery", "58P01", 'could not open directory "pg_tblspc/16384": No such file or directory', False),
         ("postmaster", "58P01", 'could not access file "pg_hint_plan": No such file or directory', False),
         ("postmaster", "F0000", 'could not load server certificate file "/etc/flightmode/tls/node.crt"', False),
     ],

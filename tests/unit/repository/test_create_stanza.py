@@ -42,7 +42,12 @@ async def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ArchiveConf
     return config
 
 
-async def test_an_interrupted_stanza_is_completed(config: ArchiveConfig) -> None:
+@pytest.mark.parametrize("draft", [None, "backup.info.pgbackrest.tmp", "backup.info.copy.0a1b2c3d.tmp"])
+async def test_an_interrupted_stanza_is_completed(config: ArchiveConfig, draft: str | None) -> None:
+    if draft is not None:
+        folder = Path(config.place.path) / "backup/main"
+        folder.mkdir(parents=True)
+        (folder / draft).touch()
     await create_stanza(config)
     assert "backup/main/backup.info" in list_stored_files(config)
 

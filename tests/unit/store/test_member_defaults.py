@@ -10,7 +10,7 @@ AGREED = {
     "MemberRecord": {
         "()": "accepted_logins replaced round_trips warnings",
         "0": "fence_term survey_id",
-        "False": "has_replayed_all knows_witness_wal parting reports_wal_end takes_up",
+        "False": "has_replayed_all is_wal_proven knows_witness_wal parting reports_wal_end takes_up",
         "Lsn(0/0)": "oldest_wal",
         "None": "certificate_ends_wall_s readiness refused_login secrets slow_disk "
         "suspects upgrade waited_because wall_s "

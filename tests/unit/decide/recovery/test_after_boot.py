@@ -383,7 +383,7 @@ def test_a_claimant_takes_the_wal_from_the_witness_while_that_works() -> None:
 
 @pytest.mark.parametrize(
     ("previous", "is_promoted"),
-    [(old_primary(HERE), True), (old_primary(None), True), (DEAD, True), (old_primary(HERE, SURVEY - 1), False)],
+    [(old_primary(HERE), True), (old_primary(None), True), (old_primary(HERE, SURVEY - 1), False)],
 )
 def test_a_claimant_waits_only_for_an_old_primary_that_lives_and_has_not_answered(
     previous: ObservedMember, is_promoted: bool
@@ -391,12 +391,49 @@ def test_a_claimant_waits_only_for_an_old_primary_that_lives_and_has_not_answere
     assert (Promote(3, ()) in decide(claimant(previous)).actions) == is_promoted
 
 
-@pytest.mark.parametrize(("waited_s", "is_promoted"), [(59, False), (61, True)])
-def test_a_silent_old_primary_gets_a_minute_if_the_witness_had_fallen_behind(
-    waited_s: float, is_promoted: bool
+@pytest.mark.parametrize(
+    ("reported", "witness", "waited_s", "step"),
+    [
+        (HERE, AHEAD, 1, "leading: complete"),
+        (HERE, EQUAL, 59, "leading: await copies"),
+        (Lsn(MORE + 8), AHEAD, 59, "leading: await copies"),
+        (HERE, EQUAL, 61, "leading: promote"),
+    ],
+)
+def test_a_silent_old_primary_gets_a_minute_unless_the_witness_has_outlasted_the_standby(
+    reported: Lsn, witness: Copy, waited_s: float, step: str
 ) -> None:
-    lagging = build_node_copy("the witness", ON_3, Lsn(HERE - 8))
-    assert (Promote(3, ()) in decide(claimant(DEAD, lagging, waited_s)).actions) == is_promoted
+    previous = seen(replace(DEAD.member, position=reported), ago_s=99)
+    assert decide(claimant(previous, witness, waited_s)).rule == step
+
+
+def test_a_claimant_that_has_added_the_wal_does_not_begin_to_wait() -> None:
+    before = claimant(DEAD, AHEAD)
+    added = replace(result(JobKind.COMPLETE), completion=StandbyCompletion(MORE))
+    after = replace(before, server=replace(DETACHED, replayed=MORE), results=(*before.results, added))
+    assert decide(after).rule == "leading: promote"
+
+
+def test_an_end_before_the_checkpoint_counts_and_proves_a_loss() -> None:
+    def read_until(before: View, end: Lsn) -> View:
+        return replace(before, results=(replace(before.results[0], copies=(build_node_copy("ams", ON_3, end),)),))
+
+    stopped = replace(CRASHED, history=ON_3, position=HERE)
+    assert read_swap(read_until(replace(booted(SYNC, fra(), EQUAL), server=stopped), Lsn(HERE - 8))).leader == "fra"
+    behind = replace(booted(SOLO, fra(Lsn(8), ago_s=99), EQUAL), server=stopped)
+    assert decide(read_until(behind, Lsn(HERE - 8))).rule == "leading: await copies"
+
+
+@pytest.mark.parametrize(
+    ("server", "was_proven", "is_proven"),
+    [(DETACHED, True, True), (DETACHED, False, False), (STOPPED_STANDBY, True, False)],
+)
+def test_a_restarted_agent_inherits_the_proof_of_a_running_standby(
+    server: Any, was_proven: bool, is_proven: bool
+) -> None:
+    members = (seen(member(FRA, STANDBY, is_wal_proven=was_proven)),)
+    first = follower(store=store(members=members), server=server, memory=memory(is_wal_unproven=True))
+    assert decide(first).memory.is_wal_unproven != is_proven
 
 
 def test_a_claimant_whose_last_record_shows_lost_wal_waits_a_minute_and_then_skips_a_number() -> None:

@@ -80,7 +80,6 @@ def test_an_outage_of_etcd_does_not_count_as_silence() -> None:
         (v.SOLO, SILENT, 0, HOUR_S, True),
         (v.SOLO, SILENT, 999, 59, True),
         (v.SOLO, SILENT, 999, 61, False),
-        (v.SOLO, replace(SILENT, has_answered=True), 0, 1, False),
         (v.SYNC, SILENT, 0, 1, False),
     ],
 )

@@ -34,6 +34,12 @@ def test_refused_logins_and_lost_connections_explain_no_exit() -> None:
     assert parse_missing_wal(NOT_YET + NO_WAL) == ServerFailure(FailureStage.WAL_GONE, REMOVED)
 
 
+def test_a_missing_file_explains_an_exit_and_a_missing_role_does_not() -> None:
+    message = 'required WAL directory "pg_wal" does not exist'
+    log = f'{AT} XX000 FATAL:  {message}\n{AT} 28000 FATAL:  role "shop" does not exist\n'
+    assert parse_exit(log) == ServerFailure(FailureStage.POSTMASTER, message, "", "XX000")
+
+
 async def test_only_the_last_start_counts(tmp_path: Path) -> None:
     log = tmp_path / "postgres.log"
     log.write_text(NO_STATUS)
