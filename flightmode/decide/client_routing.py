@@ -96,6 +96,8 @@ def unhealthy_reason(view: View) -> str | None:
 def _local_write_obstacle(view: View) -> str | None:
     """Return why this node, the leader, accepts no writes, or None if it accepts them."""
     me = view.me.name
+    if view.server.run is PostgresRunState.STOPPED and view.memory.survey_id:
+        return f"{me} leads, and starts PostgreSQL once it has compared its WAL with the other copies"
     if view.server.run is not PostgresRunState.PRIMARY:
         return f"{me} leads, but its PostgreSQL is {view.server.run}"
     if not view.server.admits_clients:

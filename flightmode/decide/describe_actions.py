@@ -84,7 +84,8 @@ def _describe_postgres_action(action: _OfPostgres) -> str:
     match action:
         case verbs.StartPostgres():
             whom = "" if action.following is None else f" of {action.following}"
-            return f"start PostgreSQL as a {action.role}{whom}"
+            where = " on a new timeline, which empties unlogged tables" if action.begins_timeline else ""
+            return f"start PostgreSQL as a {action.role}{whom}{where}"
         case verbs.StopPostgres():
             return "stop PostgreSQL" if action.fast else "stop PostgreSQL without waiting"
         case verbs.KillRemnants():

@@ -121,7 +121,7 @@ def check_file_access(facts: HealthFacts) -> Iterator[Finding]:
         names = ", ".join(files.paths) + (" and more" if files.has_more else "")
         text = (
             f"on {member.name}, the user {files.user} can't read or write {names}: "
-            "rewinds, new copies and backups fail at such a file"
+            "such a file can make a rewind, a new copy or a backup fail"
         )
         roots = " ".join(map(shell_quote, files.roots))
         remedy = f"chown -R {shell_quote(f'{files.user}:')} {roots} && chmod -R u+rwX {roots}"

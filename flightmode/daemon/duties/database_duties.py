@@ -78,7 +78,7 @@ def build_database_duties(config: Config, node: str, store: Store) -> Iterator[D
     rebuild, record = partial(rebuild_marked_indexes, server), partial(record_outdated_indexes, server)
     reindex = reindex_after_upgrade.ReindexDuty(rebuild, record)
     yield Duty(reindex_after_upgrade.NAME, DutyPlacement.LEADER, reindex_after_upgrade.EVERY_S, reindex.work)
-    yield Duty("imports", DutyPlacement.LEADER, _IMPORTS_EVERY_S, lambda _: lift_import_workers(server))
+    yield Duty("import-memory", DutyPlacement.LEADER, _IMPORTS_EVERY_S, lambda _: lift_import_workers(server))
 
 
 def _build_first_aid_duty(config: Config, node: str, store: Store) -> Duty:

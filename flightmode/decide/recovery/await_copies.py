@@ -2,7 +2,7 @@
 
 A timeout may cost availability, but never a commit.  So there is no time limit while a machine shows a sign of
 life.  A machine that is silent for 60 s is given up, and keeps its commits when it returns (FM633).
-A storage has no sign of life except its answer, and is not awaited.
+A storage has no sign of life except its answer, and is not awaited for the sake of a commit.
 """
 
 from dataclasses import replace
@@ -21,9 +21,10 @@ from flightmode.decide.recovery.survey import (
     is_every_commit_found,
     list_lacking,
     may_have_been_primary,
+    was_shut_down_cleanly,
 )
 from flightmode.errors.base import LossPreview
-from flightmode.model.cluster.action import FinishRequest
+from flightmode.model.cluster.action import FinishRequest, ListCopies
 from flightmode.model.cluster.cluster_state import RequestKind
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.member import MemberRecord, NodeKind
@@ -33,7 +34,8 @@ from flightmode.model.wal.longest_history import build_node_copy
 
 SILENT_MACHINE_S: Final = 60.0
 """How long a machine without any sign of life is awaited, if it may have the only copy of a commit."""
-_MAY_HAVE_MORE: Final = "which may have commits that this node lacks"
+_UNLOGGED_TABLES_S: Final = 10.0
+"""How long any store is awaited after a clean shutdown, because a new timeline would empty the unlogged tables."""
 _ALARM_AFTER_S: Final = 10.0
 _ASK_AGAIN_S: Final = 2.0
 _LOOK_S: Final = 0.1
@@ -49,10 +51,16 @@ def await_copies(view: View, survey: Survey) -> Decision | None:
     without_limit += [node.name for node in survey.nodes if survey.exceeds_stores(node)]
     if without_limit:
         refreshed_view = replace(view, memory=replace(view.memory, sign_of_life_s=view.now_s))
-        return _wait(refreshed_view, survey, f"waiting for {' and '.join(without_limit)}, {_MAY_HAVE_MORE}")
+        return _wait(refreshed_view, survey, without_limit, advice=_describe_way_out(view))
     if unanswered:
-        why = f"waiting up to {SILENT_MACHINE_S:g} s for {' and '.join(unanswered)}, {_MAY_HAVE_MORE}"
-        return _wait(view, survey, why)
+        advice = (
+            f"Start {' and '.join(unanswered)} if you can. "
+            f"Otherwise {view.me.name} goes on by itself within {SILENT_MACHINE_S:g} s"
+        )
+        return _wait(view, survey, unanswered, advice=advice)
+    if _can_keep_unlogged_tables(view, survey):
+        why = f"waiting for {' and '.join(survey.unknown)}, because a new timeline would empty the unlogged tables"
+        return make_decision(view, "leading: await copies", why, *_repeat_survey(view, survey), wake_s=_LOOK_S)
     return None
 
 
@@ -109,21 +117,40 @@ def _is_machine_alive(view: View, survey: Survey, name: str) -> bool:
     return is_member_fresh(view, name) or name in survey.live_machines
 
 
-def _wait(view: View, survey: Survey, why: str) -> Decision | None:
+def _can_keep_unlogged_tables(view: View, survey: Survey) -> bool:
+    """Whether only a late store keeps a primary that was shut down cleanly from going on with its timeline."""
+    only_stores_are_late = 0 < len(survey.silent_stores) == len(survey.unknown) and not survey.lacking
+    return was_shut_down_cleanly(view) and only_stores_are_late and _measure_wait(view) < _UNLOGGED_TABLES_S
+
+
+def _wait(view: View, survey: Survey, awaited: list[str], *, advice: str) -> Decision | None:
     """Repeat the survey, and answer a person who wants to go on without the awaited copies."""
-    problem = (
-        f"FM634: {view.me.name} is {why}. To go on without those commits, type "
-        f"`flightmode failover --to {view.me.name} --accept-data-loss --drop-commits`"
-    )
+    why = f"waiting for {' and '.join(awaited)}, which may have commits that this node lacks"
+    finding = f"FM634: {view.me.name} is {why}"
+    problem = f"{finding}. {advice}"
     request = request_for_this_node(view, RequestKind.FAILOVER)
     if request is not None and not request.trust_backups:
         has_seen_loss = request.preview is None or request.preview.covers_silence(set(survey.unknown))
         if is_loss_accepted(view) and has_seen_loss:
             return None
         preview = LossPreview(int(survey.own.end), survey.unknown)
-        refusal = FinishRequest(request, False, f"{view.me.name} was not promoted. {problem}", preview=preview)
+        answer = f"{view.me.name} was not promoted. {finding}. {_describe_way_out(view)}"
+        refusal = FinishRequest(request, False, answer, preview=preview)
         return make_decision(view, "leading: await copies", why, refusal, problem=problem, wake_s=SOON_S)
-    waited_s = view.now_s - (view.memory.comparing_since_s or view.now_s)
-    ask_again = (build_survey_action(view),) if view.now_s - survey.ended_s >= _ASK_AGAIN_S else ()
-    reported = problem if waited_s >= _ALARM_AFTER_S else None
-    return make_decision(view, "leading: await copies", why, *ask_again, problem=reported, wake_s=_LOOK_S)
+    reported = problem if _measure_wait(view) >= _ALARM_AFTER_S else None
+    return make_decision(
+        view, "leading: await copies", why, *_repeat_survey(view, survey), problem=reported, wake_s=_LOOK_S
+    )
+
+
+def _describe_way_out(view: View) -> str:
+    command = f"flightmode failover --to {view.me.name} --accept-data-loss --drop-commits"
+    return f"To go on without those commits, type `{command}`"
+
+
+def _repeat_survey(view: View, survey: Survey) -> tuple[ListCopies, ...]:
+    return (build_survey_action(view),) if view.now_s - survey.ended_s >= _ASK_AGAIN_S else ()
+
+
+def _measure_wait(view: View) -> float:
+    return view.now_s - (view.memory.comparing_since_s or view.now_s)

@@ -20,7 +20,10 @@ from flightmode.model.wal.timeline import TimelineHistory
 _TIMEOUT_S: Final = 10.0
 """How long the witness and the storages may take in one survey."""
 _SHORT_TIMEOUT_S: Final = 2.0
-"""The timeout during the first `_SHORT_TIMEOUT_PERIOD_S`, if another database node has every commit."""
+"""The timeout during the first `_SHORT_TIMEOUT_PERIOD_S`, if another database node has every commit.
+
+After a clean shutdown, a slow answer is worth the wait, because it keeps the unlogged tables.
+"""
 _SHORT_TIMEOUT_PERIOD_S: Final = 30.0
 
 
@@ -86,7 +89,8 @@ def build_survey_action(view: View) -> ListCopies:
     since_s = view.memory.comparing_since_s
     is_early = since_s is None or view.now_s - since_s < _SHORT_TIMEOUT_PERIOD_S
     other_node_has_every_commit = view.store.saw_term_begin or bool(state.sync)
-    within_s = _SHORT_TIMEOUT_S if is_early and other_node_has_every_commit else _TIMEOUT_S
+    is_urgent = is_early and other_node_has_every_commit and not was_shut_down_cleanly(view)
+    within_s = _SHORT_TIMEOUT_S if is_urgent else _TIMEOUT_S
     return ListCopies(state.term, state.system_identifier, _build_own_copy(view, ()), within_s)
 
 
@@ -178,6 +182,13 @@ def may_have_been_primary(view: View, survey: Survey) -> bool:
     promoted_timeline = max(survey.own.history.timeline + 1, state.timeline)
     known = (*survey.nodes, *survey.stores, *_list_last_reports(survey.silent_nodes), *view.memory.reported_wal)
     return any(copy.history.timeline >= promoted_timeline for copy in known)
+
+
+def was_shut_down_cleanly(view: View) -> bool:
+    """Whether this node is a stopped primary that still has the rows of its unlogged tables."""
+    data = view.server.data
+    is_stopped = view.server.run is PostgresRunState.STOPPED
+    return is_stopped and data is not None and data.was_primary and data.is_cleanly_shut_down
 
 
 def has_lost_wal(view: View, survey: Survey) -> bool:

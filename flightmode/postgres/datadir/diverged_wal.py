@@ -5,7 +5,6 @@ link would not do, because pg_rewind overwrites the segment of the fork in place
 """
 
 import shutil
-import time
 from pathlib import Path
 from typing import Final
 
@@ -28,16 +27,13 @@ def locate_diverged_wal(data_dir: Path) -> Path:
 
 
 def keep_diverged_wal(data_dir: Path, history: TimelineHistory) -> None:
-    """Copy the first segments with WAL that is not in `history`, and delete the expired ones of earlier rewinds.
+    """Copy the first segments with WAL that is not in `history`.
 
     A failure is only logged, because the node must rejoin even on a nearly full disk.
     """
     place = locate_diverged_wal(data_dir)
     try:
         durable_write.make_directory(place, 0o700)
-        for earlier in place.iterdir():
-            if time.time() - earlier.stat().st_mtime > _KEPT_S:
-                earlier.unlink()
         copied_bytes = 0
         for segment in sorted((data_dir / "pg_wal").glob("[0-9A-F]" * 24)):
             if copied_bytes < _MOST_BYTES and _has_wal_after_fork(segment, history):
@@ -47,6 +43,13 @@ def keep_diverged_wal(data_dir: Path, history: TimelineHistory) -> None:
         _log.info("kept the WAL that the rewind undoes", path=str(place), size_bytes=copied_bytes)
     except OSError as failure:
         _log.warning("could not keep the WAL that the rewind undoes", why=str(failure))
+
+
+def expire_diverged_wal(data_dir: Path, wall_s: float) -> None:
+    """Delete the segments that were kept more than seven days ago.  Raises OSError."""
+    for segment in locate_diverged_wal(data_dir).glob("*"):
+        if wall_s - segment.stat().st_mtime > _KEPT_S:
+            segment.unlink()
 
 
 def _has_wal_after_fork(path: Path, history: TimelineHistory) -> bool:

@@ -89,6 +89,22 @@ def test_the_witness_is_awaited_unless_the_standby_of_the_sync_set_has_answered(
     assert is_waiting(with_witness(booted(state, fra(), witness, waited_s), ago_s=ago_s)) == waits
 
 
+def test_a_wait_that_ends_by_itself_does_not_advise_to_drop_commits() -> None:
+    problem = str(decide(booted(v.SYNC, DEAD, EQUAL, 11)).problem)
+    assert problem.endswith("Start fra if you can. Otherwise ams goes on by itself within 60 s")
+
+
+@pytest.mark.parametrize("store", ["the witness", "the first storage"])
+@pytest.mark.parametrize(
+    ("server", "waited_s", "waits"), [(v.STOPPED, 9, True), (v.STOPPED, 11, False), (v.CRASHED, 1, False)]
+)
+def test_a_late_store_is_awaited_briefly_if_that_keeps_the_unlogged_tables(
+    store: str, server: PostgresView, waited_s: float, waits: bool
+) -> None:
+    before = booted(v.SYNC, fra(), SilentCopy(store, "it is late"), waited_s)
+    assert is_waiting(replace(before, server=replace(server, history=v.ON_3))) == waits
+
+
 def test_the_survey_is_repeated_during_the_wait() -> None:
     before = booted(v.SYNC, STARTING, SILENT, 30)
     assert v.verbs(decide(replace(before, results=(replace(before.results[0], ended_s=v.NOW_S - 3),)))) == [

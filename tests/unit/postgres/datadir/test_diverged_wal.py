@@ -1,5 +1,6 @@
 """Which segments are kept before a rewind."""
 
+import time
 from pathlib import Path
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from flightmode.model.backups.backup_archive import WalSegment
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
-from flightmode.postgres.datadir.diverged_wal import keep_diverged_wal, locate_diverged_wal
+from flightmode.postgres.datadir.diverged_wal import expire_diverged_wal, keep_diverged_wal, locate_diverged_wal
 from flightmode.postgres.wal.spanning_record import PAGE_HEADER
 
 SEGMENT_BYTES = 1 << 20
@@ -32,3 +33,12 @@ def test_the_used_segments_from_the_fork_on_are_kept(tmp_path: Path, fork_offset
     keep_diverged_wal(data_dir, TimelineHistory(2, (TimelineSwitch(1, Lsn(3 * SEGMENT_BYTES + fork_offset)),)))
     diverged[0].write_bytes(b"pg_rewind overwrites this segment in place")
     assert {path.name: path.read_bytes() for path in locate_diverged_wal(data_dir).iterdir()} == contents
+
+
+@pytest.mark.parametrize(("days", "kept_count"), [(6, 1), (8, 0)])
+def test_a_kept_segment_expires_after_seven_days(tmp_path: Path, days: int, kept_count: int) -> None:
+    data_dir = tmp_path / "data"
+    write_segment(data_dir, 3, written_as=3)
+    keep_diverged_wal(data_dir, TimelineHistory(2, (TimelineSwitch(1, Lsn(3 * SEGMENT_BYTES)),)))
+    expire_diverged_wal(data_dir, time.time() + days * 86400)
+    assert len(list(locate_diverged_wal(data_dir).iterdir())) == kept_count
