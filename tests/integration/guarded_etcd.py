@@ -1,6 +1,7 @@
 """Runs a lab's etcd members as their unit does: behind the guard, and again after each exit."""
 
 import asyncio
+import random
 import shutil
 import sys
 import tempfile
@@ -22,6 +23,10 @@ def zero_file(path: Path, keep_bytes: int = 0) -> None:
     with path.open("r+b") as file:
         file.truncate(keep_bytes)
         file.truncate(size_bytes)
+
+
+def randomize_file(path: Path) -> None:
+    path.write_bytes(random.Random(1).randbytes(path.stat().st_size))
 
 
 def empty_file(path: Path) -> None:

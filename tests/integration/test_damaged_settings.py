@@ -1,4 +1,4 @@
-"""A real server starts on files of settings that are empty or full of NUL bytes, and admits nobody by mistake."""
+"""A real server starts on files of settings that are empty, zeroed or random, and admits nobody by mistake."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -6,13 +6,13 @@ from pathlib import Path
 import pytest
 
 from flightmode.model.postgres.postgres_state import PostgresRole
-from tests.integration.guarded_etcd import empty_file, zero_file
+from tests.integration.guarded_etcd import empty_file, randomize_file, zero_file
 from tests.integration.postgres_server import Machine
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
-@pytest.mark.parametrize("damage", [empty_file, zero_file])
+@pytest.mark.parametrize("damage", [empty_file, zero_file, randomize_file])
 async def test_it_starts_unless_its_control_file_is_damaged(damage: Callable[[Path], None]) -> None:
     async with Machine("15") as machine:
         node = await machine.primary()

@@ -12,7 +12,7 @@ import pytest
 
 from flightmode.decide.damaged_data import is_failure_caused_by_data
 from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
-from tests.integration.guarded_etcd import empty_file, zero_file
+from tests.integration.guarded_etcd import empty_file, randomize_file, zero_file
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import until
 
@@ -33,6 +33,7 @@ CAUSES: tuple[tuple[Callable[[Path], None], str, bool], ...] = (
     (zero_file, "global/pg_control", True),
     (empty_file, "global/pg_control", True),
     (flip_byte, "global/pg_control", True),
+    (randomize_file, "global/pg_control", True),
     (os.unlink, "global/pg_control", True),
     (zero_file, "PG_VERSION", True),
     (zero_file, "pg_logical/replorigin_checkpoint", True),
@@ -71,3 +72,14 @@ async def test_damaged_files_are_blamed_and_missing_permissions_are_not(machine:
         damage(data_dir / name)
         assert await is_data_blamed(fra, ams) == is_damage, (damage, name)
         shutil.rmtree(data_dir)
+
+
+async def test_a_timeline_history_of_random_bytes_is_blamed() -> None:
+    async with Machine("15") as machine:
+        ams = await machine.primary()
+        fra = await machine.standby("fra", of=ams)
+        await fra.sql("SELECT pg_promote()")
+        await fra.stop()
+        randomize_file(fra.config.data_dir / "pg_wal/00000002.history")
+        assert (await fra.look()).history is None
+        assert await is_data_blamed(fra, ams)

@@ -123,4 +123,4 @@ class HbaFile:
         return settings.parse_accepted_hba_rules(self._read_text()) if self.path.exists() else self.config.hba
 
     def _read_text(self) -> str:
-        return self.path.read_text() if self.path.exists() else ""
+        return self.path.read_text(errors="replace") if self.path.exists() else ""

@@ -9,8 +9,10 @@ An ALTER SYSTEM in the same few milliseconds may be lost, or may win once more. 
 matter are verified after the reload, and written again if needed.
 """
 
+import re
 import time
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Final
 
 import structlog
@@ -23,6 +25,13 @@ _log = structlog.get_logger("postgres.last_word")
 
 _TOLD_S: Final = 600.0
 _USER_FILES: Final = ("postgresql.conf", "postgresql.auto.conf")
+_WELL_FORMED: Final = re.compile(r"\s*([A-Za-z_][\w.]{2,}[\s=]+('([^'\\]|\\.|'')*'|[\w.:/+-]+)\s*)?(#.*)?\s*", re.ASCII)
+"""A setting, a comment or an empty line.  Random bytes also form short lines that are valid text."""
+
+
+def read_damaged_text(path: Path) -> str:
+    """Read a file that may be damaged.  Bytes that are not UTF-8 become NUL, so that all damage looks alike."""
+    return path.read_text(errors="replace").replace("\N{REPLACEMENT CHARACTER}", "\0")
 
 
 class OverrideRemover:
@@ -41,6 +50,7 @@ class OverrideRemover:
 
         The settings in `refused`, which PostgreSQL would not start with, are removed too.
         """
+        self.remove_damaged_lines()
         conf, auto = (self._config.data_dir / name for name in _USER_FILES)
         text = conf.read_text() if conf.exists() else ""
         durable_file_operations.write_durably(self._config, conf, settings.append_include_line(text))
@@ -56,15 +66,20 @@ class OverrideRemover:
             self._taken_out.update(dict.fromkeys(names, time.monotonic()))
 
     def remove_damaged_lines(self) -> None:
-        """Remove the lines with NUL bytes, with which PostgreSQL would not start."""
+        """Remove the unreadable lines of a damaged file, with which PostgreSQL would not start."""
         for name in (*_USER_FILES, settings.CONF):
             path = self._config.data_dir / name
-            if path.exists() and b"\0" in path.read_bytes():
+            text = read_damaged_text(path) if path.exists() else ""
+            if "\0" in text:
                 _log.warning("a file of settings is damaged: dropping its unreadable lines", path=str(path))
                 if name in _USER_FILES:
                     copy = path.with_name(f"{name}.damaged")
-                    durable_file_operations.write_durably(self._config, copy, path.read_text().replace("\0", ""))
-                whole = (line for line in path.read_text().splitlines(keepends=True) if "\0" not in line)
+                    durable_file_operations.write_durably(self._config, copy, text.replace("\0", ""))
+                whole = (
+                    f"{line}\n"
+                    for line in text.split("\n")
+                    if line and "\0" not in line and _WELL_FORMED.fullmatch(line)
+                )
                 durable_file_operations.write_durably(self._config, path, "".join(whole))
 
     def find_damaged_copies(self) -> None:

@@ -17,7 +17,7 @@ from flightmode.errors import SettingsRefused
 from flightmode.postgres import settings
 from flightmode.postgres.conf import validate
 from flightmode.postgres.conf.dry_run import AUTO, logical_slots
-from flightmode.postgres.conf.remove_alter_system_overrides import OverrideRemover
+from flightmode.postgres.conf.remove_alter_system_overrides import OverrideRemover, read_damaged_text
 from flightmode.postgres.datadir import recovery_sync_method
 from flightmode.postgres.datadir.free_space import slot_wal_limit_mb
 from flightmode.postgres.memory_settings import parse_buffers_marker
@@ -147,7 +147,7 @@ class ConfFile:
     def _is_known_good(self) -> bool:
         """Whether the server has run with these parameters and these ALTER SYSTEM settings."""
         wanted = self._render_last_good(self.config.parameters)
-        return self._last_good_path.exists() and self._last_good_path.read_text() == wanted
+        return self._last_good_path.exists() and self._last_good_path.read_bytes() == wanted.encode()
 
     def note_server_stopped(self) -> None:
         """Note that the server is down.
@@ -179,7 +179,7 @@ class ConfFile:
         if the same parameters are configured."""
         if self._failed is not None or not self._failed_start_path.exists():
             return
-        text, before = self._failed_start_path.read_text(), self._read_last_good()
+        text, before = self._failed_start_path.read_text(errors="replace"), self._read_last_good()
         if before is not None and settings.parse_conf_settings(text) == self.config.parameters:
             self._blame_changed_settings(text.partition("\n")[0].removeprefix(_REMARK), before)
 
@@ -190,7 +190,7 @@ class ConfFile:
     def _read_last_good(self) -> tuple[tuple[str, str], ...] | None:
         """Return the parameters of the last good start, or None if there is no record."""
         path = self._last_good_path
-        text = path.read_text() if path.exists() else ""
+        text = read_damaged_text(path) if path.exists() else ""
         return settings.parse_conf_settings(text) if text and "\0" not in text else None
 
     # ---------------------------------------------------------------- writing
@@ -263,4 +263,4 @@ class ConfFile:
         return settings.parse_user_parameters(self._read_text(), self.config.pg_major)
 
     def _read_text(self) -> str:
-        return self.path.read_text() if self.path.exists() else ""
+        return read_damaged_text(self.path) if self.path.exists() else ""

@@ -70,7 +70,7 @@ def is_wal_limit_outdated(data_dir: Path) -> bool:
     large query had temporary files.  Then a consumer that is away for an hour would lose its slot
     although the disk has room.
     """
-    found = _WRITTEN.search((data_dir / settings.CONF).read_text())
+    found = _WRITTEN.search((data_dir / settings.CONF).read_text(errors="replace"))
     if found is None:
         return False
     written_mb, now_mb = int(found[1]), slot_wal_limit_mb(data_dir)

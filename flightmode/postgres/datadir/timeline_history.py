@@ -48,10 +48,11 @@ def read_history(data_dir: Path, timeline: int) -> TimelineHistory | None:
     if timeline == 1:
         return TimelineHistory(1)
     try:
-        text = _history_path(data_dir, timeline).read_text()
-    except FileNotFoundError:
+        text = _history_path(data_dir, timeline).read_text(errors="replace")
+        history = parse_history_file(timeline, text)
+    except (FileNotFoundError, ValueError):
         return None
-    return parse_history_file(timeline, text) if text and "\0" not in text else None
+    return history if history.ancestors and "\0" not in text else None
 
 
 def mark_resumed(config: PostgresConfig, timeline: int) -> None:
@@ -66,7 +67,7 @@ def mark_resumed(config: PostgresConfig, timeline: int) -> None:
 
 def read_resumed(data_dir: Path, timeline: int) -> frozenset[int]:
     """Return the ancestors whose end has the note of `mark_resumed`."""
-    lines = _history_path(data_dir, timeline).read_text().splitlines() if timeline > 1 else []
+    lines = _history_path(data_dir, timeline).read_text(errors="replace").splitlines() if timeline > 1 else []
     return frozenset(int(each.split()[0]) for each in lines if each.endswith(f"\t{_RESUMED}"))
 
 

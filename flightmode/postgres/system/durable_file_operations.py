@@ -34,7 +34,7 @@ def write_durably(config: PostgresConfig, path: Path, text: str, mtime_ns: int |
 
     With `mtime_ns`, the new file has that time from the first moment in which a reader can see it.
     """
-    if path.exists() and path.read_text() == text:
+    if path.exists() and path.read_bytes() == text.encode():
         return
     durable_write.make_directory(path.parent)
     spare = config.data_dir / _SPARE

@@ -28,7 +28,7 @@ def write_pgpass(config: PostgresConfig) -> bool:
     If so, a primary must update its roles.
     """
     path, text = config.passfile, render_pgpass(config)
-    before = path.read_text() if path.exists() else text
+    before = path.read_text(errors="replace") if path.exists() else text
     durable_file_operations.write_durably(config, path, text)
     return text != before
 

@@ -57,7 +57,7 @@ def create_runtime_dirs(config: PostgresConfig) -> None:
     durable_file_operations.check_owner_and_mode(config, config.data_dir)
     durable_file_operations.cancel_data_dir_swap(config.data_dir)
     remove_stale_pid_file(config)
-    _remove_blank_socket_lock(config)
+    _remove_damaged_socket_lock(config)
     for directory in (config.socket_dir, config.log.parent):
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         durable_file_operations.chown_to_postgres(config, directory)
@@ -73,10 +73,10 @@ def remove_stale_pid_file(config: PostgresConfig) -> None:
         durable_file_operations.remove(config.data_dir / "postmaster.pid")
 
 
-def _remove_blank_socket_lock(config: PostgresConfig) -> None:
+def _remove_damaged_socket_lock(config: PostgresConfig) -> None:
     """PostgreSQL doesn't start beside a lock file that names no process.  It judges any other itself."""
     lock = config.socket_dir / f".s.PGSQL.{config.port}.lock"
-    if os.access(lock, os.R_OK) and not lock.read_bytes().strip(b"\0"):
+    if os.access(lock, os.R_OK) and not lock.read_bytes().partition(b"\n")[0].lstrip(b"-").isdigit():
         durable_file_operations.remove(lock)
 
 

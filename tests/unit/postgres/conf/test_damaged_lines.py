@@ -1,6 +1,7 @@
 """Settings that a damaged file has lost are reported until a person has looked."""
 
 import os
+import random
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
@@ -25,3 +26,13 @@ def test_a_later_agent_warns_until_the_copy_is_deleted(tmp_path: Path, name: str
     copy.unlink()
     later.find_damaged_copies()
     assert later.damaged_copies == ()
+
+
+def test_no_line_of_random_bytes_stays_and_the_settings_around_them_do(tmp_path: Path) -> None:
+    config = Mock(data_dir=tmp_path, uid=os.geteuid(), gid=os.getegid())
+    path = tmp_path / "postgresql.auto.conf"
+    intact = ["jit = off", "work_mem 4MB  # ours", "app.name='it''s \\' café'", "include 'more.conf'"]
+    noise = random.Random(1).randbytes(1 << 16)
+    path.write_bytes(b"\n".join([intact[0].encode(), noise, *(line.encode() for line in intact[1:])]))
+    OverrideRemover(config).remove_damaged_lines()
+    assert [line for line in path.read_text().split("\n") if line.partition("#")[0].strip()] == intact
