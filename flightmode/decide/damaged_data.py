@@ -54,7 +54,7 @@ def is_login_refused_for_damage(refused: LoginRefusal) -> bool:
 
 def is_failure_caused_by_data(failure: ServerFailure) -> bool:
     """Whether a new copy would end this failure.  An error of the postmaster counts only if it names a data file."""
-    if failure.stage in (FailureStage.CONTROL_FILES, FailureStage.WAL_GONE):
+    if failure.stage in (FailureStage.CONTROL_FILES, FailureStage.WAL_GONE, FailureStage.COMMIT_STATUS):
         return True
     if _is_caused_elsewhere(failure.sqlstate, f"{failure.message} {failure.detail}"):
         return False
@@ -114,6 +114,18 @@ def stop_endless_recovery(view: View, leader: MemberRecord | None) -> Decision |
     if leader is None or damage is None or damage.stage is not FailureStage.WAL_GONE or not _has_failure_lasted(view):
         return None
     return stop_for_new_copy(view, f"PostgreSQL can't read its own WAL, and {leader.name} answers: {damage.message}")
+
+
+def stop_standby_without_commits(view: View) -> Decision | None:
+    """Stop a standby whose pg_xact lacks commits, even if it can take no copy now, because it must not be promoted.
+
+    Its data is marked as damaged once it has stopped.  So it does not start again, and `needs_new_copy` applies.
+    """
+    failure = view.server.failure
+    if failure is None or failure.stage is not FailureStage.COMMIT_STATUS or view.job is not None:
+        return None
+    why = f"{failure.message}: stopping PostgreSQL, because it does not see all committed rows"
+    return make_decision(view, "following: damaged", why, build_planned_stop(view), wake_s=SOON_S)
 
 
 def needs_new_copy(view: View) -> bool:

@@ -3,7 +3,13 @@
 from dataclasses import replace
 
 from flightmode.decide.builders import SOON_S, early_exit_error, make_decision, recent_job_error
-from flightmode.decide.damaged_data import needs_new_copy, note_new_copy, report_damage, stop_endless_recovery
+from flightmode.decide.damaged_data import (
+    needs_new_copy,
+    note_new_copy,
+    report_damage,
+    stop_endless_recovery,
+    stop_standby_without_commits,
+)
 from flightmode.decide.election import await_forced_completion, decide_election, forced_claim_reason, is_paused
 from flightmode.decide.major_upgrade.follower import decide_follower_upgrade
 from flightmode.decide.member_freshness import is_member_fresh
@@ -51,6 +57,8 @@ def decide_as_follower(view: View) -> Decision:
         return step
     if view.store.in_doubt is not None and view.server.run is PostgresRunState.STANDBY:
         return decide_election(view) or _await_claim_outcome(view)
+    if not is_paused(view) and (stop := stop_standby_without_commits(view)) is not None:
+        return stop
     leader = _ready_leader_record(view)
     damaged = stop_damaged_standby(view, leader) or stop_endless_recovery(view, leader)
     match view.server.run:

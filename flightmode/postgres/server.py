@@ -27,8 +27,9 @@ from flightmode.postgres.datadir import initdb_clone_rewind as copying
 from flightmode.postgres.datadir import preserve_wal_across_rewind, timeline_history
 from flightmode.postgres.datadir.diverged_wal import keep_diverged_wal
 from flightmode.postgres.datadir.free_space import FreeSpaceCache, is_wal_limit_outdated
-from flightmode.postgres.datadir.offline_state import DataDirReader
+from flightmode.postgres.datadir.offline_state import DataDirReader, mark_standby_damaged
 from flightmode.postgres.health import parse_status
+from flightmode.postgres.health.commit_status import CommitStatusCheck
 from flightmode.postgres.health.detect_overridden_settings import (
     EVERY_S,
     SettingsAudit,
@@ -82,6 +83,7 @@ class PostgresServer:
         self._is_marked_ahead: bool | None = None
         """Whether the data has an older release's mark, or None before the first read.  This release writes none."""
         self._failures = FailureLogReader(config.log, self._disk_of_data)
+        self._commit_status = CommitStatusCheck()
         self._admitted = True
         """Whether the last pg_hba.conf that we wrote admits clients.  Used while the disk hangs."""
         self._looking: Connection | None = None
@@ -128,11 +130,13 @@ class PostgresServer:
         await self._opening.cancel()
         await self._drop_connection()
         self._answered = ""
+        self._commit_status.cancel()
         if not fence.tree_empty:
             return PostgresView(PostgresRunState.DYING)
         with suppress(DataUnreadable, OSError):
             await self._disk_of_data.read("its log", self._conf.note_server_stopped)
         try:
+            await self._mark_if_damaged()
             data = await self._data.read()
             if data is None:
                 return PostgresView(PostgresRunState.ABSENT)
@@ -143,6 +147,12 @@ class PostgresServer:
             return PostgresView(PostgresRunState.STOPPED, failure=describe_unreadable_data(error))
         stopped = PostgresView(PostgresRunState.STOPPED, data, known, data.position, last_words=self._conf.last_words)
         return replace(stopped, failure=await self._failures.read_exit())
+
+    async def _mark_if_damaged(self) -> None:
+        """Keep what the check of pg_xact has found, because the server would start on that data again."""
+        if (failure := self._commit_status.failure) is not None:
+            await self._disk_of_data.read("its damage", partial(mark_standby_damaged, self._config, failure.message))
+            self._commit_status.failure = None
 
     async def _observe_running(self, fence: FenceView) -> PostgresView:
         proof = self._proof
@@ -173,8 +183,10 @@ class PostgresServer:
         if proof is self._proof and self._sync_proven_since(seen.sync_names) is None:
             # The names changed, so some commits did not wait for the proven standbys (S2).
             self._proof = None
+        self._commit_status.follow_server(self._config, seen, self._answered)
         return replace(
             seen,
+            failure=self._commit_status.failure,
             sync_since=self._sync_proven_since(seen.sync_names),
             is_witness_wait_proven=self._witness_proof.follow_server(seen, self._answered),
             admits_clients=await self._is_admitting_clients(parse_status.conf_loaded_wall_s(answer)),
@@ -477,6 +489,7 @@ class PostgresServer:
         await self._writing.wait_for_pending_write()
         await run_in_thread(password_files.write_pgpass, self._config)
         await copying.clone(self._config, member, judge)
+        self._commit_status.failure = None
         await run_in_thread(self._failures.skip_to_end)
 
     async def rewind(self, member: str, history: TimelineHistory | None = None) -> None:
@@ -490,6 +503,7 @@ class PostgresServer:
     async def close(self) -> None:
         await self._writing.wait_for_pending_write()
         await self._mending.close()
+        await self._commit_status.close()
         await self._witness_proof.close()
         await self._deep.close()
         await self._readers.close()

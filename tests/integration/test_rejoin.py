@@ -138,8 +138,9 @@ async def damage_standby(here: Live, pattern: str) -> str:
         ("global/pg_control", "PG_VERSION", WAL),
         ("pg_logical/replorigin_checkpoint", "pg_replslot/*/state", "base/5/1259"),
         ("global/pg_filenode.map", "base/5/PG_VERSION", "global/1260"),
+        ("pg_xact/0000",),
     ],
-    ids=["unread", "exits", "logins"],
+    ids=["unread", "exits", "logins", "commits"],
 )
 async def test_a_standby_with_a_zeroed_file_takes_a_new_copy(patterns: tuple[str, ...]) -> None:
     async with start_cluster() as here, here.writers() as workload:

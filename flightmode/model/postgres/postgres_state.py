@@ -194,7 +194,7 @@ class PostgresView:
     """PostgreSQL's error message when it refuses a login, or when its last start failed."""
 
     failure: ServerFailure | None = None
-    """What keeps a stopped or starting server from running.  None: nothing, or it is unknown."""
+    """What keeps a server from running, or a standby from seeing its rows.  None: nothing, or it is unknown."""
 
     newest_timeline: int = 0
     """The highest timeline whose history file is here, even if none of its WAL is. It is known only

@@ -11,12 +11,14 @@ from flightmode.model.postgres.postgres_state import DataDirectory
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.settings import CONF, SIGNAL, PostgresConfig
 from flightmode.postgres.system import build_program_argv
-from flightmode.postgres.system.durable_file_operations import is_empty, unfinished_marker_path
+from flightmode.postgres.system.durable_file_operations import is_empty, unfinished_marker_path, write_durably
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 from flightmode.postgres.system.run_program import run_as_postgres
 
 _CONTROL_BYTES: Final = 8192
 """The size of pg_control in every version."""
+_DAMAGE_MARK: Final = "flightmode.damaged"
+"""A file that says why this directory must be replaced, although PostgreSQL would start on it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,8 +51,10 @@ class DataDirReader:
             return None
         if self._last is not None and self._last[0] == found:
             return self._last[1]
+        argv = build_program_argv.controldata_argv(self._config)
         try:
-            text = await run_as_postgres(self._config, build_program_argv.controldata_argv(self._config))
+            # Since PostgreSQL 17, the warning about the checksum goes to standard error.
+            text = await run_as_postgres(self._config, argv, with_stderr=True)
         except PostgresError as error:
             raise DataUnreadable(str(error)) from None
         # The file of another major version has another layout, and so never the right checksum.
@@ -72,6 +76,8 @@ class DataDirReader:
         data_dir = self._config.data_dir
         if is_empty(data_dir):
             return None
+        if (mark := data_dir / _DAMAGE_MARK).exists():
+            raise DataUnreadable(f"{mark.read_text(errors='replace')} (see {mark})", case=ErrorCase.DAMAGED)
         try:
             control = os.stat(data_dir / "global" / "pg_control")
         except FileNotFoundError:
@@ -81,9 +87,15 @@ class DataDirReader:
         if control.st_size < _CONTROL_BYTES:
             raise DataUnreadable("global/pg_control is too short", case=ErrorCase.DAMAGED)
         marker = unfinished_marker_path(data_dir)
-        begun = (marker.read_text().strip("\0 \n") or "rewind") if marker.exists() else None
+        begun = (marker.read_text(errors="replace").strip("\0 \n") or "rewind") if marker.exists() else None
         identity = (control.st_dev, control.st_ino, control.st_mtime_ns)
         return _Fingerprint(identity, read_major_version(data_dir), (data_dir / SIGNAL).exists(), begun)
+
+
+def mark_standby_damaged(config: PostgresConfig, why: str) -> None:
+    """Make a stopped standby's data unreadable for this and later agents.  Clones would inherit a primary's mark."""
+    if (config.data_dir / SIGNAL).exists():
+        write_durably(config, config.data_dir / _DAMAGE_MARK, why)
 
 
 def read_major_version(data_dir: Path) -> int:

@@ -13,13 +13,18 @@ _ENVIRONMENT = {"LC_ALL": "C", "PATH": os.environ.get("PATH", "/usr/bin:/bin"), 
 
 
 async def run_as_postgres(
-    config: PostgresConfig, argv: Sequence[str], *, quiet: bool = False, given: str | None = None
+    config: PostgresConfig,
+    argv: Sequence[str],
+    *,
+    quiet: bool = False,
+    given: str | None = None,
+    with_stderr: bool = False,
 ) -> str:
     """Run a program as PostgreSQL's user, and return its output.  Raises PostgresCommandFailed.
 
     Cancelling the task kills the program and its children.  There is no time limit, because a clone
     may take any time.  With `quiet`, a non-zero exit returns an empty string.
-    `given` is its standard input.
+    `given` is its standard input.  `with_stderr` appends its warnings to the output.
     """
     user = process.ProgramUser(config.uid, config.gid)
     try:
@@ -28,7 +33,7 @@ async def run_as_postgres(
     except OSError as error:
         raise PostgresCommandFailed(f"{argv[0]}: {error.strerror}") from None
     if ended.status == 0:
-        return ended.output
+        return ended.output + ended.complaint if with_stderr else ended.output
     if quiet:
         return ""
     told = ended.complaint.strip()[-_SHOWN:]

@@ -71,6 +71,16 @@ def test_a_member_of_the_sync_set_waits_for_its_removal(server: PostgresView) ->
     assert (decision.rule, v.verbs(decision), decision.memory.found_damaged_s) == ("rejoin: counted on", [], None)
 
 
+def test_a_standby_that_lacks_commits_stops_instead_of_claiming_even_if_it_can_take_no_copy() -> None:
+    sound = v.follower(
+        store=v.store(v.SYNC, state_changed_s=v.NOW_S - 60), memory=v.memory(found_damaged_s=v.NOW_S - 60)
+    )
+    damaged = replace(sound, server=replace(sound.server, failure=ServerFailure(FailureStage.COMMIT_STATUS, "pg_xact")))
+    assert (v.verbs(decide(sound)), v.verbs(decide(damaged))) == (["Detach"], ["StopPostgres"])
+    paused = v.store(replace(v.SYNC, pause=ClusterPause(v.WALL_S + 60, "ada")), state_changed_s=v.NOW_S - 60)
+    assert v.verbs(decide(replace(damaged, store=paused))) == []
+
+
 def test_one_exit_is_no_proof() -> None:
     assert v.verbs(decide(build_damaged(EXITED, for_s=100))) == ["StartPostgres"]
 
