@@ -9,7 +9,6 @@ from dataclasses import replace
 
 from flightmode.decide.builders import AT_ONCE_S, SOON_S, backoff_delay_s, make_decision
 from flightmode.decide.detect_restored_etcd import hold_if_state_outdated
-from flightmode.decide.major_upgrade.shared_rules import pg_upgrade_may_have_run
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.next_timeline import list_skips_for, timeline_for_promotion, timelines_to_skip
 from flightmode.decide.primary_permission import (
@@ -160,7 +159,7 @@ def _handback_target(view: View) -> str | None:
         return None
     if cluster_state_of(view).term_cause.kind == TermKind.LONGEST_HISTORY:
         return None
-    if pg_upgrade_may_have_run(view):
+    if cluster_state_of(view).pg_upgrade_may_have_run:
         return None
     sound = member.run in (PostgresRunState.STOPPED, PostgresRunState.STANDBY) and member.job is None
     able = member.problem is None and member.fence_level != NO_FENCE

@@ -84,12 +84,3 @@ def abort_upgrade(view: View, upgrade: MajorUpgradeRecord, why: str, state: Clus
 def wait_during_upgrade(view: View, why: str, problem: str | None = None) -> Decision:
     """Do nothing for a moment, and keep the ordinary rules from acting."""
     return make_decision(view, "major upgrade: wait", why, wake_s=WAITS_S, problem=problem)
-
-
-def pg_upgrade_may_have_run(view: View) -> bool:
-    """Whether this term ended an upgrade that may have used up the previous leader's data (S12)."""
-    state = cluster_state_of(view)
-    upgrade = state.upgrade
-    if upgrade is None or upgrade.phase is not UpgradePhase.FAILED:
-        return False
-    return bool(upgrade.stopped_at) and state.term == upgrade.term + 1

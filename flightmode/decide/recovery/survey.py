@@ -4,7 +4,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.decide.major_upgrade.shared_rules import pg_upgrade_may_have_run
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.primary_permission import cluster_state_of
 from flightmode.decide.recovery.foreign_storages import JudgedStorages, judge_storages
@@ -139,7 +138,7 @@ def _list_other_nodes(view: View) -> list[MemberRecord]:
     """Return the last records, of any age, of the nodes that may have this cluster's newest WAL."""
     state = cluster_state_of(view)
     left_out = {view.me.name, *state.passed_over}
-    if state.previous is not None and pg_upgrade_may_have_run(view):
+    if state.previous is not None and state.pg_upgrade_may_have_run:
         left_out.add(state.previous)
     members = []
     for name in view.policy.database_nodes:

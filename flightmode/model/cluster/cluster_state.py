@@ -12,7 +12,7 @@ from typing import Any, Final
 from flightmode.errors.base import LossPreview
 from flightmode.model.cluster.old_sentences import resolve_term_cause
 from flightmode.model.cluster.term_cause import TermCause
-from flightmode.model.postgres.major_upgrade import MajorUpgradeRecord
+from flightmode.model.postgres.major_upgrade import MajorUpgradeRecord, UpgradePhase
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
 
@@ -111,6 +111,13 @@ class ClusterState:
     def term_cause(self) -> TermCause:
         """Why this term began, also if an older version wrote the record."""
         return resolve_term_cause(self.cause, self.term, self.reason)
+
+    @property
+    def pg_upgrade_may_have_run(self) -> bool:
+        """Whether this term ended an upgrade that may have used up the previous leader's data (S12)."""
+        if self.upgrade is None or self.upgrade.phase is not UpgradePhase.FAILED:
+            return False
+        return bool(self.upgrade.stopped_at) and self.term == self.upgrade.term + 1
 
     def build_leader_change(self, lsn: Lsn | None) -> "LeaderChange":
         """Return the history's entry for this term."""

@@ -1,10 +1,13 @@
 """Positions in the write-ahead log (Postgres manual, 8.20 pg_lsn type)."""
 
+import struct
 from typing import Final
 
 from flightmode.errors import PostgresError
 
 WAL_PAGE_BYTES: Final = 8192
+PAGE_HEADER: Final = struct.Struct("=HHIQI")
+"""A page's magic number, flags, timeline, address, and the length left of a continued record."""
 _PAGE_HEADER_BYTES, _SEGMENT_HEADER_BYTES = 24, 40
 
 

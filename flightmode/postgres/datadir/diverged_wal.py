@@ -11,8 +11,8 @@ from typing import Final
 import structlog
 
 from flightmode.model.backups.backup_archive import WalSegment
+from flightmode.model.wal.lsn import PAGE_HEADER
 from flightmode.model.wal.timeline import TimelineHistory
-from flightmode.postgres.wal.spanning_record import PAGE_HEADER
 from flightmode.process import durable_write
 
 _log = structlog.get_logger("postgres.segments")

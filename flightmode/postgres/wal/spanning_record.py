@@ -9,10 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.wal.lsn import WAL_PAGE_BYTES, Lsn
+from flightmode.model.wal.lsn import PAGE_HEADER, WAL_PAGE_BYTES, Lsn
 
-PAGE_HEADER: Final = struct.Struct("=HHIQI")
-"""A page's magic number, flags, timeline, address, and the length left of a continued record."""
 _LENGTH: Final = struct.Struct("=I")
 _POINTER: Final = struct.Struct("=Q")
 _RECORD_BYTES: Final = 24

@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.model.backups.backup_archive import WalSegment
-from flightmode.model.wal.lsn import NOWHERE, WAL_PAGE_BYTES, Lsn
+from flightmode.model.wal.lsn import NOWHERE, PAGE_HEADER, WAL_PAGE_BYTES, Lsn
 from flightmode.postgres.datadir.backup_label import read_label_start
-from flightmode.postgres.wal.spanning_record import PAGE_HEADER, page_header_bytes
+from flightmode.postgres.wal.spanning_record import page_header_bytes
 
 _CREATE: Final = re.compile(rb"\x05(?<=\0\x05)\0\0.{4}(?:\xff.|\xfe.{4}).{4}(/[^\0]{0,1024})\0", re.DOTALL)
 """The operation, the resource manager, padding, the checksum, the data's length, the OID, and the path."""

@@ -6,10 +6,9 @@ from pathlib import Path
 import pytest
 
 from flightmode.model.backups.backup_archive import WalSegment
-from flightmode.model.wal.lsn import Lsn
+from flightmode.model.wal.lsn import PAGE_HEADER, Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.postgres.datadir.diverged_wal import expire_diverged_wal, keep_diverged_wal, locate_diverged_wal
-from flightmode.postgres.wal.spanning_record import PAGE_HEADER
 
 SEGMENT_BYTES = 1 << 20
 
