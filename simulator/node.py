@@ -161,7 +161,7 @@ class SimNode:
         adapters = replace(adapters, major=major, wal_orders=wal_orders, completer=self.build_completer(gate))
         if self.server is not None:
             adapters = replace(adapters, logins=LoginProber(clock, SimLogins(self.server, self._gate)))
-        identity = NodeIdentity(self.node, f"machine-{self.host.name}", "sim")
+        identity = NodeIdentity(self.node, f"machine-{self.host.name}", f"boot-{self.host.life}", "sim")
         policy = replace(self._policy, nodes=nodes, ttl_s=self.ttl_s, wait_for_witness=self.waits_for_witness)
         self.agent = Agent(identity, policy, adapters, self.journal)
         self.agent_since_s = self.host.loop.time()

@@ -9,6 +9,7 @@ _START = "decide/recovery/after_boot.py"
 _SURVEY = "decide/recovery/survey.py"
 _AWAIT = "decide/recovery/await_copies.py"
 _ONLY = "decide/only_copy.py"
+_MEMORY = "decide/update_memory.py"
 _SYNC, _SOLO = "a-leader-forgets-in-a-power-cut", "a-lone-leader-forgets"
 _LATE = "a-standby-that-was-ahead-returns-late"
 _STARTS_LATE = "the-only-good-copy-has-etcd-but-no-agent"
@@ -61,6 +62,12 @@ _BUGS: tuple[tuple[str, str, str, *tuple[_Edit, ...]], ...] = (
         "a-standby-forgets-what-no-record-and-no-witness-has",
         "I2",
         (_AWAIT, "return not _has_third_copy_outlasted(view, survey, member)", "return False"),
+    ),
+    (
+        "a proof of the WAL outlives a boot",
+        "a-standby-forgets-while-etcd-refuses-its-record",
+        "I2",
+        (_MEMORY, "record.wal_proven_in_boot != view.boot_id", "record.wal_proven_in_boot is None"),
     ),
     (
         "a start that may lack commits takes the next number",

@@ -37,6 +37,7 @@ class NodeIdentity:
 
     node: ClusterNode
     machine: str
+    boot_id: str
     version: str
     certificate_ends_s: float | None = None
     """When this agent's certificate expires (Unix time). A new certificate needs a new agent."""
@@ -87,6 +88,7 @@ class NodeObserver:
             looked_s=looked_s,
             me=self._identity.node,
             machine=self._identity.machine,
+            boot_id=self._identity.boot_id,
             version=self._identity.version,
             certificate_ends_s=self._identity.certificate_ends_s,
             authority_ends_s=self._identity.authority_ends_s,

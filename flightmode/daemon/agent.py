@@ -40,6 +40,7 @@ from flightmode.daemon.startup.tls_buffers import shrink_tls_buffers
 from flightmode.errors import FileMissing
 from flightmode.fence.client import FenceClient
 from flightmode.heartbeat.network import NetworkHeartbeats
+from flightmode.machine.boot_id import read_boot_id
 from flightmode.machine.disk_write_meter import DiskWriteMeter
 from flightmode.machine.nat_listen_address import listen_address
 from flightmode.model.cluster.failover_readiness_results import SecretsProgress
@@ -159,7 +160,9 @@ def _read_identity(me: ClusterNode, places: NodePaths) -> NodeIdentity:
     """Validate the certificate, for all of this node's processes.  Raises like `check_certificate`."""
     valid = check_certificate(places.tls_dir, "node")
     machine = machine_id(places.state_dir)
-    return NodeIdentity(me, machine, __version__, valid.expires_wall_s, valid.authority_expires_wall_s)
+    # Each record in etcd has the boot's ID, so it is cut short.
+    boot_id = read_boot_id()[:8]
+    return NodeIdentity(me, machine, boot_id, __version__, valid.expires_wall_s, valid.authority_expires_wall_s)
 
 
 async def _await_unless_stopped(ends: asyncio.Event, waiting: Coroutine[None, None, T]) -> T:

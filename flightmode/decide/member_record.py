@@ -188,7 +188,7 @@ def _build_member_record(view: View, decision: Decision) -> MemberRecord:
         has_replayed_all=has_replayed_all(view),
         survey_id=decision.memory.survey_id,
         reports_wal_end=True,
-        is_wal_proven=not view.memory.is_wal_unproven,
+        wal_proven_in_boot=None if view.memory.is_wal_unproven else view.boot_id,
     )
 
 

@@ -101,7 +101,11 @@ def _is_wal_proven(view: View) -> bool:
 def _has_only_agent_restarted(view: View) -> bool:
     """Whether this new agent finds a running standby, whose WAL the agent before it has proven."""
     record = view.store.find_member(view.me.name)
-    if record is None or not record.is_wal_proven or record.machine != view.machine:
+    state = view.store.state
+    if state is None or record is None or record.wal_proven_in_boot != view.boot_id:
+        return False
+    if state.term_cause.kind == TermKind.LONGEST_HISTORY and record.term != state.term:
+        # Such a term asks for a new proof, as `refresh_memory` would have noted in that agent.
         return False
     return view.server.run is record.run is PostgresRunState.STANDBY and view.server.position >= record.position
 

@@ -188,7 +188,8 @@ def _reserve_timeline(view: View, survey: Survey) -> Decision | None:
 
 def _may_lack_commits(view: View, survey: Survey) -> bool:
     """Whether a copy that has not answered may have acknowledged commits beyond this node's WAL."""
-    is_suspect = may_have_been_primary(view, survey) or has_lost_wal(view, survey)
+    # An earlier agent process may have seen evidence that its own record has replaced since.
+    is_suspect = not view.store.saw_term_begin or may_have_been_primary(view, survey) or has_lost_wal(view, survey)
     return is_suspect and not is_every_commit_found(view, survey)
 
 

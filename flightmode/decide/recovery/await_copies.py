@@ -46,18 +46,20 @@ def await_copies(view: View, survey: Survey) -> Decision | None:
     if view.memory.new_timeline is not None:
         return None
     unanswered = list_unanswered(view, survey)
-    without_limit = [name for name in unanswered if _is_machine_alive(view, survey, name)]
-    # A node that has more WAL gets the lead as soon as it can take it.
-    without_limit += [node.name for node in survey.nodes if survey.exceeds_stores(node)]
-    if without_limit:
+    alive = [name for name in unanswered if _is_machine_alive(view, survey, name)]
+    if alive:
         refreshed_view = replace(view, memory=replace(view.memory, sign_of_life_s=view.now_s))
-        return _wait(refreshed_view, survey, without_limit, advice=_describe_way_out(view))
+        return _wait(refreshed_view, survey, alive, advice=_describe_way_out(view))
     if unanswered:
         advice = (
             f"Start {' and '.join(unanswered)} if you can. "
             f"Otherwise {view.me.name} goes on by itself within {SILENT_MACHINE_S:g} s"
         )
         return _wait(view, survey, unanswered, advice=advice)
+    # A node that has more WAL gets the lead as soon as it can take it.
+    longer = [node.name for node in survey.nodes if survey.exceeds_stores(node)]
+    if longer:
+        return _wait(view, survey, longer, advice=_describe_way_out(view))
     if _can_keep_unlogged_tables(view, survey):
         why = f"waiting for {' and '.join(survey.unknown)}, because a new timeline would empty the unlogged tables"
         return make_decision(view, "leading: await copies", why, *_repeat_survey(view, survey), wake_s=_LOOK_S)

@@ -126,8 +126,8 @@ class MemberRecord:
     wal_end: WalEndReport | None = None
     reports_wal_end: bool = False
     """False: its release never sets `wal_end`."""
-    is_wal_proven: bool = False
-    """It has run a primary or a caught-up standby since its boot.  A restarted agent reads that here."""
+    wal_proven_in_boot: str | None = None
+    """The `boot_id` under which it has run a primary or a caught-up standby.  A restarted agent reads that here."""
 
     @property
     def kept_ahead(self) -> tuple[str, ...]:

@@ -183,6 +183,8 @@ class View:
     """When this node's certificate expires (wall clock); None: it has no certificate."""
     authority_ends_s: float | None = None
     """When the CA certificate that signed it expires."""
+    boot_id: str = ""
+    """It changes with each boot of this machine."""
     survey: ReadinessSurvey = NOT_SURVEYED
     store_room: EtcdSpace = NOT_MEASURED
     """How full etcd is."""

@@ -32,7 +32,7 @@ async def test_only_a_stop_job_puts_off_news_of_other_nodes_and_only_until_it_en
     adapters = AgentAdapters(Clock(), MemoryStore(etcd), CLUSTER, None, None)
     journal = FileJournal(tmp_path)
     request.addfinalizer(journal.close)
-    agent = Agent(NodeIdentity(AMS, "machine", "test"), POLICY, adapters, journal)
+    agent = Agent(NodeIdentity(AMS, "machine", "boot", "test"), POLICY, adapters, journal)
     await agent.tracker.read()
     ends = asyncio.Event()
     agent.jobs.begin(kind, SYNC.term, ends.wait())

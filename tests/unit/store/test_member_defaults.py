@@ -10,11 +10,11 @@ AGREED = {
     "MemberRecord": {
         "()": "accepted_logins replaced round_trips warnings",
         "0": "fence_term survey_id",
-        "False": "has_replayed_all is_wal_proven knows_witness_wal parting reports_wal_end takes_up",
+        "False": "has_replayed_all knows_witness_wal parting reports_wal_end takes_up",
         "Lsn(0/0)": "oldest_wal",
         "None": "certificate_ends_wall_s readiness refused_login secrets slow_disk "
         "suspects upgrade waited_because wall_s "
-        "wal_end witness_lacks_since_wall_s witness_wal writes_fail",
+        "wal_end wal_proven_in_boot witness_lacks_since_wall_s witness_wal writes_fail",
     },
     "NodeReadiness": {
         "''": "fold_case libc newer_extensions outdated_indexes sorted_otherwise",

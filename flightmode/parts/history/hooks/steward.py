@@ -14,6 +14,7 @@ from flightmode.alert.alert_book import AlertBook
 from flightmode.config import Config, locations_of
 from flightmode.config.derived.derived_values import api_url
 from flightmode.health.finding import Finding
+from flightmode.machine.boot_id import read_boot_id
 from flightmode.model.monitoring.history_feed_messages import OWN_KEY
 from flightmode.model.monitoring.history_record import FILE, HistoryEvent, HistoryEventKind
 from flightmode.model.monitoring.status_page_push_report import STATUS_PAGE_DUTY, StatusPagePush
@@ -35,7 +36,6 @@ _log = structlog.get_logger("daemon")
 
 _RECORDER_AGAIN_S = 60.0
 
-_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _PAGE_PROOF_S: Final = 600.0
 """Providers bill each try of the status page's bucket as an upload."""
 
@@ -74,7 +74,7 @@ async def _build_and_run_recorder(setup: StewardSetup, clocks: StewardClocks) ->
 
 def _build_boot_event(node: str, clocks: StewardClocks) -> HistoryEvent:
     """Return the machine's start.  The monotonic clock counts from it."""
-    booted_s, key = clocks.wall_s() - clocks.now_s(), OWN_KEY + _BOOT_ID.read_text().strip()
+    booted_s, key = clocks.wall_s() - clocks.now_s(), OWN_KEY + read_boot_id()
     return HistoryEvent(booted_s, HistoryEventKind.START, f"{node} booted", node, "machine", key)
 
 

@@ -71,6 +71,11 @@ RESERVED = replace(SOLO, previous=None, timeline=5)
 DEAD = fra(ago_s=99)
 
 
+def as_claimant(before: View) -> View:
+    """Return the view of a standby whose agent has claimed this term."""
+    return replace(before, server=DETACHED, store=replace(before.store, saw_term_begin=True))
+
+
 @pytest.mark.parametrize(
     ("seen_now", "step"),
     [
@@ -86,8 +91,9 @@ DEAD = fra(ago_s=99)
         (booted(RESERVED, fra(), EQUAL, starting_since_s=NOW_S, was_promotable=("fra",)), "switch over"),
         (booted(SYNC, fra(), AHEAD), "reserve timeline"),
         (booted(RESERVED, fra(), EQUAL), "reserve timeline"),
-        (replace(booted(SOLO, DEAD, AHEAD), server=DETACHED), "CompleteStandby"),
-        (replace(booted(replace(SOLO, reason=FORCED), DEAD, AHEAD), server=DETACHED), "CompleteStandby"),
+        (as_claimant(booted(SOLO, DEAD, AHEAD)), "CompleteStandby"),
+        (replace(booted(SOLO, DEAD, AHEAD), server=DETACHED), "reserve timeline"),
+        (replace(booted(replace(SOLO, reason=FORCED), DEAD, AHEAD), server=DETACHED), "reserve timeline"),
     ],
 )
 def test_the_next_step(seen_now: View, step: str) -> None:
@@ -241,10 +247,7 @@ def test_each_boot_tells_a_foreign_timeline_from_one_that_the_disks_have_lost(
 def test_a_claimant_adds_no_foreign_wal(reserved: int) -> None:
     state = replace(SOLO, timeline=reserved, passed_over=("fra",))
     at_end, later = (
-        replace(
-            booted(state, DEAD, stored_on_5(fork, is_guessed=True), timeline_reserved_at_survey=reserved),
-            server=DETACHED,
-        )
+        as_claimant(booted(state, DEAD, stored_on_5(fork, is_guessed=True), timeline_reserved_at_survey=reserved))
         for fork in (HERE, MORE)
     )
     assert "Promote" in verbs(decide(at_end))
@@ -253,7 +256,7 @@ def test_a_claimant_adds_no_foreign_wal(reserved: int) -> None:
 
 @pytest.mark.parametrize("ended", [FAILED, UNHEARD])
 def test_a_claimant_of_the_sync_set_drops_no_wal_that_it_has_seen(ended: JobResult) -> None:
-    before = replace(booted(replace(SOLO, passed_over=("fra",)), DEAD, AHEAD), server=DETACHED)
+    before = as_claimant(booted(replace(SOLO, passed_over=("fra",)), DEAD, AHEAD))
     waits = decide(replace(before, results=(*before.results, ended)))
     assert (verbs(waits), str(waits.problem)[:5]) == ([], "FM634")
 
@@ -367,7 +370,7 @@ def old_primary(end: Lsn | None, survey_id: int = SURVEY) -> ObservedMember:
 
 
 def claimant(previous: ObservedMember, witness: Copy = EQUAL, waited_s: float = 1, **known: object) -> View:
-    return replace(booted(replace(SOLO, timeline=4), previous, witness, waited_s, **known), server=DETACHED)
+    return as_claimant(booted(replace(SOLO, timeline=4), previous, witness, waited_s, **known))
 
 
 def test_a_claimant_gives_the_lead_back_to_an_old_primary_that_alone_has_more() -> None:
@@ -425,14 +428,14 @@ def test_an_end_before_the_checkpoint_counts_and_proves_a_loss() -> None:
 
 
 @pytest.mark.parametrize(
-    ("server", "was_proven", "is_proven"),
-    [(DETACHED, True, True), (DETACHED, False, False), (STOPPED_STANDBY, True, False)],
+    ("server", "proven_in_boot", "is_proven"),
+    [(DETACHED, "this", True), (DETACHED, "earlier", False), (DETACHED, None, False), (STOPPED_STANDBY, "this", False)],
 )
 def test_a_restarted_agent_inherits_the_proof_of_a_running_standby(
-    server: Any, was_proven: bool, is_proven: bool
+    server: Any, proven_in_boot: str | None, is_proven: bool
 ) -> None:
-    members = (seen(member(FRA, STANDBY, is_wal_proven=was_proven)),)
-    first = follower(store=store(members=members), server=server, memory=memory(is_wal_unproven=True))
+    members = (seen(member(FRA, STANDBY, wal_proven_in_boot=proven_in_boot)),)
+    first = follower(store=store(members=members), server=server, boot_id="this", memory=memory(is_wal_unproven=True))
     assert decide(first).memory.is_wal_unproven != is_proven
 
 

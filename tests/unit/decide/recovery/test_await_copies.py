@@ -117,6 +117,12 @@ def test_a_longer_standby_is_awaited_until_it_can_lead() -> None:
     assert is_waiting(booted(v.SYNC, v.seen(longer), EQUAL, HOUR_S))
 
 
+def test_a_longer_standby_is_no_sign_of_life_of_a_dead_witness() -> None:
+    early = decide(with_witness(booted(v.SOLO, fra(MORE), SILENT, 59), ago_s=999))
+    assert (early.why.split(",")[0], early.memory.sign_of_life_s) == ("waiting for wit", v.NOW_S - 59)
+    assert v.verbs(decide(with_witness(booted(v.SOLO, fra(MORE), SILENT, 61), ago_s=999))) == ["switch over"]
+
+
 def test_a_person_sees_the_loss_and_then_ends_the_wait() -> None:
     def ask(**options: object) -> View:
         before = booted(v.SYNC, STARTING, EQUAL, 20)
