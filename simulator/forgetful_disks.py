@@ -46,6 +46,9 @@ def draw_power_cut(dice: Random, at_s: float, *, has_witness_wal: bool) -> tuple
             faults.append(Fault(boot_s + 0.01, kind, node, dice.choice((3.0, 12.0, 25.0)), other=detail))
     if has_witness_wal and dice.random() < 0.3:
         faults.append(Fault(cut_s, "cut storage", lasts_s=dice.uniform(5.0, 40.0)))
+    # A new agent process knows only what the first one after the boot has written down.
+    for _ in range(dice.choice((0, 0, 1, 3))):
+        faults.append(Fault(cut_s + dice.uniform(3.0, 35.0), "kill agent", dice.choice(("ams", "fra")), 0.5))
     return tuple(sorted(faults, key=lambda fault: fault.at_s))
 
 
