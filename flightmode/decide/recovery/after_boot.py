@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from flightmode.decide.builders import SOON_S, make_decision
+from flightmode.decide.damaged_data import is_failure_caused_by_data
 from flightmode.decide.next_timeline import list_skips_for, timeline_for_claim, timelines_to_skip
 from flightmode.decide.primary_permission import build_swap, cluster_state_of
 from flightmode.decide.recovery.add_wal import add_lacking_wal, find_last_problem, is_loss_accepted
@@ -16,6 +17,7 @@ from flightmode.decide.recovery.survey import (
     find_job_result,
     has_lost_wal,
     is_every_commit_found,
+    list_lacking,
     may_have_been_primary,
     read_survey,
 )
@@ -63,14 +65,26 @@ def add_new_timeline(view: View, start: StartPostgres) -> StartPostgres:
 
 
 def give_term_if_start_fails(view: View) -> Decision | None:
-    """If PostgreSQL fails to start, give the lead to the former synchronous standby, which still has every commit."""
+    """If PostgreSQL fails to start, give the lead to the former synchronous standby, if it still has every commit."""
     memory = view.memory
     has_failed = memory.is_wal_unproven and memory.starting_since_s is not None and not memory.promote_asked
     standby = next((name for name in memory.was_promotable if can_take_over(view, name)), None)
     if not has_failed or standby is None or cluster_state_of(view).pause is not None:
         return None
+    if _may_have_forgotten(view, standby):
+        return None
     cause = f"PostgreSQL on {view.me.name} does not start"
     return _give_term(view, standby, cause, may_drop_commits=True, needs_copy=True)
+
+
+def _may_have_forgotten(view: View, standby: str) -> bool:
+    """Whether that standby has booted too, and lacks WAL of this node, whose own disk seems sound."""
+    member = view.store.find_member(standby)
+    failure = view.server.failure
+    if (member and member.wal_proven_in_boot) or (failure and is_failure_caused_by_data(failure)):
+        return False
+    survey = read_survey(view)
+    return survey is None or all(node.name != standby or list_lacking(node, (survey.own,)) for node in survey.nodes)
 
 
 def _must_compare(view: View) -> bool:

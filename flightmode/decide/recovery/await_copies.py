@@ -70,16 +70,23 @@ def list_unanswered(view: View, survey: Survey) -> list[str]:
     """Return the machines whose answer is still awaited."""
     if view.memory.new_timeline is not None or is_every_commit_found(view, survey):
         return []
-    silent_s = view.now_s - max(view.memory.sign_of_life_s, view.store.answers_since_s)
-    is_in_time = silent_s < SILENT_MACHINE_S
     awaited = []
     for member in survey.silent_nodes:
-        if _is_machine_alive(view, survey, member.name) or (is_in_time and _may_have_only_copy(view, survey, member)):
+        is_worth_waiting = _is_in_time(view, member.name) and _may_have_only_copy(view, survey, member)
+        if is_worth_waiting or _is_machine_alive(view, survey, member.name):
             awaited.append(member.name)
     witness = _find_unanswered_witness(view, survey)
-    if witness is not None and (is_in_time or _is_machine_alive(view, survey, witness)):
+    if witness is not None and (_is_in_time(view, witness) or _is_machine_alive(view, survey, witness)):
         awaited.append(witness)
     return awaited
+
+
+def _is_in_time(view: View, name: str) -> bool:
+    """Whether that machine has been silent for less than 60 s, also if it had answered before."""
+    able_to_answer = (seen for seen in view.store.members if seen.member.reports_wal_end)
+    published_s = [seen.changed_s for seen in able_to_answer if seen.member.name == name]
+    heard_s = max(view.memory.sign_of_life_s, view.store.answers_since_s, *published_s)
+    return view.now_s - heard_s < SILENT_MACHINE_S
 
 
 def _find_unanswered_witness(view: View, survey: Survey) -> str | None:

@@ -31,6 +31,7 @@ from flightmode.model.cluster.member import ObservedMember, WalEndReport
 from flightmode.model.cluster.old_sentences import FORCED, LONGEST
 from flightmode.model.cluster.view import JobKind, JobResult, View
 from flightmode.model.postgres.postgres_state import PostgresRole
+from flightmode.model.postgres.server_failure import FailureStage, ServerFailure
 from flightmode.model.wal.copy_survey import CopySurvey
 from flightmode.model.wal.longest_history import Copy, LongestHistory, SilentCopy, WalRange, build_node_copy
 from flightmode.model.wal.lsn import Lsn
@@ -371,6 +372,19 @@ def old_primary(end: Lsn | None, survey_id: int = SURVEY) -> ObservedMember:
 
 def claimant(previous: ObservedMember, witness: Copy = EQUAL, waited_s: float = 1, **known: object) -> View:
     return as_claimant(booted(replace(SOLO, timeline=4), previous, witness, waited_s, **known))
+
+
+@pytest.mark.parametrize(
+    ("proven_in_boot", "message", "gives"),
+    [(None, "No space left", False), ("this", "No space left", True), (None, "invalid checkpoint record", True)],
+)
+def test_a_leader_that_does_not_start_gives_no_lead_to_a_standby_that_may_have_forgotten_commits(
+    proven_in_boot: str | None, message: str, gives: bool
+) -> None:
+    shorter = seen(replace(fra(Lsn(HERE - 8)).member, wal_proven_in_boot=proven_in_boot))
+    before = booted(RESERVED, shorter, EQUAL, starting_since_s=NOW_S, was_promotable=("fra",), new_timeline=5)
+    failed = replace(before.server, failure=ServerFailure(FailureStage.RECOVERY, message))
+    assert ("switch over" in verbs(decide(replace(before, server=failed)))) == gives
 
 
 def test_a_claimant_gives_the_lead_back_to_an_old_primary_that_alone_has_more() -> None:

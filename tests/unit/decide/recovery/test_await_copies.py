@@ -69,6 +69,11 @@ def test_a_machine_without_signs_of_life_gets_a_minute_if_it_may_have_the_only_c
     assert is_waiting(booted(state, standby, EQUAL, waited_s)) == waits
 
 
+@pytest.mark.parametrize(("silent_s", "waits"), [(59, True), (61, False)])
+def test_the_minute_begins_when_a_machine_falls_silent(silent_s: float, waits: bool) -> None:
+    assert is_waiting(booted(v.SYNC, fra(MORE, ago_s=silent_s), EQUAL, HOUR_S)) == waits
+
+
 def test_an_outage_of_etcd_does_not_count_as_silence() -> None:
     before = booted(v.SYNC, DEAD, EQUAL, HOUR_S)
     assert is_waiting(replace(before, store=replace(before.store, answers_since_s=v.NOW_S - 5)))
