@@ -131,11 +131,16 @@ class SimCompleter:
             lost = len(set(data.wal.records).difference(records[:count]))
             _replace_wal(data, records[:count], plan.history)
             self._witness.world.history.add(StandbyWalChanged(server.loop.time(), server.name, lost))
+            # PostgreSQL replays the files even if the agent dies now.
+            server.later(_STEP_S / 2, self._replay_files, data)
             await self._take_step()
-            if not server.outgrown:
-                server.replayed = data.wal.flushed_end
             if "loses files" in self._witness.troubles:
                 return
+
+    def _replay_files(self, data: Data) -> None:
+        server = self._server
+        if server.state == STANDBY and server.data is data and not server.outgrown:
+            server.replayed = data.wal.flushed_end
 
     async def restore_backup(self, plan: LongestHistory, goal: Lsn) -> None:
         await self._take_time(1.0)

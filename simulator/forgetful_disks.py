@@ -53,7 +53,7 @@ def draw_power_cut(dice: Random, at_s: float, *, has_witness_wal: bool) -> tuple
 
 
 def is_only_link_to_witness(world: World, away: str) -> bool:
-    """Whether only the absent node has the WAL between a leader that has booted and the witness's WAL.
+    """Whether at most the absent node has the WAL between a leader that has booted and the witness's WAL.
 
     The leader has forgotten commits, or can't rule that out.  S14 then forbids it to start.
     """
@@ -64,12 +64,12 @@ def is_only_link_to_witness(world: World, away: str) -> bool:
     witness = sender.witness
     log, stored = witness.logs[max(witness.logs)], witness.storage.list_stored() if witness.storage else []
     links = [name for name, each in world.servers.items() if each.data and each.data.wal.flushed_end >= log.begin]
-    if links != [away] or any(each.end >= log.begin for each in stored):
+    if set(links) - {away} or any(each.end >= log.begin for each in stored):
         return False
     if world.state is not None and world.state.previous == away:
         return True
     behind_hole = {each.row for each in log.records if each.end > log.begin}
-    return any(each.node == leader and each.rows & behind_hole for each in world.history.of(Forgot))
+    return any((each.node == leader or not links) and each.rows & behind_hole for each in world.history.of(Forgot))
 
 
 def is_lack_reported(world: World) -> bool:

@@ -344,7 +344,7 @@ async def _recover(world: World, without: str = "") -> bool:
         well_since_s = (well_since_s or loop.time()) if well else None
         if well_since_s is not None and loop.time() - well_since_s >= _QUIET_S:
             return True
-    if without and is_only_link_to_witness(world, without) and is_lack_reported(world):
+    if is_only_link_to_witness(world, without) and is_lack_reported(world):
         world.history.add(Healed(loop.time(), loop.time(), without=UNTOLD))
     return False
 

@@ -19,6 +19,7 @@ def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[V
     the next primary must wait for.  The other ones are left to `reachable_copies.py`.
     """
     kept: dict[int, str] = {}
+    given_up: set[int] = set()
     claimed: StateChanged | None = None
     overruled = Overruled()
     restored: Restored | None = None
@@ -31,7 +32,7 @@ def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[V
                 if FORCED in new.reason and not counted_on:
                     kept = {row: how for row, how in kept.items() if row in fact.holds}
             case Forgot():
-                given_up = fact.rows - fact.awaited
+                given_up |= fact.rows - fact.awaited
                 kept = {row: how for row, how in kept.items() if row not in given_up}
             case Restored():
                 restored = fact
@@ -39,6 +40,9 @@ def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[V
                 if new.leader == restored.node:
                     kept = {row: how for row, how in kept.items() if row in restored.holds}
                 restored = None
+            case Acknowledged() if fact.row in given_up:
+                # The answer was on its way when the disk forgot the row.
+                continue
             case Acknowledged() | Seen():
                 others = not _of_leader(fact.node, claimed)
                 if others and overruled.excuses(fact.node, fact.at_s):

@@ -100,10 +100,12 @@ def _must_compare(view: View) -> bool:
 
 def _begin_survey(view: View) -> Decision:
     state = cluster_state_of(view)
+    # A leader that has given this term away has spent the wait for the silent machines already.
+    has_been_given = state.term_cause.kind == TermKind.LONGEST_HISTORY and view.store.saw_term_begin
     memory = replace(
         view.memory,
         comparing_since_s=view.now_s,
-        sign_of_life_s=view.now_s,
+        sign_of_life_s=0.0 if has_been_given else view.now_s,
         survey_id=state.renewal + 1,
         timeline_reserved_at_survey=state.timeline,
     )
