@@ -282,8 +282,13 @@ class Faults(StoreFaults):
         server.outgrown = server.state == STANDBY
 
     def _override_names(self, fault: Fault, node: str) -> None:
-        """ALTER SYSTEM SET synchronous_standby_names = `other`, and a reload; RESET later."""
+        """ALTER SYSTEM SET synchronous_standby_names = `other`, and a reload; RESET later.
+
+        A superuser who does that on a replaced primary is outside the fault model.
+        """
         server = self._world.servers[node]
+        if server.state == PRIMARY and self._world.state is not None and self._world.state.leader != node:
+            return
 
         def reload(names: tuple[str, ...] | None) -> None:
             server.foreign_names = names

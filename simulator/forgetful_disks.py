@@ -9,6 +9,8 @@ from random import Random
 
 from flightmode.errors.node_reports import LeaderLacksWal
 from flightmode.model.cluster.member import MemberRecord
+from flightmode.model.cluster.term_cause import TermKind
+from flightmode.model.wal.copy_survey import WITNESS_COPY
 from flightmode.store import codec, keys
 from simulator.fault import Fault
 from simulator.fault_plan import Faults
@@ -50,6 +52,25 @@ def draw_power_cut(dice: Random, at_s: float, *, has_witness_wal: bool) -> tuple
     for _ in range(dice.choice((0, 0, 1, 3))):
         faults.append(Fault(cut_s + dice.uniform(3.0, 35.0), "kill agent", dice.choice(("ams", "fra")), 0.5))
     return tuple(sorted(faults, key=lambda fault: fault.at_s))
+
+
+def is_person_needed(world: World, away: str) -> bool:
+    """Whether the leader raises FM634 for WAL that it knows of and can't get, so that it must not go on by itself."""
+    if world.state is None or not is_lack_reported(world):
+        return False
+    # A witness that was silent during a forced failover may show a newer timeline before the promotion.
+    is_forced = world.state.term_cause.kind == TermKind.FORCED
+    return is_forced or is_only_link_to_witness(world, away) or (away == WITNESS and _has_witness_only_copy(world))
+
+
+def _has_witness_only_copy(world: World) -> bool:
+    """Whether the leader has asked the witness, which has rows that a disk has forgotten and that no node has."""
+    assert world.state is not None
+    record = _read_record(world, world.state.leader)
+    if record is None or f"{WITNESS_COPY} has the WAL" not in (record.problem or ""):
+        return False
+    on_nodes = frozenset[int]().union(*(world.rows_of(server) for server in world.servers.values()))
+    return any(forgot.awaited - on_nodes for forgot in world.history.of(Forgot))
 
 
 def is_only_link_to_witness(world: World, away: str) -> bool:

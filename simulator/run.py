@@ -22,8 +22,7 @@ from simulator.forgetful_disks import (
     ForgetfulDisks,
     draw_power_cut,
     is_absent_node_awaited,
-    is_lack_reported,
-    is_only_link_to_witness,
+    is_person_needed,
 )
 from simulator.history import UNTOLD, Calm, Healed, History, Standing, Struck
 from simulator.host import WALL_S
@@ -336,7 +335,7 @@ async def _recover(world: World, without: str = "") -> bool:
             return False
         if without and not has_waited and is_absent_node_awaited(world, without):
             has_waited = True
-            from_s = max(from_s, now_s + _SILENT_MACHINE_S)
+            from_s += _SILENT_MACHINE_S
             world.history.add(Healed(loop.time(), loop.time(), without=UNTOLD))
             world.history.add(Healed(loop.time(), from_s, without))
         world.history.add(look)
@@ -344,7 +343,7 @@ async def _recover(world: World, without: str = "") -> bool:
         well_since_s = (well_since_s or loop.time()) if well else None
         if well_since_s is not None and loop.time() - well_since_s >= _QUIET_S:
             return True
-    if is_only_link_to_witness(world, without) and is_lack_reported(world):
+    if is_person_needed(world, without):
         world.history.add(Healed(loop.time(), loop.time(), without=UNTOLD))
     return False
 

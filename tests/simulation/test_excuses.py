@@ -33,6 +33,6 @@ def test_only_an_agent_that_dies_within_a_renewal_gets_more_time(at_s: float, wi
 @pytest.mark.slow
 def test_a_leader_that_waits_for_wal_without_an_alarm_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(await_copies, "SILENT_MACHINE_S", 1000.0)
-    monkeypatch.setattr("simulator.run.is_lack_reported", lambda _: False)
+    monkeypatch.setattr("simulator.forgetful_disks.is_lack_reported", lambda _: False)
     result = run(load(KEPT / "only-the-absent-standby-links-leader-and-witness.json"))
     assert any("not writable 30 s after the healing of all but fra" in each.what for each in result.violations)

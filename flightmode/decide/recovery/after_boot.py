@@ -225,6 +225,9 @@ def _find_reason_for_timeline(view: View, survey: Survey) -> str | None:
         return f"the WAL of {' and '.join(survey.unknown)} is unknown"
     if has_lost_wal(view, survey):
         return "this node's disk has lost WAL"
+    is_claimant = view.server.run is PostgresRunState.STANDBY and cluster_state_of(view).previous is not None
+    if is_claimant and not view.store.saw_term_begin:
+        return "an earlier agent process may have begun the reserved timeline"
     has_unused_skip = cluster_state_of(view).timeline > survey.own.history.timeline + 1
     if has_unused_skip and view.server.run is PostgresRunState.STOPPED:
         # Otherwise the next ordinary failover would take that number, and seem to drop commits.

@@ -108,13 +108,14 @@ def _may_have_only_copy(view: View, survey: Survey, member: MemberRecord) -> boo
 def _has_third_copy_outlasted(view: View, survey: Survey, primary: MemberRecord) -> bool:
     """Whether a third copy has got more from the silent primary than this standby, and all that it has reported.
 
-    That copy would have the commits that this standby's disk has lost.
+    That copy would have the commits that this standby's disk has lost.  A storage does not count, because it lags.
     """
     if find_job_result(view, JobKind.COMPLETE) is not None:
         # The wait has ended before, and this node has taken that WAL since.
         return True
     last_report = build_node_copy(primary.name, primary.history or survey.own.history, primary.position)
-    longer = [copy for copy in (*survey.nodes, *survey.stores) if list_lacking(survey.own, (copy,))]
+    witness = (copy for copy in survey.stores if copy.name == WITNESS_COPY)
+    longer = [copy for copy in (*survey.nodes, *witness) if list_lacking(survey.own, (copy,))]
     return any(not list_lacking(copy, (last_report,)) for copy in longer)
 
 
