@@ -114,6 +114,8 @@ async def refill(server: SimServer, member: str, takes: Takes) -> None:
             raise PostgresCommandFailed("the slot is in use")
         source.slots[server.name] = Slot(source.checkpoint)
         source = await _work(server, member, takes)
+        if server.name not in source.slots:
+            raise PostgresCommandFailed("the slot has been dropped")
         for record in source.wal.records[: source.wal.index(source.slots[server.name].held)]:
             data.wal.receive(record)
         data.wal.flush()
