@@ -215,7 +215,9 @@ async def _play(plan: Plan, history: History) -> float:
     nemesis.heal()
     if await _recover(world):
         await _go_on(world, nemesis, plan)
-    for name, server in world.servers.items():
+    # A leader that waits for a person has started no primary, so it has lost nothing yet.
+    standing = {} if is_person_needed(world, away="") else world.servers
+    for name, server in standing.items():
         history.add(Standing(world.loop.time(), name, world.rows_of(server), world.state))
     ended_s = world.loop.time()
     for node in world.nodes.values():
