@@ -41,7 +41,7 @@ _CODES: Final[Mapping[PreventiveCheck, str]] = {
     _HOST: "603 653 662 669 968",
     _PRIMARY: "601 602 612 623 624 644 648 652 657 658 659 663 670 671 672 673 674 675 676",
     _STANDBY: "608 610 633 634 654 656",
-    _NODES: "604 609 613 614 620 631 637 638 639 641 642 643 646 650 651 655 667 668 680 681 686 692 693 695 698 699 972",
+    _NODES: "604 609 613 614 620 631 637 638 639 641 642 643 646 650 651 655 667 668 680 681 686 692 698 699 972",
     PreventiveCheck("flightmode provision --plan", "It measures the round trips, and judges them."): "690 691",
     _STAGING: "682 684 743 747 858",
     _LIMITS: "647 664 665 666 685 973 974 975 979 980 981 982 983 984 985 986 987 988",
@@ -52,6 +52,7 @@ _CODES: Final[Mapping[PreventiveCheck, str]] = {
     PreventiveCheck("flightmode drill witness", "It proves that the cluster works without one etcd member."): "661",
     PreventiveCheck("flightmode status", "It names each collation whose version has changed."): "678 679",
     PreventiveCheck("flightmode status", "It names the indexes that need a rebuild."): "627",
+    PreventiveCheck("flightmode status", "It names a slow disk, and files that PostgreSQL can't use."): "693 695",
     PreventiveCheck("flightmode proxy check", "It tries the proxy's way to the nodes."): "683",
     PreventiveCheck(
         "flightmode drill entry", "It stops one web entry, and requests your website meanwhile."
