@@ -64,6 +64,7 @@ from flightmode.postgres.system.port_check import check_port_free
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal.copy_logical_slot_files import copy_missing_slots
 from flightmode.postgres.wal.sync_standby_logical_slots import drop_slots_ahead_of_wal
+from flightmode.process.drop_root_file_rights import limit_thread_to_user
 
 _LOOK_S = 0.4
 _ACT_S = 5.0
@@ -497,8 +498,13 @@ class PostgresServer:
         await run_in_thread(password_files.write_pgpass, self._config)
         await self._conf.refit_buffers()
         if history is not None:
-            await run_in_thread(keep_diverged_wal, self._config.data_dir, history)
+            await run_in_thread(self._keep_diverged_wal, history)
         await copying.rewind(self._config, member)
+
+    def _keep_diverged_wal(self, history: TimelineHistory) -> None:
+        # PostgreSQL's user can put links in pg_wal, and must be able to delete the copies.
+        with limit_thread_to_user(self._config.uid, self._config.gid):
+            keep_diverged_wal(self._config.data_dir, history)
 
     async def close(self) -> None:
         await self._writing.wait_for_pending_write()

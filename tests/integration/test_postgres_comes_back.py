@@ -1,9 +1,9 @@
 """A server comes back after a crash or a long absence: stale pids, missing WAL, full disks."""
 
 import asyncio
-import os
 import shutil
 import signal
+import time
 
 import pytest
 
@@ -11,6 +11,7 @@ from flightmode.errors import NoRoomForCopy, PostgresCommandFailed
 from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState, PostgresView
 from flightmode.postgres.datadir import initdb_clone_rewind as copying
 from flightmode.postgres.datadir.diverged_wal import locate_diverged_wal
+from flightmode.postgres.datadir.replaced_dirs import ReplacedDirUpkeep
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system import durable_file_operations
 from tests.integration.postgres_server import SMALL, Machine, Node
@@ -162,12 +163,11 @@ async def test_a_rewind_keeps_the_wal_that_it_undoes(machine: Machine) -> None:
     promoted = await fra.until("it is a primary", lambda seen: seen.run is PostgresRunState.PRIMARY)
     await fra.server.prepare_primary(("ams",))
     place = locate_diverged_wal(ams.config.data_dir)
-    place.mkdir()
-    (place / "expired").touch()
-    os.utime(place / "expired", (0, 0))
     await ams.server.rewind("fra", promoted.history)
     (kept,) = place.iterdir()
     assert b"only the old primary has this" in kept.read_bytes()
+    ReplacedDirUpkeep(ams.config).expire(lambda _: None, time.time() + 8 * 86400)
+    assert not kept.exists()
 
 
 @pytest.mark.slow
