@@ -16,6 +16,7 @@ from dataclasses import replace
 import pytest
 import tomlkit
 
+from flightmode.health.release_finding_codes import ReleaseWentBack
 from flightmode.model.app.app_paths import HOME, WEB_UNIT, worker_unit
 from flightmode.model.app.releases import ARCHIVES_PATH, ORDERS_PATH, PATH, OrderKind, OrderOutcome
 from flightmode.parts.app.operations.trusted_release_digests import compute_digest
@@ -39,6 +40,8 @@ pytestmark = [
 OVER_SSH = "29227828"
 RESTED_S = IDLE_S + 10
 """By then, the runners of a deploy have exited."""
+FINDING_S = 15.0
+"""The findings come from a copy of the releases' record, which an agent reads every 5 s."""
 MEMORY_NOISE = 0.02
 STALL = """from tasks import app, work
 assert len(app.control.cancel_consumer("mail", reply=True, limit=4, timeout=60)) == 4
@@ -174,7 +177,7 @@ def a_release_that_breaks_later_goes_back(lab: ReleaseLab) -> None:
     assert wait_for_trial(lab, broken_wall_s).result is not None
     assert lab.list_running() == before
     lab.set_flag("later", is_set=False)
-    assert "FM87" in lab.me.types("status", "--config", str(lab.me.toml)).out
+    lab.me.until(lambda status: ReleaseWentBack.code in json.dumps(status), "the rollback is a finding", FINDING_S)
 
 
 def a_good_release_stays(lab: ReleaseLab) -> None:
