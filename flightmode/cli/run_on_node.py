@@ -101,8 +101,8 @@ class NodeCommand:
             if isinstance(value, bool):
                 words += [name] if value else []
             elif value is not None:
-                for each in [value] if isinstance(value, str | int) else value:
-                    words += [name, str(each)]
+                for argument in [value] if isinstance(value, str | int) else value:
+                    words += [name, str(argument)]
         return words
 
     def format_line(self) -> str:
@@ -151,10 +151,11 @@ def _find_earlier_command(survey: NodeSurvey, command: NodeCommand) -> ReachedNo
 
     The newest comes first: a node that was silent may return with an older result of the same words.
     """
-    busy = [each for each in survey.reached.values() if each.command is not None]
-    busy.sort(key=lambda node: node.command.started_wall_s if node.command else 0.0, reverse=True)
-    same = [each for each in busy if each.command is not None and each.command.typed == command.list_words()]
-    return next(iter([*same, *busy]), None)
+    busy_nodes = [node for node in survey.reached.values() if node.command is not None]
+    busy_nodes.sort(key=lambda node: node.command.started_wall_s if node.command else 0.0, reverse=True)
+    words = command.list_words()
+    nodes_with_same_words = [node for node in busy_nodes if node.command is not None and node.command.typed == words]
+    return next(iter([*nodes_with_same_words, *busy_nodes]), None)
 
 
 def _refuse_if_result_is_gone(survey: NodeSurvey, command: NodeCommand, awaited: AwaitedCommands) -> None:
@@ -212,7 +213,7 @@ async def _rejoin(
     """Follow the earlier command if it is the same.  Otherwise start nothing until its result has been seen."""
     earlier = node.command
     assert earlier is not None
-    began = format_full_time(earlier.started_wall_s, local_zone())
+    began = _format_start_time(earlier)
     now_s = time.monotonic() + node.clock_offset_s
     note = awaited.find(earlier.typed)
     was_shown = note is not None and note.result is not None
@@ -236,7 +237,7 @@ async def _show_result_and_refuse(
     """Show the ended command that the node still holds, and delete it there.  Raise, because `command` has not run."""
     earlier = node.command
     assert earlier is not None
-    began = format_full_time(earlier.started_wall_s, local_zone())
+    began = _format_start_time(earlier)
     err.print(f"{node.name} still has the result of `{_format_typed(earlier.typed)}`, which began on {began}:")
     status = None
     async for event in node.slot.follow(earlier):
@@ -271,18 +272,22 @@ async def _show_result_and_refuse(
     raise RequestOpen(f"{text}: repeat it if need be", hint=command.format_line())
 
 
+def _format_start_time(command: DetachedCommand) -> str:
+    return format_full_time(command.started_wall_s, local_zone())
+
+
 def _describe_end(status: int | None) -> str:
     return "was cut off" if status is None else f"ended with exit status {status}"
 
 
 def _describe_result(node: str, command: DetachedCommand, status: int | None) -> str:
-    began = format_full_time(command.started_wall_s, local_zone())
-    return f"this command was started on {node} on {began}, and {_describe_end(status)}"
+    return f"this command was started on {node} on {_format_start_time(command)}, and {_describe_end(status)}"
 
 
 def _withdraw_retry(text: str) -> str:
     """Make an error that a node has printed with `--json` say that the command must not be retried.
 
+    `text` is whatever one read of the node's pipe gave, so it may be no whole JSON document.
     Inside a JSON string the quotes are escaped, so no message can match.
     """
     return text.replace('"retry": true, "hint":', '"retry": false, "hint":')
@@ -302,10 +307,10 @@ async def _report_other_release(node: ReachedNode) -> None:
     ran = await node.slot.host.run(f"{PROGRAM} --version")
     if ran.status != 0:
         raise HostRefused(f"Flightmode does not start on {node.name}: {ran.err.strip()}", hint="flightmode provision")
-    if (theirs := ran.out.strip().removeprefix("flightmode ")) != version_with_commit():
+    if (node_version := ran.out.strip().removeprefix("flightmode ")) != version_with_commit():
         err.print(
-            f"{node.name} runs Flightmode {theirs}, and this machine {version_with_commit()}. An older release may "
-            f"lack an option, and prints commands and paths for root on {node.name}. "
+            f"{node.name} runs Flightmode {node_version}, and this machine {version_with_commit()}. An older release "
+            f"may lack an option, and prints commands and paths for root on {node.name}. "
             "To bring the nodes to this release: flightmode upgrade"
         )
 
