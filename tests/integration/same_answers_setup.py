@@ -76,4 +76,4 @@ async def shop(pair: Pair) -> Shop:
 
 
 async def undo(repair: RowRepair) -> list[str]:
-    return describe_undo_caveats((await repair.apply())[0])
+    return describe_undo_caveats((await repair.apply(PointOfNoReturn()))[0])

@@ -28,6 +28,7 @@ from flightmode.postgres.limits.measure_per_database_usage import DatabaseLimits
 from flightmode.postgres.major_upgrade import gather_facts, per_database_steps
 from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.restore.amcheck import check_relations
+from flightmode.postgres.restore.point_of_no_return import PointOfNoReturn
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.restore.tables import TableRestore
 from flightmode.postgres.settings import MONITOR, REWIND, STAND_IN, PostgresConfig, PostgresPeer
@@ -125,7 +126,7 @@ async def test_a_rehearsal_and_a_restored_table_run_markers_as_their_owner(
         async with open_short_session(node.config) as link:
             await query_rows(link, "DROP TABLE public.orders, public.typed")
         found = [await tables.find_table(each, None) for each in ("orders", "typed")]
-        await tables.apply(await tables.plan("postgres", found, ()))
+        await tables.apply(await tables.plan("postgres", found, ()), PointOfNoReturn())
         await copy.verify_all_data()
         assert {"check", "domain"} <= here.check()
         assert "index" in there.check()

@@ -6,6 +6,7 @@ Both servers begin as the same copy, like a cluster and its restored backup.
 import pytest
 
 from flightmode.errors import RequestWrong
+from flightmode.postgres.restore.point_of_no_return import PointOfNoReturn
 from flightmode.postgres.restore.unprivileged_session import Restorer
 from tests.integration.table_objects_setup import Pair, pair
 
@@ -91,9 +92,9 @@ async def test_the_database_is_the_same_again_after_each_kind_of_drop(pair: Pair
         await restorer.run_privileged("DELETE FROM s.orders", "SELECT 1 / 0")
 
     with pytest.raises(RequestWrong, match=r"nothing was changed.*division by zero"):
-        await pair.tables.apply(plan, then=fails)
+        await pair.tables.apply(plan, PointOfNoReturn(), then=fails)
     assert await pair.sql("SELECT to_regnamespace('s')") == ""
-    assert (await pair.tables.apply(plan)).objects == plan.expected.objects
+    assert (await pair.tables.apply(plan, PointOfNoReturn())).objects == plan.expected.objects
     assert await pair.dump() == before
 
 

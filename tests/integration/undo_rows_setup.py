@@ -12,6 +12,7 @@ from flightmode.model.backups.undo_row_states import TableRepair, row_states_to_
 from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.row_repair import RowRepair
 from flightmode.parts.undo.repair.transaction_diff import TransactionDiff, diff_with_before_state, export_after_state
+from flightmode.postgres.restore.point_of_no_return import PointOfNoReturn
 from flightmode.postgres.sql.row_transfer_session import DataSession
 from flightmode.postgres.system import durable_file_operations
 
@@ -64,7 +65,7 @@ class Case:
         return RowRepair(self.live, room, chosen, 1, tables.changed, (), *rest)
 
     async def undo(self, tables: TransactionDiff, **how: bool) -> list[TableRepair]:
-        return (await self.repair(tables, **how).apply())[0]
+        return (await self.repair(tables, **how).apply(PointOfNoReturn()))[0]
 
     async def refused(self, tables: TransactionDiff, why: str, **how: bool) -> None:
         before = [await self.rows(each.images.table.from_clause_name) for each in tables.changed]

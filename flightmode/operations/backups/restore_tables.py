@@ -14,16 +14,17 @@ async def copy_restored_tables(
 
     Each commit is recorded in `point`.
     """
-    found = dict.fromkeys([await scratch.find_table(name, database) for name in names])
+    wanted_tables = dict.fromkeys([await scratch.find_table(name, database) for name in names])
     plans = list[TableRestorePlan]()
-    for one in dict.fromkeys(each.database for each in found):
-        tables = [each for each in found if each.database == one]
-        if into is None or all(each.schema == into for each in tables):
-            plans.append(await scratch.plan(one, tables))
+    for source_database in dict.fromkeys(table.database for table in wanted_tables):
+        tables = [table for table in wanted_tables if table.database == source_database]
+        if into is None or all(table.schema == into for table in tables):
+            plans.append(await scratch.plan(source_database, tables))
         else:
-            plans.append(await scratch.plan_copies(one, tables, into))
-    done = list[TableRestoreOutcome]()
+            plans.append(await scratch.plan_copies(source_database, tables, into))
+    outcomes = list[TableRestoreOutcome]()
     for plan in plans:
-        done.append(await scratch.apply(plan))
-        point.change = f"the tables of these databases are back: {', '.join(each.database for each in done)}"
-    return done
+        outcomes.append(await scratch.apply(plan, point))
+        restored_databases = ", ".join(outcome.database for outcome in outcomes)
+        point.change = f"the tables of these databases are back: {restored_databases}"
+    return outcomes

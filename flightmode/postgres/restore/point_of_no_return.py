@@ -4,7 +4,9 @@ Most errors of PostgreSQL and the cluster mean "try again".  After the change, a
 discard what clients have written since.
 """
 
-from dataclasses import dataclass
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
 from types import TracebackType
 from typing import Self
 
@@ -13,35 +15,35 @@ from flightmode.errors import FailedAfterRestore, FlightmodeError
 
 @dataclass(slots=True)
 class PointOfNoReturn:
-    """Surrounds an operation.  Once `change` is set, any error leaves the block as FailedAfterRestore."""
+    """Surrounds a whole operation.  Once `change` is set, any error leaves the block as FailedAfterRestore."""
 
     change: str | None = None
     """What has been done to the live data, or may have been.  It begins the error's message."""
+    _commit_failure: Exception | None = field(default=None, init=False)
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: object, failure: BaseException | None, trace: TracebackType | None) -> None:
-        if not isinstance(failure, Exception):
+        if self.change is None or not isinstance(failure, Exception):
             return
-        inner = _find_inner_failure(failure)
-        if inner is None and self.change is None:
-            return
-        if inner is None:
-            advice = "Do not repeat the command before you have looked at the data"
-            raise FailedAfterRestore(f"{self.change}. {advice}. What failed: {_describe(failure)}") from failure
-        # An inner block, such as a second database's transaction, has given the advice already.
-        text = inner.message if self.change is None else f"{self.change}; {inner.message}"
-        if inner is not failure:
+        first_failure = self._commit_failure or failure
+        advice = "Do not repeat the command before you have looked at the data"
+        text = f"{self.change}. {advice}. What failed: {_describe(first_failure)}"
+        if first_failure is not failure:
             text += f". The clean-up failed too: {_describe(failure)}"
         raise FailedAfterRestore(text) from failure
 
-
-def _find_inner_failure(failure: BaseException | None) -> FailedAfterRestore | None:
-    """Return an inner block's error, even if the error of a clean-up has replaced it."""
-    while failure is not None and not isinstance(failure, FailedAfterRestore):
-        failure = failure.__context__
-    return failure
+    @contextmanager
+    def watch_transaction(self) -> Iterator[None]:
+        """Remember the error of a transaction that has set `change`, because a clean-up's error may replace it."""
+        earlier_change = self.change
+        try:
+            yield
+        except Exception as failure:
+            if self.change != earlier_change:
+                self._commit_failure = failure
+            raise
 
 
 def _describe(failure: Exception) -> str:

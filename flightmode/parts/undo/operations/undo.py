@@ -207,7 +207,7 @@ class UndoOperation:
         if plan is not None:
             return await self._repair_with_dropped_tables(undo, repair, plan, difference)
         began = (await PrimaryWal.open(self.config, self.restoring)).written.position
-        rows, xid = await repair.apply()
+        rows, xid = await repair.apply(self._point)
         self._point.change = f"the undo of {undo.id} is done"
         if (reverse := await self._find_undo_commit_id(xid, began)) is not None:
             await asyncio.to_thread(memory.save_keys, undo.id, reverse, self._room)
@@ -220,10 +220,10 @@ class UndoOperation:
 
         async def transact(work: Work | None) -> None:
             nonlocal outcome
-            outcome = await self.restoring.scratch.tables.apply(plan, then=work)
+            outcome = await self.restoring.scratch.tables.apply(plan, self._point, then=work)
 
         if difference.changed or undo.sequences:
-            rows, _ = await repair.apply(transact)
+            rows, _ = await repair.apply(self._point, transact)
         else:
             await transact(None)
         self._point.change = f"the undo of {undo.id} is done"

@@ -79,7 +79,7 @@ class DroppedDatabase:
             await self._create_empty(room)
             ((limit,),) = await self.live.query_catalogs(_LIMIT)
             await target.query_catalogs(f"{alter} CONNECTION LIMIT -1", "DROP SCHEMA public")
-            outcome = await tables.apply(await tables.plan_database(INCOMPLETE))
+            outcome = await tables.apply(await tables.plan_database(INCOMPLETE), point)
             found = await count_table_rows(target)
             if wrong := [name for name, rows in expected.items() if found.get(name) != rows]:
                 raise UndoRefused(f"the table {wrong[0]} would not have all its rows")

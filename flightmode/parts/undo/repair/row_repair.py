@@ -93,8 +93,11 @@ class RowRepair:
         async with self._begin_transaction() as restorer:
             return await find_lagging_sequences(restorer, self.counters)
 
-    async def apply(self, transact: Transact | None = None) -> tuple[list[TableRepair], int]:
-        """Put the rows back.  Return what it did, and its own xid.  Also raises FailedAfterRestore."""
+    async def apply(self, point: PointOfNoReturn, transact: Transact | None = None) -> tuple[list[TableRepair], int]:
+        """Put the rows back.  Return what it did, and its own xid.
+
+        The commit is recorded in `point` before it is sent.  A `transact` must do so itself.
+        """
         today = await shape.read_relations(self.live)
         parts, keys = (await self._build_table_parts(today), await shape.read_foreign_keys(self.live, today))
         roots = {each.today.oid for each in parts}
@@ -122,7 +125,10 @@ class RowRepair:
             except psycopg.Error as error:
                 raise _translate_error(error) from None
 
-        await (transact or self._run_in_transaction)(work)
+        if transact is None:
+            await self._run_in_transaction(work, point)
+        else:
+            await transact(work)
         return done[0]
 
     @asynccontextmanager
@@ -134,8 +140,8 @@ class RowRepair:
         except psycopg.Error as error:
             raise _translate_error(error) from None
 
-    async def _run_in_transaction(self, work: Work) -> None:
-        with PointOfNoReturn() as point:
+    async def _run_in_transaction(self, work: Work, point: PointOfNoReturn) -> None:
+        with point.watch_transaction():
             async with self._begin_transaction() as restorer:
                 async with hide_not_valid_constraints(restorer):
                     await work(restorer)

@@ -30,7 +30,7 @@ from flightmode.postgres.sql.row_transfer_session import DataSession
 __all__ = ["Hook", "SourceTable", "TableRestore", "TableRestorePlan"]
 
 _DATABASES: Final = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate"
-_FOUND: Final = """
+_TABLE_BY_NAME: Final = """
 WITH usual (path) AS (
   SELECT option_value, 1 + (setrole <> 0)::int * 2 + (setdatabase <> 0)::int
   FROM pg_db_role_setting, pg_options_to_table(setconfig), pg_database AS d
@@ -58,30 +58,30 @@ class TableRestore:
 
     async def find_table(self, name: str, database: str | None) -> SourceTable:
         """Find a table by name.  Raises RequestWrong if no database has it, or several do."""
-        found = [
-            each
-            for one in await _list_databases(self._config)
-            if database in (None, one)
-            for each in await _find_tables_by_name(self._config, one, name)
+        matches = [
+            table
+            for restored_database in await _list_databases(self._config)
+            if database in (None, restored_database)
+            for table in await _find_tables_by_name(self._config, restored_database, name)
         ]
-        if not found:
+        if not matches:
             text = f"there was no table {name!r} at that moment. Check its name, and that --at is before its DROP"
             raise RequestWrong(text, hint="flightmode changes")
-        if len(found) > 1:
-            told = ", ".join(each.database for each in found)
-            text = f"several databases had a table {name!r}: choose one with --database: {told}"
+        if len(matches) > 1:
+            choices = ", ".join(table.database for table in matches)
+            text = f"several databases had a table {name!r}: choose one with --database: {choices}"
             raise RequestWrong(text, hint="flightmode restore --help")
-        return found[0]
+        return matches[0]
 
     async def precheck_request(self, names: Sequence[str], database: str | None, into: str | None) -> None:
         """Raise RequestWrong for what is already known to fail, before the long restore begins."""
         if into is not None:
             check_schema_name(into)
             return
-        here = await _list_databases(self._own)
-        theirs = [each for each in here if database in (None, each) and each != HOME]
-        for name in names if len(theirs) == 1 else ():
-            for table in await _find_tables_by_name(self._own, theirs[0], name):
+        live_databases = await _list_databases(self._own)
+        candidates = [name for name in live_databases if database in (None, name) and name != HOME]
+        for name in names if len(candidates) == 1 else ():
+            for table in await _find_tables_by_name(self._own, candidates[0], name):
                 raise build_name_taken_error(table)
 
     async def plan(
@@ -93,9 +93,9 @@ class TableRestore:
         of `tables` exists today, or if the database does not.
         """
         async with self._open_old_and_live(database) as (old, today):
-            for each in tables:
-                if await query_catalogs(self._own, database, _FOUND, each.quoted_name):
-                    raise build_name_taken_error(each)
+            for table in tables:
+                if await query_catalogs(self._own, database, _TABLE_BY_NAME, table.quoted_name):
+                    raise build_name_taken_error(table)
             entries = await read_contents(self._config, self.room, old, today)
             return await plan_tables(entries, tables, schemas, old, today, self.room)
 
@@ -110,17 +110,19 @@ class TableRestore:
         async with self._open_old_and_live(database) as (old, today):
             return await plan_copies(tables, schema, old, today, self.room)
 
-    async def apply(self, plan: TableRestorePlan, *, then: Hook | None = None) -> TableRestoreOutcome:
+    async def apply(
+        self, plan: TableRestorePlan, point: PointOfNoReturn, *, then: Hook | None = None
+    ) -> TableRestoreOutcome:
         """Carry out a plan in one transaction on this node's own server.
 
         `then` runs in that transaction when the tables have their rows and indexes, and before
         sequences are set and triggers and foreign keys are added.
 
-        After any error but FailedAfterRestore, nothing is changed.
+        The commit is recorded in `point` before it is sent.  After an earlier error, nothing is changed.
         Raises RequestWrong if the plan does not fit the current database, and PostgresError.
         """
         database = plan.expected.database
-        with PointOfNoReturn() as point:
+        with point.watch_transaction():
             async with self._open_old_and_live(database) as (old, _), open_restorer(self._own, database) as restorer:
                 await restorer.session.set_settings({"client_encoding": await old.query_value("SHOW server_encoding")})
                 return await apply_plan(plan, old, restorer, self.room, then, point)
@@ -143,18 +145,18 @@ class TableRestore:
 
 async def _list_databases(config: PostgresConfig) -> list[str]:
     """Return the databases that accept connections and have a readable name."""
-    found = [str(row[0]) for row in await query_catalogs(config, "template1", _DATABASES)]
-    return [name for name in found if UNREADABLE not in name]
+    names = [str(row[0]) for row in await query_catalogs(config, "template1", _DATABASES)]
+    return [name for name in names if UNREADABLE not in name]
 
 
 async def _find_tables_by_name(config: PostgresConfig, database: str, name: str) -> list[SourceTable]:
     """Look up a table by its exact name, then as SQL parses it: `User` may be "User" or user."""
-    for each in (quote_qualified_name(*name.split(".")), name):
+    for spelling in (quote_qualified_name(*name.split(".")), name):
         try:
-            found = await query_catalogs(config, database, _FOUND, each)
+            rows = await query_catalogs(config, database, _TABLE_BY_NAME, spelling)
         except (psycopg.ProgrammingError, psycopg.NotSupportedError, RequestWrong):
             # The name is not valid SQL, or can't be encoded for this database.
             continue
-        if found:
-            return [SourceTable(database, *row) for row in found]
+        if rows:
+            return [SourceTable(database, *row) for row in rows]
     return []

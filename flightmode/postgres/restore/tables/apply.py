@@ -75,15 +75,16 @@ async def apply_plan(
         text += f", because the old tables do not fit it: {why}"
         advice = f"Add --into {BESIDE} to restore only the rows"
         raise RequestWrong(f"{text}. {advice}", hint="flightmode restore --help") from None
+    earlier_changes = "" if point.change is None else f"{point.change}; "
     # A whole database is filled under a temporary name, so this commit changes nothing that clients see.
     if not plan.is_whole:
-        point.change = f"the database {database} has either all restored tables, or none"
+        point.change = f"{earlier_changes}the database {database} has either all restored tables, or none"
     try:
         await restorer.session.query("COMMIT")
     except psycopg.Error as error:
         raise PostgresError(f"the commit was not confirmed: {describe_error(error)}") from None
     if not plan.is_whole:
-        point.change = f"the tables are back in the database {database}"
+        point.change = f"{earlier_changes}the tables are back in the database {database}"
     return outcome
 
 

@@ -15,10 +15,11 @@ from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.operations.backups.commit_after_restore_target import is_storage_taken, read_reported_lineage
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore, RestoreTarget
 from flightmode.operations.local.progress_events import ignore_progress
+from flightmode.postgres.restore import tables
 from flightmode.postgres.restore.point_of_no_return import PointOfNoReturn
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.restore.table_restore_outcome import SourceTable, TableRestoreOutcome
-from flightmode.postgres.restore.tables import apply
+from flightmode.postgres.restore.tables import TableRestore, apply
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWritePosition
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
@@ -90,6 +91,43 @@ async def test_a_restore_of_tables_may_be_retried_only_until_its_first_commit(
     monkeypatch.setattr(NodeRestore, "start_scratch_server", AsyncMock())
     with pytest.raises(error, match=text):
         await NodeRestore(Mock(), AsyncMock(), scratch, ignore_progress).restore_tables(RestoreTarget(0.0, ("x", "y")))
+
+
+@pytest.mark.parametrize("clean_up_fails", [False, True])
+@pytest.mark.parametrize(
+    ("commits", "change"),
+    [
+        (0, "the database a has either all restored tables, or none"),
+        (1, "the tables of these databases are back: a; the database b has either all restored tables, or none"),
+    ],
+)
+async def test_an_unconfirmed_commit_is_reported_with_earlier_commits_and_a_failed_clean_up(
+    monkeypatch: pytest.MonkeyPatch, commits: int, change: str, clean_up_fails: bool
+) -> None:
+    restorers = [AsyncMock(session=AsyncMock(database=name)) for name in "ab"]
+    restorers[commits].session.query.side_effect = [None, psycopg.OperationalError("gone")]
+    opening = MagicMock()
+    opening.return_value.__aenter__.side_effect = restorers
+    sessions = MagicMock()
+    sessions.return_value.__aenter__.return_value = (AsyncMock(), AsyncMock())
+    runner = AsyncMock()
+    runner.restore_remaining_objects.return_value = TableRestoreOutcome("a", ())
+    monkeypatch.setattr(tables, "open_restorer", opening)
+    monkeypatch.setattr(TableRestore, "_open_old_and_live", sessions)
+    monkeypatch.setattr(apply, "_PlanRunner", Mock(return_value=runner))
+    monkeypatch.setattr(apply, "hide_not_valid_constraints", MagicMock())
+    monkeypatch.setattr(NodeRestore, "start_scratch_server", AsyncMock())
+    scratch = AsyncMock()
+    scratch.tables.find_table.side_effect = [SourceTable(name, "public", "t", "app") for name in "ab"]
+    scratch.tables.plan.return_value = Mock(is_whole=False)
+    scratch.tables.apply = TableRestore(Mock(), Mock(), Mock()).apply
+    scratch.remove.side_effect = PostgresError("it does not stop") if clean_up_fails else None
+    with pytest.raises(FailedAfterRestore) as raised:
+        await NodeRestore(Mock(), AsyncMock(), scratch, ignore_progress).restore_tables(RestoreTarget(0.0, ("x", "y")))
+    assert raised.value.message == (
+        f"{change}. Do not repeat the command before you have looked at the data. "
+        "What failed: the commit was not confirmed: gone"
+    ) + (". The clean-up failed too: it does not stop" if clean_up_fails else "")
 
 
 @pytest.mark.parametrize(

@@ -135,13 +135,6 @@ async def test_a_failed_clean_up_after_the_commit_invites_no_retry(steps: Steps)
         await steps.undo(yes=True)
 
 
-async def test_a_failed_clean_up_does_not_hide_an_unconfirmed_commit(steps: Steps) -> None:
-    steps.repair.apply.side_effect = FailedAfterRestore("everything or nothing")
-    steps.scratch.remove.side_effect = [None, PostgresError("it does not stop")]
-    with pytest.raises(FailedAfterRestore, match=r"everything or nothing\. The clean-up failed too: it does not stop"):
-        await steps.undo(yes=True)
-
-
 @pytest.mark.parametrize("error", [PostgresError, RequestWrong])
 async def test_a_table_that_is_back_is_never_reported_as_unchanged(
     steps: Steps, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
@@ -152,15 +145,26 @@ async def test_a_table_that_is_back_is_never_reported_as_unchanged(
         await steps.undo(yes=True)
 
 
-async def test_a_commit_without_an_answer_invites_no_retry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("clean_up_fails", [False, True])
+async def test_a_commit_without_an_answer_invites_no_retry(
+    steps: Steps, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, clean_up_fails: bool
+) -> None:
     restorer = AsyncMock()
     restorer.session.query.side_effect = [None, psycopg.OperationalError("gone")]
     opening = MagicMock()
     opening.return_value.__aenter__.return_value = restorer
     monkeypatch.setattr(row_repair, "open_restorer", opening)
     monkeypatch.setattr(row_repair, "hide_not_valid_constraints", MagicMock())
-    with pytest.raises(FailedAfterRestore, match=r"everything or nothing.*not confirmed: gone"):
-        await RowRepair(Mock(), tmp_path, ())._run_in_transaction(AsyncMock())
+    monkeypatch.setattr(row_repair, "shape", AsyncMock())
+    monkeypatch.setattr(row_repair, "advance_sequences", AsyncMock())
+    steps.repair.apply.side_effect = RowRepair(Mock(), tmp_path, ()).apply
+    steps.scratch.remove.side_effect = [None, PostgresError("it does not stop") if clean_up_fails else None]
+    with pytest.raises(FailedAfterRestore) as raised:
+        await steps.undo(yes=True)
+    assert raised.value.message == (
+        "the undo has changed either everything or nothing. "
+        "Do not repeat the command before you have looked at the data. What failed: the commit was not confirmed: gone"
+    ) + (". The clean-up failed too: it does not stop" if clean_up_fails else "")
 
 
 @pytest.mark.parametrize(
