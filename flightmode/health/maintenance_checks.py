@@ -15,6 +15,7 @@ from flightmode.model.postgres.major_upgrade import NEWEST_MAJOR, OLDEST_UPGRADA
 from flightmode.model.text.describe_pending_updates import REMEDY, describe_pending_update
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.text.time_units import DAY_S
+from flightmode.model.traffic.app_machine_updates import AppMachineUpdates
 
 _OVERDUE_S: Final = 45 * DAY_S
 """An owner who updates once a month, or two weeks late, is never warned."""
@@ -34,8 +35,13 @@ def check_overdue_updates(facts: ReportedFacts) -> Iterator[Finding]:
         due = describe_pending_update(node.node, node.reboot, node.stale, node.updates)
         yield from _judge_wait(node.node, due, node.unseen, node.due_since_wall_s, facts.wall_s)
     for app in facts.app_updates:
-        due = describe_pending_update(app.name, app.found.reboot, (), app.found.updates)
+        due = describe_app_update(app)
         yield from _judge_wait(app.name, due, app.found.unseen, app.due_since_wall_s, facts.wall_s)
+
+
+def describe_app_update(app: AppMachineUpdates) -> str:
+    """Say what an application's machine waits for, if anything.  Its proxy does not look for stale processes."""
+    return describe_pending_update(app.name, app.found.reboot, (), app.found.updates)
 
 
 def _judge_wait(machine: str, due: str, unseen: str, since_s: float | None, wall_s: float) -> Iterator[Finding]:
@@ -43,26 +49,26 @@ def _judge_wait(machine: str, due: str, unseen: str, since_s: float | None, wall
         return
     age = humanize_duration(wall_s - since_s)
     if due:
-        found = warn(UpdatesOverdue, f"{due}. It has not been up to date for {age}", remedy=REMEDY)
+        finding = warn(UpdatesOverdue, f"{due}. It has not been up to date for {age}", remedy=REMEDY)
     else:
-        found = warn(UpdatesOverdue, f"{machine} may have missed updates for {age}: {unseen}")
-    yield replace(found, node=machine, subject="updates", since_wall_s=since_s + _OVERDUE_S)
+        finding = warn(UpdatesOverdue, f"{machine} may have missed updates for {age}: {unseen}")
+    yield replace(finding, node=machine, subject="updates", since_wall_s=since_s + _OVERDUE_S)
 
 
 def check_end_of_life(facts: ReportedFacts) -> Iterator[Finding]:
     """Judge each operating system of the machines, and PostgreSQL.  A steward of an older release names neither."""
     readings = _list_readings(facts)
-    system_by_machine = {each.node: each.system for each in readings}
-    system_by_machine |= {each.name: each.found.system for each in facts.app_updates}
+    system_by_machine = {node.node: node.system for node in readings}
+    system_by_machine |= {app.name: app.found.system for app in facts.app_updates}
     for system, last_day in LAST_SUPPORTED_DAYS.items():
         if names := [name for name, its_system in system_by_machine.items() if its_system == system]:
             yield _judge_last_day(SystemSupportEnds, system, f" on {', '.join(names)}", last_day, facts)
     # A silent node still names the version from before an upgrade.
-    if major := max((each.postgres_major for each in readings), default=0):
-        found = _judge_last_day(PostgresSupportEnds, f"PostgreSQL {major}", "", find_last_postgres_day(major), facts)
-        if found.level != Level.OK and OLDEST_UPGRADABLE_MAJOR <= major < NEWEST_MAJOR:
-            found = replace(found, remedy=f"flightmode upgrade --postgres {NEWEST_MAJOR} --plan")
-        yield found
+    if major := max((node.postgres_major for node in readings), default=0):
+        finding = _judge_last_day(PostgresSupportEnds, f"PostgreSQL {major}", "", find_last_postgres_day(major), facts)
+        if finding.level != Level.OK and OLDEST_UPGRADABLE_MAJOR <= major < NEWEST_MAJOR:
+            finding = replace(finding, remedy=f"flightmode upgrade --postgres {NEWEST_MAJOR} --plan")
+        yield finding
 
 
 def find_last_postgres_day(major: int) -> date:

@@ -15,7 +15,7 @@ from flightmode.health.finding import Finding, Level, confirm, doubt, wait_for
 from flightmode.health.flight_advice import advise_on_witness_wal, check_stolen_key_risk
 from flightmode.health.judge_reports import RULES
 from flightmode.health.machine_load_history import MachineReadings
-from flightmode.health.maintenance_checks import check_overdue_updates
+from flightmode.health.maintenance_checks import check_overdue_updates, describe_app_update
 from flightmode.health.remedy_machine import find_remedy_machine
 from flightmode.health.reported_facts import REPORTED_S, ReportedFacts
 from flightmode.health.silent_machines import add_effects, find_lead, list_down_machines
@@ -103,6 +103,8 @@ class FlightFacts(ReportedFacts):
     """Whether the time of the last failover is known."""
     certificates_unseen: Sequence[str] = ()
     """The nodes that don't report their certificate's expiry."""
+    app_machines: Sequence[str] = ()
+    """The machines in `[provision.apps]`."""
     app_certificates: Mapping[str, float] = field(default_factory=dict)
     """When each application machine's certificate expires.
     A proxy needs it to learn the leader."""
@@ -328,21 +330,39 @@ def _judge_updates(machine: str, due: str, unseen: str) -> Iterator[Finding]:
 
 
 def _check_pending_updates(facts: FlightFacts) -> list[Finding]:
-    """Judge the machines whose updates are not overdue.  The others have their line from `RULES`.
+    """Judge the machines whose updates are not overdue.  The others have their line from `RULES`."""
+    overdue = {finding.node for finding in check_overdue_updates(facts)}
+    findings = [*_check_node_updates(facts, overdue), *_check_app_updates(facts, overdue)]
+    if findings or overdue:
+        return findings
+    return [confirm("no reboot and no security update waits on the nodes")]
 
-    An application's machine counts only if its updates would become overdue during the flight.
+
+def _check_node_updates(facts: FlightFacts, overdue: Collection[str | None]) -> Iterator[Finding]:
+    fresh_readings = facts.fresh_readings
+    for name in facts.machines:
+        if name in overdue:
+            continue
+        if name in fresh_readings:
+            yield from check_updates(fresh_readings[name])
+        else:
+            yield facts.judge_unmeasured(f"{name} has not reported recently whether it needs updates", node=name)
+
+
+def _check_app_updates(facts: FlightFacts, overdue: Collection[str | None]) -> Iterator[Finding]:
+    """An application's machine counts only if its updates would become overdue during the flight.
+
+    One that has never reported is pending.  If its proxy is silent or outdated, `status` has a finding for that.
     """
-    found, fresh = list[Finding](), facts.fresh_readings
-    overdue = {each.node for each in check_overdue_updates(facts)}
-    for name in (each for each in facts.machines if each not in overdue):
-        text = f"{name} has not reported recently whether it needs updates"
-        found += check_updates(fresh[name]) if name in fresh else [facts.judge_unmeasured(text, node=name)]
-    overdue_at_landing = {each.node for each in check_overdue_updates(replace(facts, wall_s=facts.until_wall_s))}
+    at_landing = replace(facts, wall_s=facts.until_wall_s)
+    overdue_at_landing = {finding.node for finding in check_overdue_updates(at_landing)}
     for app in facts.app_updates:
-        if app.name in overdue_at_landing - overdue:
-            due = describe_pending_update(app.name, app.found.reboot, (), app.found.updates)
-            found += _judge_updates(app.name, due, app.found.unseen)
-    return found if found or overdue else [confirm("no reboot and no security update waits on the nodes")]
+        if app.name in overdue_at_landing and app.name not in overdue:
+            yield from _judge_updates(app.name, describe_app_update(app), app.found.unseen)
+    reported_names = {app.name for app in facts.app_updates}
+    for name in facts.app_machines:
+        if name not in reported_names:
+            yield wait_for(f"{name} has not yet reported its system and its updates", None)
 
 
 _FLIGHT_RULES: Final[tuple[tuple[str, Callable[[FlightFacts], Iterable[Finding]]], ...]] = (

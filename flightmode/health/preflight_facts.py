@@ -73,6 +73,7 @@ class FlightExpectations:
     has_entry: bool = False
     has_second_storage: bool = False
     pace: BackupPace | None = field(default_factory=BackupPace)
+    app_machines: Sequence[str] = ()
 
 
 def build_flight_facts(
@@ -112,6 +113,7 @@ def build_flight_facts(
         expects_second_storage=expected.has_second_storage,
         readings={each.node: each for each in found.nodes},
         app_updates=found.app_updates,
+        app_machines=expected.app_machines,
         heard=[each.name for each in status.nodes if each.heard],
         databases=databases,
         machines=[each.name for each in status.nodes],

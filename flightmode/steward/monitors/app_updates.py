@@ -33,26 +33,33 @@ def build_app_updates_duty(
 
     async def work(context: DutyContext) -> None:
         last = await context.reports.read_report(AppUpdatesReport, APP_UPDATES_DUTY) or AppUpdatesReport()
-        known = {machine.name: machine for machine in last.machines}
-        heard = decode_newest_reports(await ask_nodes(proxy_traffic.PATH)) if names else ()
-        newest_last = sorted(heard, key=lambda each: -each.ago_s)
-        found = {each.proxy: each.traffic.system for each in newest_last if each.traffic and each.traffic.system}
-        for name in found.keys() & names:
-            known[name] = _build_record(name, found[name], known.get(name), context.wall_s)
-        report = AppUpdatesReport(tuple(known[name] for name in names if name in known))
+        records = {machine.name: machine for machine in last.machines}
+        answers = await ask_nodes(proxy_traffic.PATH) if names else ()
+        for name, system in _find_newest_systems(answers).items():
+            records[name] = _build_record(name, system, records.get(name), context.wall_s)
+        report = AppUpdatesReport(tuple(records[name] for name in names if name in records))
         if report != last:
             await context.reports.publish(report)
 
     return Duty(APP_UPDATES_DUTY, DutyPlacement.ANYWHERE, _EVERY_S, work, lasts_s=300.0)
 
 
-def _build_record(name: str, found: SystemUpdates, last: AppMachineUpdates | None, wall_s: float) -> AppMachineUpdates:
-    updates = min(max(found.updates, 0), _MOST_UPDATES)
-    found = SystemUpdates(_clean(found.system), _clean(found.reboot), updates, _clean(found.unseen))
+def _find_newest_systems(answers: Iterable[Mapping[str, Any]]) -> dict[str, SystemUpdates]:
+    """Return what each proxy has last reported about its machine, to any of the nodes that gave these answers."""
+    systems = {}
+    for heard in sorted(decode_newest_reports(answers), key=lambda heard: heard.ago_s, reverse=True):
+        if heard.traffic and heard.traffic.system:
+            systems[heard.proxy] = heard.traffic.system
+    return systems
+
+
+def _build_record(name: str, raw: SystemUpdates, last: AppMachineUpdates | None, wall_s: float) -> AppMachineUpdates:
+    updates = min(max(raw.updates, 0), _MOST_UPDATES)
+    system = SystemUpdates(_clean(raw.system), _clean(raw.reboot), updates, _clean(raw.unseen))
     if os.environ.get(AGELESS_VARIABLE) == "1":
-        return AppMachineUpdates(name, replace(found, system=""))
+        return AppMachineUpdates(name, replace(system, system=""))
     since_s = wall_s if last is None or last.due_since_wall_s is None else min(last.due_since_wall_s, wall_s)
-    return AppMachineUpdates(name, found, since_s if found.is_due else None)
+    return AppMachineUpdates(name, system, since_s if system.is_due else None)
 
 
 def _clean(text: str) -> str:

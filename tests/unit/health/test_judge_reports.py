@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
@@ -454,5 +454,5 @@ def test_findings_that_share_an_alert_give_it_the_worst_level_and_the_first_date
 
 def test_the_pace_is_that_of_the_settings() -> None:
     pace = BackupPace(900, 12, 3)
-    config = Mock(people={}, dependencies={}, websites={}, backup=Mock(**asdict(pace)))
+    config = MagicMock(backup=Mock(**asdict(pace)))
     assert read_expectations(config, has_heartbeat=False).pace == pace

@@ -136,20 +136,22 @@ class PublicUrlCheck:
             return [self._judge_missing_name(name)]
         addresses = self._prefer_entries(published)
         outcomes = await asyncio.gather(*(self._fetch(client, url, address) for address in addresses))
-        answering = [each for each, outcome in zip(addresses, outcomes, strict=True) if isinstance(outcome, _Answer)]
+        outcome_by_address = dict(zip(addresses, outcomes, strict=True))
+        answering = [address for address, outcome in outcome_by_address.items() if isinstance(outcome, _Answer)]
         problems = [
             _warning(f"{name} also points to {address}, which is no entry and was not tried. Some customers go there")
             for address in published
             if address not in addresses
         ]
-        for address, outcome in zip(addresses, outcomes, strict=True):
+        for address, outcome in outcome_by_address.items():
             if isinstance(outcome, _Answer):
                 problems += self._judge_answer(url, outcome)
                 problems += self._judge_route(name, address, addresses, outcome)
             # Many laptops have no IPv6, so there only a TLS error counts, if another address has answered.
             elif isinstance(outcome, aiohttp.ClientSSLError) or not (answering and ":" in address):
                 problems.append(self._judge_error(url, address, outcome))
-        if self.site.has_health_page or name not in self.site.domains or any(each.is_failure for each in problems):
+        has_failed = any(problem.is_failure for problem in problems)
+        if has_failed or self.site.has_health_page or name not in self.site.domains:
             return problems
         return problems + await self._check_ordinary_page(client, url, answering[0])
 

@@ -12,6 +12,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from flightmode.alerts.reported_facts import read_reported_facts
+from flightmode.alerts.rules.expectations import read_expectations
 from flightmode.alerts.rules.signals import signals_from_findings
 from flightmode.alerts.status_client import ApiStatusClient
 from flightmode.api.routes.alerts import build_readings_answer
@@ -80,17 +81,17 @@ class Cluster:
         return [(signal.code, signal.command) for signal in signals if signal.code in ("FM890", "FM891")]
 
     async def list_no_gos(self, code: str) -> list[str]:
-        return [line.evidence for line in await self._run_preflight(1) if line.code == code]
+        return [line.evidence for line in await self.run_preflight(1) if line.must_be_fixed and line.code == code]
 
     async def list_no_gos_about_web(self, flight_days: int) -> list[str]:
-        return [line.evidence for line in await self._run_preflight(flight_days) if "web" in line.evidence.split()]
+        lines = await self.run_preflight(flight_days)
+        return [line.evidence for line in lines if line.must_be_fixed and "web" in line.evidence.split()]
 
-    async def _run_preflight(self, flight_days: int) -> list[FlightCheck]:
-        """Return the lines that must be fixed."""
+    async def run_preflight(self, flight_days: int) -> tuple[FlightCheck, ...]:
         answer: Any = json.loads(codec.dump(await build_readings_answer(self.store, "shop")))
         answers = FlightApiAnswers(STATUS, None, None, decode_readings(answer), None)
-        facts = build_flight_facts(answers, FlightExpectations({}, ()), self.wall_s, self.wall_s + flight_days * DAY_S)
-        return [line for line in run_flight_checks(facts) if line.must_be_fixed]
+        expected = FlightExpectations({}, (), app_machines=self.names)
+        return run_flight_checks(build_flight_facts(answers, expected, self.wall_s, self.wall_s + flight_days * DAY_S))
 
 
 @pytest.fixture
@@ -156,6 +157,19 @@ async def test_there_is_no_go_if_the_alert_would_come_during_the_flight(cluster:
     assert len(await cluster.list_no_gos_about_web(flight_days=21)) == 1
     await cluster.run_round(16)
     assert len(await cluster.list_no_gos_about_web(flight_days=21)) == 1
+
+
+async def test_there_is_no_go_before_a_machine_has_reported(cluster: Cluster) -> None:
+    await cluster.run_round(0, await hear(None))
+    (line,) = (line for line in await cluster.run_preflight(1) if "web" in line.evidence.split())
+    assert (line.name, line.go, line.pending) == ("updates", False, True)
+    await cluster.run_round(0, await hear(SystemUpdates("Debian 13")))
+    assert all(line.go for line in await cluster.run_preflight(1) if "web" in line.evidence.split())
+
+
+def test_the_machines_of_the_settings_are_expected_to_report() -> None:
+    assert CONFIG.provision.apps
+    assert read_expectations(CONFIG, has_heartbeat=False).app_machines == tuple(CONFIG.provision.apps)
 
 
 async def test_a_steward_records_the_machines_of_its_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
