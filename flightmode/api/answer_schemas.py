@@ -42,7 +42,7 @@ from flightmode.store.alert_requests import OwnerFlight
 
 # The API sends only these fields of a `Finding`.
 class FindingStatus(ApiAnswer):
-    """A problem that hurts customers, or puts the next failover at risk."""
+    """A problem that affects customers, or puts the next failover at risk."""
 
     level: str = Field(
         description="`alarm`: customers are affected now, or will be by the next failure. "
@@ -52,9 +52,9 @@ class FindingStatus(ApiAnswer):
     what: str
     remedy: str = Field(description="The command to run next.")
     node: str | None = Field(description="The node on which to run `remedy`; null: your own machine.")
-    hurts: bool = Field(description="Whether this is evidence that customers are hurt now.")
+    hurts: bool = Field(description="Whether this shows that requests fail or hang now.")
     since_wall_s: float | None = Field(default=None, description="Since when it holds; null: unknown.")
-    hurts_at_wall_s: float | None = Field(default=None, description="When it will hurt if nobody acts; null: no date.")
+    hurts_at_wall_s: float | None = Field(default=None, description="When it will affect customers; null: no date.")
     silent_machine: str | None = Field(
         default=None, description="The machine whose silence explains it. `status` prints such findings as one."
     )
