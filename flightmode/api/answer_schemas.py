@@ -52,9 +52,11 @@ class FindingStatus(ApiAnswer):
     what: str
     remedy: str = Field(description="The command to run next.")
     node: str | None = Field(description="The node on which to run `remedy`; null: your own machine.")
-    hurts: bool = Field(description="Whether this shows that requests fail or hang now.")
+    hurts: bool = Field(description="Whether this is evidence that customers are affected now.")
     since_wall_s: float | None = Field(default=None, description="Since when it holds; null: unknown.")
-    hurts_at_wall_s: float | None = Field(default=None, description="When it will affect customers; null: no date.")
+    hurts_at_wall_s: float | None = Field(
+        default=None, description="When it will affect customers if nobody acts; null: no date."
+    )
     silent_machine: str | None = Field(
         default=None, description="The machine whose silence explains it. `status` prints such findings as one."
     )

@@ -63,7 +63,7 @@ class Alerts(Section):
         3600,
         "How often a heartbeat is sent to the URL in the secret `heartbeat-url`. Use an external "
         "service, like healthchecks.io, that alerts you when the heartbeats stop. They also stop "
-        "while customers' requests fail or hang.",
+        "during an outage, even a partial one.",
     )
     background_roles: tuple[Line, ...] = Field(
         default=(),
