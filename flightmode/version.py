@@ -19,7 +19,7 @@ if sys.version_info < (3, 11):  # noqa: UP036
         "  uv tool install --python '>=3.11' ."
     )
 
-NEXT = "0.3.0"
+NEXT = "0.4.0"
 """The release that this source leads to.  The commit with the tag `v` + NEXT is that release."""
 
 STAMP = "version.txt"
