@@ -14,6 +14,9 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.model.cluster.member import NodeKind
 
+_UNTAGGED: Final = {"0.2.0": "0.2.0.dev202701010153", "0.3.0": "0.3.0.dev202701051755"}
+"""The version that each release's commit builds as in a clone without its tag."""
+
 
 @dataclass(frozen=True, slots=True)
 class UpgradeNote:
@@ -69,7 +72,11 @@ def _rank_release(name: str) -> tuple[float, ...]:
     return tuple(math.inf if each is None else int(each) for each in found.groups()) if found else ()
 
 
+def _is_older(release: str, version: str) -> bool:
+    return _rank_release(release) < _rank_release(_UNTAGGED.get(version, version))
+
+
 def select_notes(config: Config, releases: Collection[str]) -> list[UpgradeNote]:
     """Return the notes that may apply when a cluster leaves these releases."""
-    due = (note for note in load_notes() if any(_rank_release(each) < _rank_release(note.version) for each in releases))
+    due = (note for note in load_notes() if any(_is_older(each, note.version) for each in releases))
     return [note for note in due if CONDITIONS[note.only_with](config)]

@@ -51,6 +51,14 @@ def test_the_oldest_release_decides_and_an_unknown_one_gets_all(releases: list[s
     assert {each.version for each in select_notes(CONFIG, releases)} == versions
 
 
+def test_a_release_that_was_built_without_its_tag_gets_the_same_notes() -> None:
+    page = (Path(flightmode.__file__).parents[1] / "docs/development/releasing.md").read_text()
+    rows = re.findall(r"(?m)`(\S+\.dev\S+)` \| the release (\S+) \|$", page)
+    assert len(rows) >= 2
+    for untagged, version in rows:
+        assert select_notes(CONFIG, [f"{untagged}-ab"]) == select_notes(CONFIG, [f"{version}-ab"]), version
+
+
 @pytest.mark.parametrize(
     ("more", "changed"),
     [
