@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from flightmode.errors.limits import UpdatesOverdue
 from flightmode.health.disk_checks import check_copy_room
 from flightmode.health.expiry_checks import judge_certificate
 from flightmode.health.finding import Finding, Level, confirm, doubt, wait_for
@@ -350,10 +351,7 @@ def _check_node_updates(facts: FlightFacts, overdue: Collection[str | None]) -> 
 
 
 def _check_app_updates(facts: FlightFacts, overdue: Collection[str | None]) -> Iterator[Finding]:
-    """An application's machine counts only if its updates would become overdue during the flight.
-
-    One that has never reported is pending.  If its proxy is silent or outdated, `status` has a finding for that.
-    """
+    """Find the application machines that have never reported, or whose updates become overdue during the flight."""
     at_landing = replace(facts, wall_s=facts.until_wall_s)
     overdue_at_landing = {finding.node for finding in check_overdue_updates(at_landing)}
     for app in facts.app_updates:
@@ -362,7 +360,9 @@ def _check_app_updates(facts: FlightFacts, overdue: Collection[str | None]) -> I
     reported_names = {app.name for app in facts.app_updates}
     for name in facts.app_machines:
         if name not in reported_names:
-            yield wait_for(f"{name} has not yet reported its system and its updates", None)
+            text = f"{name} has not reported whether it needs updates. It does so a few minutes after provisioning"
+            text += ", unless the cluster runs a release before 0.3.0"
+            yield replace(facts.judge_unmeasured(text), remedy=f"flightmode explain {UpdatesOverdue.code}")
 
 
 _FLIGHT_RULES: Final[tuple[tuple[str, Callable[[FlightFacts], Iterable[Finding]]], ...]] = (

@@ -153,7 +153,7 @@ class ReportedFacts:
         return {name: each for name, each in self.readings.items() if self.wall_s - each.wall_s <= SILENT_S}
 
     def judge_unmeasured(self, text: str, takes_s: float = 0.0, node: str | None = None) -> Finding:
-        """A node has no readings.  That is a fault, except in a cluster's first minutes."""
+        """Judge a machine that has no readings.  That is a fault, except in a cluster's first minutes."""
         if self.born_wall_s is not None and 0 <= self.wall_s - self.born_wall_s < REPORTED_S:
             return wait_for(text, self.born_wall_s + takes_s + REPORTED_S)
         return doubt(text, "systemctl status flightmode-steward", node)

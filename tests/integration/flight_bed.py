@@ -24,6 +24,12 @@ from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import FlightmodeError
 from flightmode.health.machine_load_history import HourlyPeak, MachineReadings
 from flightmode.model.text.time_units import HOUR_S
+from flightmode.model.traffic.app_machine_updates import (
+    APP_UPDATES_DUTY,
+    AppMachineUpdates,
+    AppUpdatesReport,
+    SystemUpdates,
+)
 from flightmode.operations.backups.parse_time import parse_deadline
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.preflight_fly_land import run_preflight_checks
@@ -141,13 +147,18 @@ class Bed:
         await self.store.commit((), (Put(keys.load_reading("demo", name), codec.dump(found)),))
 
     async def grow_old(self) -> None:
-        """Make the cluster look two days old, and delete the alerts from its start."""
+        """Make the cluster look two days old, and delete the alerts from its start.
+
+        The report of each application machine is stored too, because only a proxy under systemd sends one.
+        """
         for name in NODES:
             await self.stop_steward(name)
             copy = self.live.cluster.directory / name / "state" / "steward" / BOOK_COPY_FILE
             copy.unlink(missing_ok=True)
             await self.remember(name)
-        await self.store.commit((), (Delete(keys.duty_report("demo", "alerts")),))
+        machines = tuple(AppMachineUpdates(name, SystemUpdates()) for name in self.live.cluster.config.provision.apps)
+        app_updates = Put(keys.duty_report("demo", APP_UPDATES_DUTY), codec.dump(AppUpdatesReport(machines)))
+        await self.store.commit((), (app_updates, Delete(keys.duty_report("demo", "alerts"))))
         for name in NODES:
             await self.live.cluster.start_steward(name)
 

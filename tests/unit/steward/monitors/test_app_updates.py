@@ -38,6 +38,7 @@ from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.apt import Apt
 from tests.unit.daemon.duty_wiring_setup import duties
 from tests.unit.health.flight_facts_setup import STATUS
+from tests.unit.health.flight_setup import GOOD, NOW
 from tests.unit.provision.plan_setup import CONFIG
 
 UPGRADE = "flightmode upgrade --system"
@@ -162,9 +163,15 @@ async def test_there_is_no_go_if_the_alert_would_come_during_the_flight(cluster:
 async def test_there_is_no_go_before_a_machine_has_reported(cluster: Cluster) -> None:
     await cluster.run_round(0, await hear(None))
     (line,) = (line for line in await cluster.run_preflight(1) if "web" in line.evidence.split())
-    assert (line.name, line.go, line.pending) == ("updates", False, True)
+    assert (line.name, line.must_be_fixed, line.remedy) == ("updates", True, "flightmode explain FM890")
     await cluster.run_round(0, await hear(SystemUpdates("Debian 13")))
     assert all(line.go for line in await cluster.run_preflight(1) if "web" in line.evidence.split())
+
+
+def test_a_new_cluster_waits_for_the_first_report_until_a_known_time() -> None:
+    facts = replace(GOOD, app_machines=("web",), born_wall_s=NOW - 60)
+    (line,) = (line for line in run_flight_checks(facts) if not line.go)
+    assert (line.name, line.pending, line.known_by_wall_s) == ("updates", True, NOW + 540)
 
 
 def test_the_machines_of_the_settings_are_expected_to_report() -> None:
