@@ -36,7 +36,10 @@ class PointOfNoReturn:
 
     @contextmanager
     def watch_transaction(self) -> Iterator[None]:
-        """Remember the error of a transaction that has set `change`, because a clean-up's error may replace it."""
+        """Remember the error of a transaction that has sent its commit, because a clean-up's error may replace it.
+
+        The block sets `change` just before it sends the commit.
+        """
         earlier_change = self.change
         try:
             yield

@@ -85,10 +85,11 @@ class DroppedDatabase:
                 raise UndoRefused(f"the table {wrong[0]} would not have all its rows")
             notes = (*outcome.notes, *await _analyze_database(target))
             await self.refuse_if_exists()
-            point.change = f"the database {self.name} is either back with all its rows, or still missing"
-            await self.live.query_catalogs(
-                f"{alter} CONNECTION LIMIT {limit}", f"{alter} RENAME TO {quote_qualified_name(self.name)}"
-            )
+            with point.watch_transaction():
+                point.change = f"the database {self.name} is either back with all its rows, or still missing"
+                await self.live.query_catalogs(
+                    f"{alter} CONNECTION LIMIT {limit}", f"{alter} RENAME TO {quote_qualified_name(self.name)}"
+                )
             point.change = f"the database {self.name} is back"
         except PostgresCommandFailed as failure:
             raise UndoRefused(f"the old database does not fit: {failure.message}") from None

@@ -96,7 +96,7 @@ class RowRepair:
     async def apply(self, point: PointOfNoReturn, transact: Transact | None = None) -> tuple[list[TableRepair], int]:
         """Put the rows back.  Return what it did, and its own xid.
 
-        The commit is recorded in `point` before it is sent.  A `transact` must do so itself.
+        The commit is recorded in `point` before it is sent.  If `transact` is given, it must record the commit.
         """
         today = await shape.read_relations(self.live)
         parts, keys = (await self._build_table_parts(today), await shape.read_foreign_keys(self.live, today))

@@ -79,7 +79,7 @@ class TableRestore:
             check_schema_name(into)
             return
         live_databases = await _list_databases(self._own)
-        candidates = [name for name in live_databases if database in (None, name) and name != HOME]
+        candidates = [live for live in live_databases if database in (None, live) and live != HOME]
         for name in names if len(candidates) == 1 else ():
             for table in await _find_tables_by_name(self._own, candidates[0], name):
                 raise build_name_taken_error(table)

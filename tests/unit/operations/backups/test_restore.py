@@ -1,5 +1,6 @@
 """A restore on the primary follows the primary's history, not one that a copy has stored (B2)."""
 
+import asyncio
 from functools import partial
 from types import SimpleNamespace
 from typing import cast
@@ -143,3 +144,16 @@ async def test_an_unconfirmed_commit_counts_as_a_change_if_clients_can_see_it(
     monkeypatch.setattr(apply, "hide_not_valid_constraints", MagicMock())
     with pytest.raises(error, match=text), PointOfNoReturn() as point:
         await apply.apply_plan(Mock(is_whole=is_whole), Mock(), restorer, Mock(), None, point)
+
+
+def test_a_failed_clean_up_after_a_cancelled_commit_invites_no_second_run() -> None:
+    def cancel_the_commit(point: PointOfNoReturn) -> None:
+        try:
+            with point.watch_transaction():
+                point.change = "the commit was sent"
+                raise asyncio.CancelledError
+        finally:
+            raise PostgresError("the clean-up has failed")
+
+    with pytest.raises(FailedAfterRestore, match=r"the commit was sent\. Do not repeat"), PointOfNoReturn() as point:
+        cancel_the_commit(point)

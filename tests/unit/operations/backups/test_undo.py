@@ -169,13 +169,22 @@ async def test_a_commit_without_an_answer_invites_no_retry(
 
 @pytest.mark.parametrize(
     ("failing", "error", "text"),
-    [("LIMIT -1", PostgresError, "gone"), ("RENAME TO", FailedAfterRestore, "either back .* or still missing")],
+    [
+        ("LIMIT -1", PostgresError, "still gone"),
+        ("RENAME TO", FailedAfterRestore, "or still missing.* What failed: gone. The clean-up failed too: still gone"),
+    ],
 )
 async def test_a_database_may_be_retried_only_until_it_gets_its_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str, error: type[Exception], text: str
 ) -> None:
+    server_is_gone = False
+
     async def query_catalogs(_: UndoDatabase, *statements: str) -> list[tuple[int]]:
+        nonlocal server_is_gone
+        if server_is_gone:
+            raise PostgresError("still gone")
         if any(failing in statement for statement in statements):
+            server_is_gone = True
             raise PostgresError("gone")
         return [(100,)]
 
