@@ -360,9 +360,11 @@ def _check_app_updates(facts: FlightFacts, overdue: Collection[str | None]) -> I
     reported_names = {app.name for app in facts.app_updates}
     for name in facts.app_machines:
         if name not in reported_names:
-            text = f"{name} has not reported whether it needs updates. It does so a few minutes after provisioning"
-            text += ", unless the cluster runs a release before 0.3.0"
-            yield replace(facts.judge_unmeasured(text), remedy=f"flightmode explain {UpdatesOverdue.code}")
+            finding = facts.judge_unmeasured(
+                f"{name} has not reported whether it needs updates. "
+                "The first report comes a few minutes after provisioning, but releases before 0.3.0 send none"
+            )
+            yield finding if finding.pending else replace(finding, remedy=f"flightmode explain {UpdatesOverdue.code}")
 
 
 _FLIGHT_RULES: Final[tuple[tuple[str, Callable[[FlightFacts], Iterable[Finding]]], ...]] = (

@@ -38,7 +38,7 @@ class PointOfNoReturn:
     def watch_transaction(self) -> Iterator[None]:
         """Remember the error of a transaction that has sent its commit, because a clean-up's error may replace it.
 
-        The block sets `change` just before it sends the commit.
+        The block must set `change` just before it sends the commit.
         """
         earlier_change = self.change
         try:

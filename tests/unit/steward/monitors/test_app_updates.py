@@ -171,7 +171,7 @@ async def test_there_is_no_go_before_a_machine_has_reported(cluster: Cluster) ->
 def test_a_new_cluster_waits_for_the_first_report_until_a_known_time() -> None:
     facts = replace(GOOD, app_machines=("web",), born_wall_s=NOW - 60)
     (line,) = (line for line in run_flight_checks(facts) if not line.go)
-    assert (line.name, line.pending, line.known_by_wall_s) == ("updates", True, NOW + 540)
+    assert (line.name, line.pending, line.known_by_wall_s, line.remedy) == ("updates", True, NOW + 540, "")
 
 
 def test_the_machines_of_the_settings_are_expected_to_report() -> None:
