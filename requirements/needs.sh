@@ -107,6 +107,10 @@ missing_uwsgi() { command -v uwsgi >/dev/null || printf '%s\n' uwsgi-core uwsgi-
 
 missing_wrk() { command -v wrk >/dev/null || echo wrk; }
 
+missing_sysctl() { command -v sysctl >/dev/null || echo procps; }
+
+missing_valgrind() { command -v valgrind >/dev/null || echo valgrind; }
+
 missing_faketime() { compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || echo libfaketime; }
 
 missing_images() {
@@ -325,6 +329,26 @@ need_stories() {
     need servers hosts images
     need_conda seaweedfs=4.18 postgresql=18 pgvector=0.5.1 pgvector=0.8.1 python=3.12 python=3.14
     need_image
+}
+
+need_for_bench() { # need_for_bench NAME [ARGUMENT…]: what it runs besides the programs of `need_all`
+    local major
+    case $1 in
+        dashboard) need browser ;;
+        deploys) if [ "$EUID" -eq 0 ]; then need hosts; need_image; fi ;;
+        entry) need wrk ;;
+        hold | patroni) need peers ;;
+        instructions) need valgrind ;;
+        major_upgrade | schemas | sizes) need_conda postgresql=18 ;;
+        ntfy | outages) need_conda ntfy=2.21.0 ;;
+        overload) need wrk curl sysctl ;;
+        proxy | proxy_cluster) need peers; need_new_pgbouncer ;;
+        soak | storage_requests) need_conda seaweedfs=4.18 ;;
+    esac
+    for major in 16 17 18; do
+        case $* in *--postgres?"$major"*) need_conda "postgresql=$major" ;; esac
+    done
+    case $* in replay_shop*--extensions*) need_postgres_with_extensions ;; esac
 }
 
 # Debian 12 lacks these programs. They go where the user `postgres` can run them (chaos/programs.py).

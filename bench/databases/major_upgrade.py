@@ -4,7 +4,7 @@
 
 Three nodes on loopback, with clients that write through the proxy.  Each table has a primary key
 and a TOAST table.  It exits with 1 if the upgrade fails, if an acknowledged row is missing, or if a
-client that was between transactions gets an error.  `./dev test --extended` installs PostgreSQL 18.
+client that was between transactions gets an error.
 """
 
 import asyncio
