@@ -220,14 +220,14 @@ put_stamp() { # put_stamp NAME TEXT
 
 cargo_works() {
     local want have
-    want=$(sed -n 's/^rust-version *= *"\([0-9.]*\)".*/\1/p' "$ROOT/rust/py/Cargo.toml")
+    want=$(sed -n 's/^rust-version *= *"\([0-9.]*\)".*/\1/p' "$ROOT/Cargo.toml")
     have=$(as_owner cargo --version 2>/dev/null | cut -d' ' -f2) || return 1
     [ -n "$have" ] && printf '%s\n' "${want:-1.75}" "$have" | sort -V -C
 }
 
 need_cargo() {
     need cargo
-    cargo_works || die "cargo is older than rust/py/Cargo.toml asks for" \
+    cargo_works || die "cargo is older than Cargo.toml asks for" \
         "install a newer Rust, or take the old one off the PATH"
 }
 

@@ -2,11 +2,11 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSliceMut};
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{AtFlags, Flock, FlockArg};
+use nix::fcntl::{AtFlags, Flock, FlockArg, AT_FDCWD};
 use nix::sys::socket::{
     accept4, bind, getsockopt, listen, recvmsg, send, socket, sockopt, AddressFamily, Backlog,
     MsgFlags, SockFlag, SockType, UnixAddr,
@@ -40,7 +40,7 @@ impl ControlSocket {
         umask(before);
         bound?;
         let owner = Some(Uid::from_raw(owner));
-        fchownat(None, path, owner, None::<Gid>, AtFlags::AT_SYMLINK_NOFOLLOW)?;
+        fchownat(AT_FDCWD, path, owner, None::<Gid>, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         listen(&fd, Backlog::new(32)?)?;
         let path = path.to_owned();
         Ok(Self { fd, path, _lock: lock })
@@ -49,9 +49,7 @@ impl ControlSocket {
     /// Accepts a waiting connection, if there is one. Returns the peer's uid and the socket.
     pub fn accept(&self) -> Option<(u32, OwnedFd)> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        let fd = accept4(self.fd.as_raw_fd(), flags).ok()?;
-        // SAFETY: accept4 has just created this descriptor, and nothing else owns it.
-        let fd = unsafe { OwnedFd::from_raw_fd(fd) };
+        let fd = accept4(&self.fd, flags).ok()?;
         let peer = getsockopt(&fd, sockopt::PeerCredentials).ok()?;
         Some((peer.uid(), fd))
     }

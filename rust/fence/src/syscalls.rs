@@ -178,7 +178,7 @@ fn set_realtime_priority() -> Result<(), String> {
         param.sched_priority = 1;
         // Children start as ordinary processes.
         let policy = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
-        libc::sched_setscheduler(0, policy, &param)
+        libc::sched_setscheduler(0, policy, &raw const param)
     };
     if done < 0 {
         return Err(io::Error::last_os_error().to_string());

@@ -145,10 +145,8 @@ fn apply_date_style(given: &str, said: &str) -> Option<String> {
         let is = |known: &&&str| known.eq_ignore_ascii_case(word);
         if let Some(known) = ["ISO", "SQL", "Postgres", "German"].iter().find(is) {
             style = known;
-        } else if let Some(known) = ["MDY", "DMY", "YMD"].iter().find(is) {
-            order = known;
         } else {
-            return None;
+            order = ["MDY", "DMY", "YMD"].iter().find(is)?;
         }
     }
     // `German` also sets the order, unless one is given.

@@ -62,8 +62,11 @@ async fn main() -> Result<(), Wrong> {
     Ok(())
 }
 
+#[expect(deprecated, reason = "the proxy uses ring too")]
 fn trusting() -> TlsConnector {
-    let mut settings = ClientConfig::builder()
+    let mut settings = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Trusting))
         .with_no_client_auth();

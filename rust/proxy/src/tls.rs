@@ -23,6 +23,10 @@ fn file_error(path: &Path, words: impl std::fmt::Display) -> io::Error {
 
 /// Prefers the cipher suites with SHA-256. A login hashes more than it encrypts, and processors
 /// accelerate that hash.
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum algorithms, but a small server can compile it"
+)]
 fn crypto_provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     provider.cipher_suites.sort_by_key(|suite| {

@@ -47,7 +47,7 @@ impl LogSecret {
     pub fn open(&self, piece: &Piece) -> io::Result<Vec<u8>> {
         let (key, mut sealed) = (self.derive_key(&piece.salt), piece.sealed.clone());
         let packed = key.open_in_place(build_nonce(piece.start, piece.length), Aad::empty(), &mut sealed);
-        let wal = (packed.ok()).and_then(|packed| lz4_flex::decompress(packed, piece.length as usize).ok());
+        let wal = (packed.ok()).and_then(|packed| lz4_flex::block::decompress(packed, piece.length as usize).ok());
         wal.filter(|wal| wal.len() == piece.length as usize).ok_or_else(|| {
             let at = format_lsn(piece.start);
             invalid_data(format!("the WAL at {at} has another secret, or was changed"))
@@ -64,7 +64,7 @@ pub struct Sealer {
 impl Sealer {
     pub fn seal(&mut self, start: Lsn, wal: &[u8]) -> Piece {
         assert!(start >= self.end, "a position is a nonce, and must not repeat");
-        let (length, mut sealed) = (wal.len() as u32, lz4_flex::compress(wal));
+        let (length, mut sealed) = (wal.len() as u32, lz4_flex::block::compress(wal));
         self.end = start + u64::from(length);
         (self.key)
             .seal_in_place_append_tag(build_nonce(start, length), Aad::empty(), &mut sealed)

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use nix::fcntl::{posix_fadvise, PosixFadviseAdvice};
@@ -19,7 +18,7 @@ pub fn sync_file(file: &File) -> io::Result<()> {
     file.sync_data().or_else(|error| {
         // Linux now calls the unwritten pages clean, so a later flush would succeed. Drop them
         // from its cache: the file is then read again from the disk.
-        posix_fadvise(file.as_raw_fd(), 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+        posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
         Err(error)
     })
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
@@ -39,10 +40,23 @@ fn read_identity(dir: &Path) -> io::Result<Identity> {
     })
 }
 
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum algorithms, but a small server can compile it"
+)]
+fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 pub fn build_server_config(dir: &Path) -> io::Result<Arc<ServerConfig>> {
     let Identity { roots, chain, key } = read_identity(dir)?;
-    let verifier = WebPkiClientVerifier::builder(roots).build().map_err(io::Error::other)?;
-    let builder = ServerConfig::builder().with_client_cert_verifier(verifier);
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots, crypto_provider())
+        .build()
+        .map_err(io::Error::other)?;
+    let builder = ServerConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?
+        .with_client_cert_verifier(verifier);
     let mut config = builder.with_single_cert(chain, key).map_err(io::Error::other)?;
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
@@ -50,7 +64,10 @@ pub fn build_server_config(dir: &Path) -> io::Result<Arc<ServerConfig>> {
 
 pub async fn connect_to_witness(dir: &Path, host: &str, port: u16) -> io::Result<WitnessStream> {
     let Identity { roots, chain, key } = read_identity(dir)?;
-    let builder = ClientConfig::builder().with_root_certificates(roots);
+    let builder = ClientConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?
+        .with_root_certificates(roots);
     let config = builder.with_client_auth_cert(chain, key).map_err(io::Error::other)?;
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     let connect = async {

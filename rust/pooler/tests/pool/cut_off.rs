@@ -94,7 +94,7 @@ fn readers_whom_the_primary_refuses_get_their_standby_back() {
     pool.retire_server(writer, 0.1);
     pool.checkin(writer, 0.1);
     let acts = read(&mut pool, 7, 0.2);
-    assert!(!acts.is_empty());
+    assert_ne!(acts, []);
     pool.on_closed(logins_to(&pool, 2)[0], 0.3);
     let mut now_s = 0.4;
     while granted(&pool.tick(now_s)).is_empty() {

@@ -206,7 +206,7 @@ fn pitfall_42_a_server_that_died_idle_is_never_handed_out_and_nobody_is_told() {
     pool.checkin(servers[0], 1.0);
     assert_eq!(pool.on_closed(servers[0], 2.0), []);
     let acts = checkout(&mut pool, 9, 3.0);
-    assert!(granted(&acts).is_empty());
+    assert_eq!(granted(&acts), []);
     assert!(matches!(acts[..], [PoolAction::Connect { .. }]));
 }
 

@@ -131,7 +131,7 @@ fn a_client_that_each_server_dies_of_pauses_alone() {
     for now_s in [0.0, 0.2] {
         let (_, server) = of(&log_in(&mut pool, &acts, now_s), 1).expect("it has its turn");
         pool.on_closed_unused(server, now_s);
-        assert!(granted(&checkout(&mut pool, 1, now_s)).is_empty());
+        assert_eq!(granted(&checkout(&mut pool, 1, now_s)), []);
         acts = pool.tick(now_s + 0.2);
     }
     let (_, server) = of(&log_in(&mut pool, &acts, 0.4), 1).expect("it has its turn");

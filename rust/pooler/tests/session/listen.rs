@@ -19,7 +19,7 @@ fn pitfall_07_a_listen_is_asked_for_when_it_is_sent_and_pins_nothing() {
     client.asks("LISTEN Jobs; listen \"Jobs\"");
     let asked = client.session.take_new_channels();
     assert_eq!(asked, [b"jobs".to_vec(), b"Jobs".to_vec()]);
-    assert!(client.session.take_new_channels().is_empty());
+    assert_eq!(client.session.take_new_channels(), Vec::<Vec<u8>>::new());
     client.done("LISTEN");
     assert!(!hears(&client, "jobs"));
     client.done("LISTEN");
@@ -95,13 +95,13 @@ fn pitfall_07_who_listens_at_its_server_has_all_of_it_there() {
     let mut client = Client::new();
     client.query("do 'begin listen a; end'", "DO", TxStatus::Idle);
     client.query("listen b", "LISTEN", TxStatus::Idle);
-    assert!(client.session.take_new_channels().is_empty());
+    assert_eq!(client.session.take_new_channels(), Vec::<Vec<u8>>::new());
     assert!(client.session.may_listen_on_server() && !client.session.may_release_server());
     client.query("unlisten *", "UNLISTEN", TxStatus::Idle);
     assert!(client.session.may_release_server());
     let mut client = Client::new();
     client.session = Session::new(ReleaseMode::Session, SettingValues::new());
     client.query("listen b", "LISTEN", TxStatus::Idle);
-    assert!(client.session.take_new_channels().is_empty());
+    assert_eq!(client.session.take_new_channels(), Vec::<Vec<u8>>::new());
     assert_eq!(client.session.pins().collect::<Vec<_>>(), [Pin::Listen]);
 }

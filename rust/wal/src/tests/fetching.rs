@@ -85,7 +85,7 @@ async fn an_older_log_gives_the_earlier_wal_only_if_the_newest_continues_it() {
         let options = build_options(&dir);
         assert_eq!(fetch_log(&options).await.unwrap()["begin"], begin);
         let first = fs::read(options.into.join("000000010000000000000000")).ok();
-        assert!(first.as_deref() == (begin == 0).then_some(&older[..size]));
+        assert_eq!(first.as_deref(), (begin == 0).then_some(&older[..size]));
     }
 }
 
