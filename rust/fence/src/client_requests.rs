@@ -1,11 +1,11 @@
 //! Accepts client connections, reads their requests, and sends replies and events.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use crate::control_socket::{send_packet, ControlClient, ReadResult};
+use crate::control_socket::{ControlClient, ReadResult, send_packet};
 use crate::log;
 use crate::protocol::{self, RequestError};
-use crate::supervisor::{ClientToken, Supervisor, CLIENTS_MAX};
+use crate::supervisor::{CLIENTS_MAX, ClientToken, Supervisor};
 
 impl Supervisor {
     pub fn accept_clients(&mut self) {

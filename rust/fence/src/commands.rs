@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::control_socket::ControlClient;
 use crate::deadline::{EndReason, Grant, GrantRefusal};

@@ -178,11 +178,7 @@ impl Permission {
             self.settled_s = Some(apart_s);
             self.granted_s = Some(apart_s);
         }
-        if moved_s > JUMP_S {
-            moved_s
-        } else {
-            0.0
-        }
+        if moved_s > JUMP_S { moved_s } else { 0.0 }
     }
 
     /// Refuses a deadline that began to count before the last jump. `None` means that it counts

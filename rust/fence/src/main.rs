@@ -30,7 +30,7 @@ use std::ffi::CString;
 use std::io;
 use std::process::ExitCode;
 
-use nix::unistd::{geteuid, getgrouplist, Uid};
+use nix::unistd::{Uid, geteuid, getgrouplist};
 
 use crate::control_socket::ControlSocket;
 use crate::heartbeat::Heartbeat;

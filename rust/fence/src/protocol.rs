@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::deadline::GrantRefusal;
 
@@ -185,8 +185,10 @@ mod tests {
 
     #[test]
     fn heartbeats_go_to_numeric_addresses_only() {
-        assert!(parse_request(br#"{"id":1,"cmd":"heartbeat","to":["10.0.0.2:8009","[::1]:1"]}"#)
-            .is_ok());
+        assert!(
+            parse_request(br#"{"id":1,"cmd":"heartbeat","to":["10.0.0.2:8009","[::1]:1"]}"#)
+                .is_ok()
+        );
         assert!(parse_request(br#"{"id":1,"cmd":"heartbeat","to":["fra.example:8009"]}"#).is_err());
     }
 }

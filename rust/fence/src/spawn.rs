@@ -12,7 +12,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use libc::c_int;
 use nix::fcntl::OFlag;
-use nix::unistd::{fork, pipe2, ForkResult, Pid};
+use nix::unistd::{ForkResult, Pid, fork, pipe2};
 
 use crate::protocol::Start;
 
@@ -170,11 +170,7 @@ unsafe fn join_cgroup(procs: Option<&CString>) -> c_int {
         }
         let written = libc::write(fd, b"0".as_ptr().cast(), 1);
         libc::close(fd);
-        if written == 1 {
-            0
-        } else {
-            -1
-        }
+        if written == 1 { 0 } else { -1 }
     }
 }
 

@@ -23,7 +23,7 @@ use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::{FromServer, TxStatus};
 
 use crate::hold::ProxyError;
-use crate::statement::{classify_statements, Statement, StatementKind};
+use crate::statement::{Statement, StatementKind, classify_statements};
 
 /// How a statement leaves a failed transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -259,7 +259,7 @@ pub fn find_exit_command(statements: &[Statement]) -> Option<ExitCommand> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hold::{on_server_lost, ClientActivity, LossVerdict};
+    use crate::hold::{ClientActivity, LossVerdict, on_server_lost};
     use flightmode_wire::client::{Bind, Parse};
     use flightmode_wire::{ConnectionStage, FrameRules, Peer};
 

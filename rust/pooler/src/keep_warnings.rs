@@ -10,7 +10,7 @@
 //!   or a function. With the server's library, no commit succeeds with that warning.
 //! - A default of the role, the database or the server is overridden at the login.
 
-use crate::lexer::{tokenize_with_spans, Span, Token};
+use crate::lexer::{Span, Token, tokenize_with_spans};
 
 const NAME: &[u8] = b"client_min_messages";
 const UNDER: &[u8] = b"min_messages";

@@ -147,7 +147,7 @@ impl PoolChannels {
     }
 
     /// The clients that listen on a channel.
-    pub fn subscribers(&self, channel: &[u8]) -> impl Iterator<Item = ClientId> + '_ {
+    pub fn subscribers(&self, channel: &[u8]) -> impl Iterator<Item = ClientId> + use<'_> {
         let wanted = self.wanted.get(channel).into_iter();
         wanted.flat_map(|wanted| wanted.by.iter().copied())
     }

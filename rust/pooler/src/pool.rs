@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::id_map::IdMap;
-use crate::route::{choose_route, Route, RouteOptions};
+use crate::route::{Route, RouteOptions, choose_route};
 use crate::topology::{NodeId, Topology, TopologyChange};
 use login_backoff::BackoffClient;
 use outage_time::OutageTime;

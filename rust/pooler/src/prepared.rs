@@ -19,10 +19,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::guc::{SettingValues, OF_CONSTANTS};
+use crate::guc::{OF_CONSTANTS, SettingValues};
 use crate::id_map::IdMap;
 use crate::pending_replies::{RequestKind, SkippedSteps};
-use crate::statement_description::{infers_types, Description};
+use crate::statement_description::{Description, infers_types};
 
 /// The identity of a prepared statement.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -32,7 +32,7 @@ pub mod script;
 pub mod steps;
 
 use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::{split_messages, Peer, HEADER};
+use flightmode_wire::frame::{HEADER, Peer, split_messages};
 
 /// The setting by which a session or a transaction opts out of replays.
 pub const SETTING: &str = "flightmode.replay";

@@ -40,14 +40,14 @@ use bytes::Bytes;
 use flightmode_wire::client::{FromClient, StatementOrPortal};
 use flightmode_wire::server::{FromServer, TxStatus};
 
-use crate::aborted_transaction::{has_more_after_rollback, AbortedTransaction};
-use crate::guc::{ReportedParameters, SettingValues, Settings, ENCODING};
+use crate::aborted_transaction::{AbortedTransaction, has_more_after_rollback};
+use crate::guc::{ENCODING, ReportedParameters, SettingValues, Settings};
 use crate::invalidation::{Invalidation, Invalidations};
 use crate::keep_warnings::{mutes_warnings, rewrite_to_keep_warnings};
 use crate::listen_client::ListenState;
 use crate::pending_replies::{PendingReplies, ReplyAction, RequestKind, Requester, SendAction, UnexpectedReply};
 use crate::statement::{Pin, Statement, StatementKind};
-use crate::statement_cache::{classify_parse, classify_query, ClassifiedSql};
+use crate::statement_cache::{ClassifiedSql, classify_parse, classify_query};
 use crate::statement_description::names_current_time;
 use crate::transaction::{Effect, RerunBudget, WorkUnit};
 

@@ -5,7 +5,7 @@
 //! Postgres normalises each value. If the proxy can't predict that with certainty, the server
 //! reports the value with the first statement instead.
 
-use crate::guc::{SettingValues, STARTUP};
+use crate::guc::{STARTUP, SettingValues};
 
 /// The server truncates `application_name` to this many bytes.
 const LONGEST_NAME: usize = 63;

@@ -13,11 +13,11 @@ mod transaction_modes;
 
 use std::rc::Rc;
 
-use crate::invalidation::{find_invalidation, Invalidation};
-use crate::lexer::{tokenize, LexError, Token};
-use crate::listen_client::{parse_listen, parse_unlisten, Channel};
+use crate::invalidation::{Invalidation, find_invalidation};
+use crate::lexer::{LexError, Token, tokenize};
+use crate::listen_client::{Channel, parse_listen, parse_unlisten};
 use crate::transaction::Effect;
-use function_calls::{add_calls, DATA};
+use function_calls::{DATA, add_calls};
 use read_only::{classify_effect, effect_of_set_config};
 pub use set::quote_name;
 use set::{parse_reset, parse_set, sets_only_locally};

@@ -17,10 +17,10 @@ use std::rc::Rc;
 
 use foldhash::fast::RandomState;
 
-use crate::aborted_transaction::{find_exit_command, ExitCommand};
+use crate::aborted_transaction::{ExitCommand, find_exit_command};
 use crate::keep_warnings::rewrite_to_keep_warnings;
-use crate::lexer::{is_word_byte, LexError};
-use crate::statement::{classify_sql, Statement, StatementKind};
+use crate::lexer::{LexError, is_word_byte};
+use crate::statement::{Statement, StatementKind, classify_sql};
 use crate::transaction::Effect;
 
 /// The number of entries in one generation.

@@ -1,6 +1,6 @@
 //! Tests of which statements count as reads, judging by their SQL.
 
-use flightmode_pooler::statement::{classify_statements, Statement};
+use flightmode_pooler::statement::{Statement, classify_statements};
 use flightmode_pooler::transaction::Effect;
 
 fn only(sql: &str) -> Statement {

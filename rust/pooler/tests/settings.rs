@@ -1,7 +1,7 @@
 //! Tests of how statements are classified, and how they change a session's settings.
 
 use flightmode_pooler::guc::Settings;
-use flightmode_pooler::statement::{classify_statements, Pin, Statement, StatementKind};
+use flightmode_pooler::statement::{Pin, Statement, StatementKind, classify_statements};
 use flightmode_pooler::transaction::Effect;
 use proptest::prelude::*;
 

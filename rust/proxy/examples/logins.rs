@@ -10,19 +10,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use flightmode_wire::client::{write_sasl_response, FromClient, SaslInitialResponse};
-use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
-use flightmode_wire::scram::{ChannelBinding, Credential, ScramClient as Scram, PLAIN};
+use flightmode_wire::client::{FromClient, SaslInitialResponse, write_sasl_response};
+use flightmode_wire::frame::{ConnectionStage, FrameRules, HEADER, Peer};
+use flightmode_wire::scram::{ChannelBinding, Credential, PLAIN, ScramClient as Scram};
 use flightmode_wire::server::{Authentication, FromServer};
 use flightmode_wire::startup::{StartupMessage, StartupPacket, V3_0};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::Resumption;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::LocalSet;
-use tokio_rustls::{client::TlsStream, TlsConnector};
+use tokio_rustls::{TlsConnector, client::TlsStream};
 
 type Wrong = Box<dyn Error>;
 

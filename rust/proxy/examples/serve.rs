@@ -7,10 +7,10 @@ use std::io::BufRead;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flightmode_proxy::Proxy;
 use flightmode_proxy::commands::AdminCommand;
 use flightmode_proxy::config::{Config, TopologyUpdate};
 use flightmode_proxy::events::ProxyEvent;
-use flightmode_proxy::Proxy;
 use serde::Deserialize;
 
 #[derive(Deserialize)]

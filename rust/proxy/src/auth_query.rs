@@ -29,8 +29,8 @@ use zeroize::Zeroizing;
 
 use crate::config::{AuthQuery, Config};
 use crate::login_refusal::ConnectError;
-use crate::server::{connect, Endpoint, LoginIdentity, ServerConn};
-use crate::users::{parse_secret, read_private_file, UserSecret};
+use crate::server::{Endpoint, LoginIdentity, ServerConn, connect};
+use crate::users::{UserSecret, parse_secret, read_private_file};
 
 const BELIEVED_S: f64 = 10.0;
 const DOUBTED_S: f64 = 1.0;

@@ -26,7 +26,7 @@ use crate::events::ProxyEvent;
 use crate::login::{ClientKind, LoggedInClient, LoginAttempt};
 use crate::net::stream::Stream;
 use crate::relay::client_details;
-use crate::shard_state::{refuse_client, ConsoleClient, ShardState};
+use crate::shard_state::{ConsoleClient, ShardState, refuse_client};
 use crate::stats::PoolStats;
 
 /// The console's database name.

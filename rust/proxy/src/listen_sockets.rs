@@ -15,7 +15,7 @@ use std::time::Duration;
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 
-use crate::acceptor::{is_shared_socket, AcceptTask};
+use crate::acceptor::{AcceptTask, is_shared_socket};
 use crate::config::{Config, ListenConfig, SocketKind};
 use crate::login::{ClientKind, LoginAttempt};
 use crate::net::stream::Stream;

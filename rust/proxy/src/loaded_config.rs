@@ -13,7 +13,7 @@ use crate::config::{ClientTlsMode, Config, ServerTlsMode};
 use crate::server::Endpoint;
 use crate::start_error::StartError;
 use crate::tls;
-use crate::users::{read_private_file, UserSecret, UsersFile};
+use crate::users::{UserSecret, UsersFile, read_private_file};
 
 /// A validated configuration with its files' content, ready for every shard.
 pub struct LoadedConfig {

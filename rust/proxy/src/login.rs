@@ -26,7 +26,7 @@ use crate::error_counts::is_interactive_tool;
 use crate::net::prefixed::PrefixedStream;
 use crate::net::stream::Stream;
 use crate::server::{fill_random, format_peer, generate_nonce};
-use crate::users::{find_auth_method, UserSecret};
+use crate::users::{UserSecret, find_auth_method};
 
 /// The share of `preauth_s` that looking up the user may take. The rest is for the error or the
 /// password.

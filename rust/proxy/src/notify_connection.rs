@@ -20,7 +20,7 @@ use flightmode_pooler::listen_pool::{ChannelStatus, ListenerCommand};
 use flightmode_pooler::pool::ClientId;
 use flightmode_pooler::topology::NodeId;
 use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
+use flightmode_wire::frame::{ConnectionStage, FrameRules, HEADER, Peer};
 use flightmode_wire::server::FromServer;
 use tokio::sync::watch;
 use tokio::time::Instant;

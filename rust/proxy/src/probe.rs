@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use flightmode_wire::client::FromClient;
 use flightmode_wire::error_fields::ErrorFields;
-use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
+use flightmode_wire::frame::{ConnectionStage, FrameRules, HEADER, Peer};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

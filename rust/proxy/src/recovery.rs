@@ -10,22 +10,22 @@ mod task;
 use std::io;
 use std::rc::Rc;
 
-use flightmode_pooler::guc::{SettingValues, Settings, STARTUP};
+use flightmode_pooler::guc::{STARTUP, SettingValues, Settings};
 use flightmode_pooler::pending_replies::RequestKind;
 use flightmode_pooler::prepared::ServerStatements;
-use flightmode_pooler::replay::commit::{build_end_answer, complete_answer, CommitKind};
+use flightmode_pooler::replay::commit::{CommitKind, build_end_answer, complete_answer};
 use flightmode_pooler::replay::effects::Effects;
 use flightmode_pooler::replay::obstacles::find_obstacle;
 use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::replay::receipt::{CommitVerdict, LibrarySession};
 use flightmode_pooler::replay::script::{PreparedSqlMap, ReplayScript};
-use flightmode_pooler::replay::{forbids_replay, keeps_snapshot, ISOLATION, SETTING};
+use flightmode_pooler::replay::{ISOLATION, SETTING, forbids_replay, keeps_snapshot};
 
 use crate::client_event::{GrantedServer, TaskFailure};
 use crate::recorder::Recorder;
 use crate::replay_state::ReplayOutcome;
 use crate::server::own_query::QueryResult;
-use crate::server::{self, ServerConn, CANCEL_WITHIN};
+use crate::server::{self, CANCEL_WITHIN, ServerConn};
 use crate::set_queries::{build_set_queries, build_set_query};
 pub use task::ServerTask;
 use task::TICK;

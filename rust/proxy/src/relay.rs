@@ -25,9 +25,9 @@ mod session_state;
 mod startup;
 mod takeover;
 
-use std::future::{poll_fn, Future};
+use std::future::{Future, poll_fn};
 use std::rc::Rc;
-use std::task::{ready, Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -45,7 +45,7 @@ use crate::client_reader::ClientReader;
 use crate::inbox;
 use crate::liveness::{has_hung_up, is_client_lost, is_server_lost};
 use crate::net::buffers::release_buffer;
-use crate::net::stream::{read, write, Stream};
+use crate::net::stream::{Stream, read, write};
 use crate::prepared::ClientStatements;
 use crate::shard_state::{ClientStatus, ServerPool, ShardState};
 use exchange::PendingRound;
@@ -53,7 +53,7 @@ pub use notifications::{GapPolicy, ServerListens, Subscriber};
 pub use phase::{AccessMode, HeldServer, Phase, ServerWait, ServerWork, Timer, UnconfirmedCommit};
 pub use server_terminated::TerminatedSession;
 pub use startup::{client_details, create_relay};
-pub use takeover::{check_state, unpack_client, LoginGuard};
+pub use takeover::{LoginGuard, check_state, unpack_client};
 
 /// One client's connection and its state. See the module documentation.
 pub struct Relay {

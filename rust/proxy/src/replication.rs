@@ -10,7 +10,7 @@ use std::time::Duration;
 use flightmode_pooler::pool::ClientId;
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};
 use flightmode_wire::startup::CancelKey;
-use tokio::io::{copy_bidirectional, AsyncWriteExt};
+use tokio::io::{AsyncWriteExt, copy_bidirectional};
 
 use crate::client_event::ClientEvent;
 use crate::config::Config;
@@ -18,8 +18,8 @@ use crate::inbox;
 use crate::login::{LoggedInClient, LoginAttempt};
 use crate::login_refusal::ConnectError;
 use crate::relay::client_details;
-use crate::server::{self, connect, Endpoint, LoginIdentity, ServerConn, CANCEL_WITHIN};
-use crate::shard_state::{refuse_client, ClientEntry, ClientStatus, ServerPool, ShardState};
+use crate::server::{self, CANCEL_WITHIN, Endpoint, LoginIdentity, ServerConn, connect};
+use crate::shard_state::{ClientEntry, ClientStatus, ServerPool, ShardState, refuse_client};
 
 /// Serves a client that is already counted, until a side closes, the term ends, or it is
 /// disconnected. `known_by` is its id and its cancel key's secret.

@@ -33,7 +33,7 @@ use tokio_rustls::TlsConnector;
 use crate::login_backoff::LoginTimeout;
 use crate::login_refusal::ConnectError;
 use crate::net::buffers::acquire_buffer;
-use crate::net::stream::{read_now, write_now, Stream};
+use crate::net::stream::{Stream, read_now, write_now};
 use crate::recorder::Recorder;
 use crate::session_baseline::{self, Baseline};
 pub use random::{fill_random, generate_nonce};

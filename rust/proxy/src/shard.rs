@@ -11,14 +11,14 @@ use crate::cancel::cancel_by_key;
 use crate::client_counts::CountKey;
 use crate::config::{Config, SocketKind};
 use crate::console;
-use crate::login::{run_login, ClientKind, ConnectionKind, LoggedInClient, LoginAttempt, LoginError};
+use crate::login::{ClientKind, ConnectionKind, LoggedInClient, LoginAttempt, LoginError, run_login};
 use crate::net::proxy_protocol;
 use crate::net::stream::Stream;
 use crate::pending_logins::PendingLogin;
-use crate::relay::{create_relay, LoginGuard};
+use crate::relay::{LoginGuard, create_relay};
 use crate::replication::serve_replication;
 use crate::server::fill_random;
-use crate::shard_state::{refuse_client, PoolKey, ShardState};
+use crate::shard_state::{PoolKey, ShardState, refuse_client};
 
 /// Runs a connection's login, and passes it on to what it asks for.
 pub async fn serve_connection(

@@ -29,7 +29,7 @@ use flightmode_pooler::topology::{NodeId, Standby, Topology, TopologyChange};
 use flightmode_pooler::transaction::RerunBudget;
 use flightmode_wire::scram::Credential;
 use flightmode_wire::startup::CancelKey;
-use tokio::sync::{watch, Notify};
+use tokio::sync::{Notify, watch};
 
 use crate::acceptor::AcceptTask;
 use crate::activity::ActivityTimer;

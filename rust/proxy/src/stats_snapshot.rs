@@ -6,7 +6,7 @@ use std::rc::Rc;
 use crate::activity::ClientState;
 use crate::commands::Shards;
 use crate::shard_state::ShardState;
-use crate::stats::{PoolStats, StandbyStats, Stats, TopologyStats, BOUNDS_S, STALLED_S};
+use crate::stats::{BOUNDS_S, PoolStats, STALLED_S, StandbyStats, Stats, TopologyStats};
 
 impl Shards<ShardState> {
     pub async fn stats(&self) -> Stats {

@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 use flightmode_proxy::commands::AdminCommand;
-use flightmode_proxy::{config, Proxy};
+use flightmode_proxy::{Proxy, config};
 use flightmode_wire::startup::{StartupMessage, StartupPacket, V3_0};
 
 const PATIENCE: Duration = Duration::from_secs(10);

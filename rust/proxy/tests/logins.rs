@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use flightmode_proxy::{config, Proxy};
+use flightmode_proxy::{Proxy, config};
 use flightmode_wire::startup::{StartupMessage, StartupPacket, V3_0};
 
 const PATIENCE: Duration = Duration::from_secs(10);

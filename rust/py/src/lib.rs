@@ -7,11 +7,11 @@ use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use flightmode_proxy::commands::AdminCommand;
-use flightmode_proxy::{config, PackedClient, Proxy as Shell, StartError};
+use flightmode_proxy::{PackedClient, Proxy as Shell, StartError, config};
 use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
-use serde::de::DeserializeOwned;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tracing_subscriber::filter::LevelFilter;
 
 /// A running proxy. Settings, topology updates, commands and answers are JSON strings.

@@ -7,13 +7,13 @@ use std::io;
 use std::num::NonZeroU32;
 use std::path::Path;
 
-use ring::aead::{Aad, LessSafeKey, Nonce, UnboundKey, CHACHA20_POLY1305};
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
 use ring::{digest, hkdf, pbkdf2};
 
 use crate::header::format_lsn;
 use crate::piece::{Piece, Salt};
-use crate::{invalid_data, with_subject, Lsn};
+use crate::{Lsn, invalid_data, with_subject};
 
 /// Slows down a witness that guesses a passphrase which a person has chosen.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(50_000).unwrap();

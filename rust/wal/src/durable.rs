@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use nix::fcntl::{posix_fadvise, PosixFadviseAdvice};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 #[cfg(test)]
 thread_local! {

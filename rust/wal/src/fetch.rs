@@ -6,17 +6,17 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use crate::cipher::{read_secret, LogSecret};
+use crate::cipher::{LogSecret, read_secret};
 use crate::durable::{sync_directory, sync_file};
-use crate::header::{format_lsn, Header};
-use crate::log::{create_file, Log, LogReader};
+use crate::header::{Header, format_lsn};
+use crate::log::{Log, LogReader, create_file};
 use crate::message::{Control, Inbox, LogSummary, Message};
-use crate::piece::{Piece, MOST_WAL_BYTES};
+use crate::piece::{MOST_WAL_BYTES, Piece};
 use crate::store::{choose_log, read_logs};
-use crate::tls::{connect_to_witness, WitnessStream};
-use crate::{invalid_data, limit_time, with_subject, Lsn};
+use crate::tls::{WitnessStream, connect_to_witness};
+use crate::{Lsn, invalid_data, limit_time, with_subject};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 

@@ -4,7 +4,7 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{invalid_data, Lsn};
+use crate::{Lsn, invalid_data};
 
 pub const FORMAT: u32 = 1;
 

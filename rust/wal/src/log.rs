@@ -8,13 +8,13 @@ use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use ring::digest::{digest, SHA256};
+use ring::digest::{SHA256, digest};
 
 use crate::durable::{sync_directory, sync_file};
-use crate::header::{format_lsn, Header};
+use crate::header::{Header, format_lsn};
 use crate::message::LogSummary;
-use crate::piece::{Piece, MOST_BYTES};
-use crate::{invalid_data, Lsn};
+use crate::piece::{MOST_BYTES, Piece};
+use crate::{Lsn, invalid_data};
 
 const HEADER_FILE: &str = "header.json";
 /// Marks a log that only a person removes.

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::piece::Piece;
-use crate::{invalid_data, Lsn};
+use crate::{Lsn, invalid_data};
 
 const HEAD_BYTES: usize = 5;
 /// A header has a history file, with a line for each failover.

@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use lexopt::prelude::*;
 use lexopt::Error;
+use lexopt::prelude::*;
 
 use crate::fetch::{FetchOptions, Source};
 use crate::send::SendOptions;

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{invalid_data, with_subject, Lsn};
+use crate::{Lsn, invalid_data, with_subject};
 
 /// What the agent of a leader wants. Without the file, the sender rests.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

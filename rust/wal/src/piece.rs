@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::{invalid_data, Lsn};
+use crate::{Lsn, invalid_data};
 
 /// The most WAL in one piece.
 pub const MOST_WAL_BYTES: usize = 256 << 10;

@@ -11,12 +11,12 @@ use flightmode_wire::server::{Authentication, FromServer};
 use flightmode_wire::startup::{StartupMessage, StartupPacket, V3_0};
 use flightmode_wire::{ConnectionStage, FrameRules, Peer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::UnixStream;
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
-use crate::header::{format_lsn, parse_lsn, Header, FORMAT};
+use crate::header::{FORMAT, Header, format_lsn, parse_lsn};
 use crate::piece::MOST_WAL_BYTES;
-use crate::{invalid_data, Lsn};
+use crate::{Lsn, invalid_data};
 
 /// Postgres counts time from the year 2000.
 const EPOCH_US: u128 = 946_684_800_000_000;

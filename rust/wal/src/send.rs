@@ -9,17 +9,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::io::{ReadHalf, WriteHalf};
-use tokio::time::{interval, sleep, timeout_at, Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 
-use crate::cipher::{read_secret, LogSecret, Sealer};
+use crate::cipher::{LogSecret, Sealer, read_secret};
 use crate::header::Header;
 use crate::message::{Control, Inbox, Message, Progress};
 use crate::order::{Order, Report};
 use crate::piece::{LastPiece, MOST_WAL_BYTES};
 use crate::replication::{Login, Replication, ServerReader, ServerWriter, StreamEvent};
 use crate::start::{choose_start, read_wal};
-use crate::tls::{connect_to_witness, WitnessStream};
-use crate::{invalid_data, limit_time, with_subject, Lsn};
+use crate::tls::{WitnessStream, connect_to_witness};
+use crate::{Lsn, invalid_data, limit_time, with_subject};
 
 /// Commits that wait while the synchronous names change go on only at the next reply.
 const ASK_EVERY: Duration = Duration::from_millis(100);
@@ -348,7 +348,7 @@ impl Sender<'_> {
     }
 }
 
-fn about_witness(order: &Order) -> impl FnOnce(io::Error) -> io::Error {
+fn about_witness(order: &Order) -> impl FnOnce(io::Error) -> io::Error + use<> {
     with_subject(format!("the witness at {}, port {}", order.host, order.port))
 }
 

@@ -11,8 +11,8 @@ use rustls::{ServerConnection, StreamOwned};
 
 use crate::log::Log;
 use crate::message::{Control, Inbox, Message};
-use crate::store::{choose_log, read_logs, Store};
-use crate::{tls, with_subject, Lsn};
+use crate::store::{Store, choose_log, read_logs};
+use crate::{Lsn, tls, with_subject};
 
 const MOST_CONNECTIONS: usize = 32;
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);

@@ -3,12 +3,12 @@
 use std::io;
 use std::ops::Range;
 
+use crate::Lsn;
 use crate::cipher::LogSecret;
 use crate::header::Header;
 use crate::message::Start;
 use crate::piece::LastPiece;
 use crate::replication::{Replication, StreamEvent};
-use crate::Lsn;
 
 /// Chooses whether the witness's log goes on, and returns the position to send from.
 ///

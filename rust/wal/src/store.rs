@@ -10,7 +10,7 @@ use crate::header::Header;
 use crate::log::{Log, UNFINISHED};
 use crate::message::{Progress, Start};
 use crate::piece::{LastPiece, Piece};
-use crate::{with_subject, Lsn};
+use crate::{Lsn, with_subject};
 
 /// This much of the disk stays free for etcd, or a tenth of a small disk.
 const RESERVED_BYTES: u64 = 1 << 30;

@@ -6,11 +6,11 @@
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use crate::fetch::{ask_witness, ProvenLog, Source};
-use crate::message::{Control, Message};
 use crate::Lsn;
+use crate::fetch::{ProvenLog, Source, ask_witness};
+use crate::message::{Control, Message};
 
 const PAGE_BYTES: u64 = 8192;
 const PAGE_HEADER_BYTES: u64 = 24;

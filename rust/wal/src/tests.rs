@@ -8,12 +8,12 @@ mod store_rules;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::header::{Header, FORMAT};
+use crate::Lsn;
+use crate::header::{FORMAT, Header};
 use crate::log::Log;
 use crate::message::Start;
 use crate::piece::Piece;
 use crate::store::{Store, Writer};
-use crate::Lsn;
 
 const SEGMENT: u64 = 1 << 20;
 const QUARTER: u64 = SEGMENT / 4;

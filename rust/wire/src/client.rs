@@ -3,7 +3,7 @@
 //! Names and SQL are borrowed from the buffer. A `Bind` keeps its values as one slice, so that its
 //! statement can be renamed without touching them.
 
-use crate::cursor::{write_cstring, write_message, Cursor, Malformed};
+use crate::cursor::{Cursor, Malformed, write_cstring, write_message};
 
 /// A prepared statement or a portal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

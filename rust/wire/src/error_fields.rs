@@ -5,7 +5,7 @@
 //!
 //! Source: Postgres manual, "Error and Notice Message Fields".
 
-use crate::cursor::{write_cstring, write_message, Cursor, Malformed};
+use crate::cursor::{Cursor, Malformed, write_cstring, write_message};
 
 /// The fields of an error or notice, in their original order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,11 +71,7 @@ impl<'a> ErrorFields<'a> {
     pub fn sqlstate(&self) -> Option<&'a str> {
         let code = self.field(b'C')?;
         let is_code = code.len() == 5 && code.iter().all(u8::is_ascii_alphanumeric);
-        if is_code {
-            std::str::from_utf8(code).ok()
-        } else {
-            None
-        }
+        if is_code { std::str::from_utf8(code).ok() } else { None }
     }
 
     /// Whether the server ends the session after this.  Read from the severity that is never

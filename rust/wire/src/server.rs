@@ -3,7 +3,7 @@
 //! Rows and their descriptions stay unparsed slices, because the proxy nearly always just forwards
 //! them.
 
-use crate::cursor::{write_cstring, write_message, Cursor, Malformed};
+use crate::cursor::{Cursor, Malformed, write_cstring, write_message};
 use crate::error_fields::ErrorFields;
 use crate::startup::CancelKey;
 
@@ -255,7 +255,7 @@ fn read_authentication(mut at: Cursor) -> Result<Authentication, Malformed> {
             return Ok(Authentication::Other {
                 number,
                 data: at.remaining(),
-            })
+            });
         }
     };
     at.expect_end()?;

@@ -10,7 +10,7 @@ use std::fmt;
 
 use subtle::ConstantTimeEq;
 
-use crate::cursor::{write_cstring, write_untyped, Cursor, Malformed};
+use crate::cursor::{Cursor, Malformed, write_cstring, write_untyped};
 
 /// Protocol 3.0.
 pub const V3_0: u32 = 3 << 16;
@@ -253,11 +253,7 @@ pub struct NegotiatedVersion<'a> {
 impl NegotiatedVersion<'_> {
     /// The length of the cancel key's secret that this client can store, in bytes.
     pub fn secret_len(&self) -> usize {
-        if self.version >= V3_2 {
-            32
-        } else {
-            4
-        }
+        if self.version >= V3_2 { 32 } else { 4 }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests that messages of both sides are read back as written, and that invalid ones are refused.
 
-use flightmode_wire::client::{write_sasl_response, SaslInitialResponse};
 use flightmode_wire::client::{Bind, FromClient, FunctionCall, Parse, StatementOrPortal};
+use flightmode_wire::client::{SaslInitialResponse, write_sasl_response};
 use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};
 use flightmode_wire::startup::CancelKey;

@@ -4,7 +4,7 @@ use std::str::FromStr;
 use std::sync::LazyLock;
 
 use flightmode_wire::scram::{
-    ChannelBinding, Credential, EndPointHash, KeyPair, ScramClient, ScramError, ScramServer, ScramVerifier, PLAIN, PLUS,
+    ChannelBinding, Credential, EndPointHash, KeyPair, PLAIN, PLUS, ScramClient, ScramError, ScramServer, ScramVerifier,
 };
 use postgres_protocol::authentication::sasl;
 use proptest::prelude::*;

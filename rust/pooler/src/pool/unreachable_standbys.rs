@@ -4,7 +4,7 @@
 //! After a failed login, readers go to other nodes, or to the servers that are already open on that
 //! standby. The pool keeps retrying one login there, and no client waits for it.
 
-use super::{choose_route, NodeId, Pool, PoolAction, Route, RouteOptions, ServerState};
+use super::{NodeId, Pool, PoolAction, Route, RouteOptions, ServerState, choose_route};
 
 impl Pool {
     /// The route for a client that comes `step` turns later.

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use flightmode_wire::error_fields::ErrorFields;
-use flightmode_wire::frame::{split_messages, ConnectionStage, FrameRules, Peer, HEADER};
+use flightmode_wire::frame::{ConnectionStage, FrameRules, HEADER, Peer, split_messages};
 use flightmode_wire::server::{FromServer, TxStatus};
 
 use super::receipt::Receipt;

@@ -11,11 +11,11 @@ use std::collections::BTreeSet;
 use flightmode_wire::client::{FromClient, StatementOrPortal};
 use flightmode_wire::frame::HEADER;
 
-use super::effects::{is_tag_of_write, Effects};
+use super::effects::{Effects, is_tag_of_write};
 use super::reason::NoReplayReason;
 use super::recording::Exchange;
 use super::script::ReplayScript;
-use super::steps::{list_steps, AnswerState, RecordedStep};
+use super::steps::{AnswerState, RecordedStep, list_steps};
 use crate::lexer::Token;
 
 /// The first words of the statements that neither touch a table nor take a snapshot.

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use flightmode_wire::error_fields::ErrorFields;
-use flightmode_wire::frame::{split_messages, Peer, HEADER};
+use flightmode_wire::frame::{HEADER, Peer, split_messages};
 
 /// The bytes that one recording, and all recordings of a shard, may hold.
 pub const MOST: usize = 1 << 20;
@@ -40,7 +40,7 @@ pub struct Exchange<'a> {
 
 impl<'a> Exchange<'a> {
     /// The replies that a replay must repeat.
-    pub fn answers(&self) -> impl Iterator<Item = &'a [u8]> {
+    pub fn answers(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         split_messages(Peer::Server, self.seen).filter(|message| is_answer(message))
     }
 }

@@ -9,9 +9,9 @@ use flightmode_wire::client::{FromClient, StatementOrPortal};
 
 use super::reason::NoReplayReason;
 use super::recording::{Exchange, Recording};
-use super::{split_requests, SETTING};
-use crate::lexer::{tokenize, Token};
-use crate::statement::{classify_statement, split_statements, Statement, StatementKind};
+use super::{SETTING, split_requests};
+use crate::lexer::{Token, tokenize};
+use crate::statement::{Statement, StatementKind, classify_statement, split_statements};
 use crate::transaction::Effect;
 
 /// The first words of the statements that stay inside their transaction.

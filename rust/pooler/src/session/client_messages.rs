@@ -2,9 +2,9 @@
 
 use super::bound_set_config::{classify_with_types, classify_with_values};
 use super::{
-    classify_parse, classify_query, is_commit, ClassifiedSql, Effect, FromClient, Invalidation, ListenState,
-    PendingParseOrClose, Pin, Rc, RequestKind, RunningRequest, Session, SettingValues, Statement, StatementKind,
-    StatementOrPortal,
+    ClassifiedSql, Effect, FromClient, Invalidation, ListenState, PendingParseOrClose, Pin, Rc, RequestKind,
+    RunningRequest, Session, SettingValues, Statement, StatementKind, StatementOrPortal, classify_parse,
+    classify_query, is_commit,
 };
 use crate::statement::set_config::Argument;
 

@@ -2,10 +2,10 @@
 
 use flightmode_wire::server::TxStatus;
 
-use super::{Deallocated, PinSet, RequestKind, Session, ENCODING};
+use super::{Deallocated, ENCODING, PinSet, RequestKind, Session};
 use crate::invalidation::Invalidation;
 use crate::listen_client::ListenState;
-use crate::startup_parameters::{is_reported_as, predict_reported_value, DATE_STYLE};
+use crate::startup_parameters::{DATE_STYLE, is_reported_as, predict_reported_value};
 use crate::statement::{Pin, Statement, StatementKind};
 
 impl Session {

@@ -3,9 +3,9 @@
 use flightmode_wire::server::TxStatus;
 
 use super::{ClassifiedSql, Effect, FastRequest, LossAction, RerunBudget, Session, StatementKind};
-use crate::hold::{on_committed_unanswered, on_not_committed, on_overdue, ClientActivity};
+use crate::hold::{ClientActivity, on_committed_unanswered, on_not_committed, on_overdue};
 use crate::replay::commit::CommitKind;
-use crate::replay::{forbids_replay, keeps_snapshot, ISOLATION, SETTING};
+use crate::replay::{ISOLATION, SETTING, forbids_replay, keeps_snapshot};
 
 impl Session {
     /// Whether another server could take the place of this client's.

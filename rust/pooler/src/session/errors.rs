@@ -3,7 +3,7 @@
 use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::TxStatus;
 
-use super::{is_parse_or_close, PinSet, RunningRequest, Session};
+use super::{PinSet, RunningRequest, Session, is_parse_or_close};
 use crate::pending_replies::{RequestKind, SkippedSteps};
 use crate::statement::{Pin, StatementKind};
 

@@ -1,10 +1,10 @@
 //! Restores a client's startup settings after a RESET has set the server's defaults (see `guc`).
 
 use super::Session;
-use crate::guc::{SettingChange, SettingValues, ENCODING, STARTUP};
+use crate::guc::{ENCODING, STARTUP, SettingChange, SettingValues};
 use crate::startup_parameters::{is_reported_as, predict_reported_value};
 use crate::statement::set_config::Argument;
-use crate::statement::{classify_setting, quote_name, Statement, StatementKind};
+use crate::statement::{Statement, StatementKind, classify_setting, quote_name};
 
 impl Session {
     /// The startup settings that must be applied again. Apply them between transactions, because a

@@ -8,8 +8,8 @@ use super::lost_read::RerunMode;
 use super::{LossAction, Session};
 use crate::aborted_transaction::AbortedTransaction;
 use crate::hold::{
-    on_idle_terminated, on_rerun_wrote, on_server_lost, on_write_refused, rollback_error, unknown_outcome_error,
-    ClientActivity, LossVerdict, ProxyError,
+    ClientActivity, LossVerdict, ProxyError, on_idle_terminated, on_rerun_wrote, on_server_lost, on_write_refused,
+    rollback_error, unknown_outcome_error,
 };
 use crate::pending_replies::{PendingReplies, SubstituteReply};
 use crate::statement::{Pin, Statement, StatementKind};

@@ -6,7 +6,7 @@ use flightmode_wire::client::Parse;
 use flightmode_wire::server::TxStatus;
 
 use super::client_messages::LexerSettings;
-use super::{list_startup_values, ReleaseMode, Session};
+use super::{ReleaseMode, Session, list_startup_values};
 use crate::guc::{ReportedParameters, SettingValues, Settings};
 
 /// The state of an idle session. The caller transfers the prepared statements, because it has their

@@ -7,8 +7,8 @@
 use flightmode_wire::client::FromClient;
 use flightmode_wire::server::TxStatus;
 
-use super::server_lost::leaves_transaction_open;
 use super::Session;
+use super::server_lost::leaves_transaction_open;
 
 /// Whether the client is waiting for the error that it is about to get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

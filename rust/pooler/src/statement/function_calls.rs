@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::read_only::is_harmless_call;
-use crate::lexer::{tokenize, Token};
+use crate::lexer::{Token, tokenize};
 
 /// The first words of the statements that only read or change rows.
 pub(super) const DATA: [&str; 8] = [

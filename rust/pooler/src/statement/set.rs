@@ -1,7 +1,7 @@
 //! Reads the name and value from every form of SET and RESET.
 
 use super::transaction_modes::parse_characteristics;
-use super::{classify_setting, make_local, may_be_truncated, Pin, StatementKind};
+use super::{Pin, StatementKind, classify_setting, make_local, may_be_truncated};
 use crate::lexer::Token;
 
 pub(super) fn parse_set(rest: &[Token]) -> StatementKind {

@@ -11,7 +11,7 @@
 //!
 //! Every other use of `set_config` pins the client, unless it ends with the transaction.
 
-use super::{classify_setting, make_local, Pin, StatementKind};
+use super::{Pin, StatementKind, classify_setting, make_local};
 use crate::keep_warnings::value_for_server;
 use crate::lexer::Token;
 

@@ -1,7 +1,7 @@
 //! The answer to a commit is held until it is over, and is completed only where nothing is lost.
 
 use flightmode_pooler::pending_replies::RequestKind::{self, Bind, Close, DescribePortal, Execute, Parse, Query, Sync};
-use flightmode_pooler::replay::commit::{build_end_answer, complete_answer, scan_answer, HeldAnswer};
+use flightmode_pooler::replay::commit::{HeldAnswer, build_end_answer, complete_answer, scan_answer};
 use flightmode_pooler::replay::receipt::Receipt;
 use flightmode_wire::frame::Peer;
 

@@ -1,6 +1,6 @@
 //! A unit that relies on a lock or a snapshot of its lost server does not go on.
 
-use flightmode_pooler::replay::effects::{count_guarded_requests, Effects};
+use flightmode_pooler::replay::effects::{Effects, count_guarded_requests};
 use flightmode_pooler::replay::keeps_snapshot;
 use flightmode_pooler::replay::obstacles::find_obstacle;
 use flightmode_pooler::replay::reason::NoReplayReason;

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use flightmode_pooler::replay::recording::{Recording, SharedByteCount, MOST, MOST_IN_ALL};
+use flightmode_pooler::replay::recording::{MOST, MOST_IN_ALL, Recording, SharedByteCount};
 
 use crate::wire::{done, error, message, query, recording, report};
 

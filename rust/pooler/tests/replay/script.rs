@@ -2,7 +2,7 @@
 
 use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::replay::recording::Recording;
-use flightmode_pooler::replay::script::{find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript};
+use flightmode_pooler::replay::script::{PreparedSql, PreparedSqlMap, ReplayScript, find_unparsed_names};
 
 use crate::wire::{bare, bind, done, error, group, parse, query, ready, recording};
 

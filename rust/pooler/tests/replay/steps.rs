@@ -1,7 +1,7 @@
 //! Each answer belongs to one request.
 
 use flightmode_pooler::replay::recording::Recording;
-use flightmode_pooler::replay::steps::{list_steps, AnswerState};
+use flightmode_pooler::replay::steps::{AnswerState, list_steps};
 
 use crate::wire::{bare, bind, done, error, execute, group, query, ready, recording, row};
 

@@ -1,7 +1,7 @@
 //! Writes the messages of the tests.
 
 use flightmode_pooler::replay::recording::{Recording, SharedByteCount};
-use flightmode_wire::frame::{split_messages, Peer};
+use flightmode_wire::frame::{Peer, split_messages};
 
 pub fn message(tag: u8, body: &[u8]) -> Vec<u8> {
     [&[tag], &(body.len() as u32 + 4).to_be_bytes()[..], body].concat()

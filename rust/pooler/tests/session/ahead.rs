@@ -4,7 +4,7 @@ use flightmode_pooler::session::{AwaitsError, LossAction};
 use flightmode_wire::client::{Bind, FromClient, Parse};
 use flightmode_wire::server::{FromServer, TxStatus};
 
-use crate::client::{words, Client};
+use crate::client::{Client, words};
 
 /// Fails a query that got no server in time, and returns the client's status.
 fn is_refused(client: &mut Client, sql: &str, waits: AwaitsError) -> Option<TxStatus> {

@@ -4,7 +4,7 @@ use flightmode_pooler::session::LossAction;
 use flightmode_wire::server::TxStatus;
 use proptest::prelude::*;
 
-use crate::client::{words, Client};
+use crate::client::{Client, words};
 
 /// The simple queries that the test combines.
 const QUERIES: [&str; 13] = [
@@ -62,11 +62,7 @@ impl Database {
     }
 
     fn status(self) -> TxStatus {
-        if self.open {
-            TxStatus::Open
-        } else {
-            TxStatus::Idle
-        }
+        if self.open { TxStatus::Open } else { TxStatus::Idle }
     }
 }
 

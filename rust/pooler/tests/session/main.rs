@@ -18,7 +18,7 @@ use flightmode_pooler::transaction::RerunBudget;
 use flightmode_wire::client::{Bind, FromClient, Parse, StatementOrPortal};
 use flightmode_wire::server::{FromServer, TxStatus};
 
-use client::{words, Client};
+use client::{Client, words};
 
 #[test]
 fn a_server_is_given_back_after_each_transaction() {

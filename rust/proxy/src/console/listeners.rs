@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::table::ColumnType::{Int, Text};
-use super::table::{format_time_ago, Cell, Columns, Row};
+use super::table::{Cell, Columns, Row, format_time_ago};
 use crate::shard_state::{ServerPool, ShardState};
 
 pub const LISTENERS: Columns = &[

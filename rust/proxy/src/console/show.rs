@@ -7,10 +7,10 @@ use std::rc::Rc;
 use flightmode_pooler::pool::ClientId;
 use serde_json::Value;
 
-use super::listeners::{show_listeners, LISTENERS};
-use super::replay::{show_replay, REPLAY};
+use super::listeners::{LISTENERS, show_listeners};
+use super::replay::{REPLAY, show_replay};
 use super::table::ColumnType::{Float, Int, Text};
-use super::table::{format_time_ago, Cell, Columns, Row, Table};
+use super::table::{Cell, Columns, Row, Table, format_time_ago};
 use crate::activity::ClientState;
 use crate::config::{Config, PoolMode};
 use crate::shard_state::{ConsoleClient, ServerPool, ShardState};

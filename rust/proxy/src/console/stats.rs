@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::table::ColumnType::{Int, Text};
 use super::table::{Cell, Columns, Row, Table};
 use crate::stats::Stats;
-use crate::stats_periods::{Totals, KINDS};
+use crate::stats_periods::{KINDS, Totals};
 
 const STATS: Columns = &[
     ("database", Text),

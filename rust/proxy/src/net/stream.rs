@@ -10,7 +10,7 @@ use std::cell::RefCell;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
-use std::task::{ready, Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, BytesMut};
 
@@ -146,7 +146,7 @@ pub fn read(stream: &mut Stream, into: &mut BytesMut, cx: &mut Context) -> Poll<
                     ready!(Pin::new(other).poll_read(cx, &mut found))?;
                     append(into, found.filled());
                     Poll::Ready(Ok(found.filled().len()))
-                })
+                });
             }
         }
         match read_some(stream, into) {

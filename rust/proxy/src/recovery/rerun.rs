@@ -17,8 +17,8 @@ use std::io;
 use flightmode_pooler::replay::effects::count_guarded_requests;
 use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::replay::script::{PreparedSqlMap, ReplayScript};
-use flightmode_pooler::replay::steps::{list_steps, AnswerState};
-use flightmode_wire::frame::{split_messages, Peer};
+use flightmode_pooler::replay::steps::{AnswerState, list_steps};
+use flightmode_wire::frame::{Peer, split_messages};
 
 use super::InterruptedUnit;
 use crate::server::ServerConn;

@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
-use std::task::{ready, Poll};
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::Buf;
@@ -123,21 +123,23 @@ impl OwedOutput {
     /// Sends what is queued, and discards the output until only `left` requests are unanswered.
     async fn discard(&mut self, server: &mut ServerConn, left: usize) -> io::Result<()> {
         let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
-        poll_fn(|cx| loop {
-            write(&mut server.stream, &mut server.unsent, cx)?;
-            let length = self.bytes.min(server.unread.len());
-            server.unread.advance(length);
-            self.bytes -= length;
-            if self.requests <= left {
-                return Poll::Ready(Ok(()));
-            } else if let Some(frame) = rules.peek_header(&server.unread).map_err(io::Error::other)? {
-                self.requests -= usize::from(frame.tag == b'Z');
-                self.bytes = frame.len;
-            } else {
-                // An endless result must not keep the shard.
-                ready!(poll_proceed(cx)).made_progress();
-                if ready!(read(&mut server.stream, &mut server.unread, cx))? == 0 {
-                    return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+        poll_fn(|cx| {
+            loop {
+                write(&mut server.stream, &mut server.unsent, cx)?;
+                let length = self.bytes.min(server.unread.len());
+                server.unread.advance(length);
+                self.bytes -= length;
+                if self.requests <= left {
+                    return Poll::Ready(Ok(()));
+                } else if let Some(frame) = rules.peek_header(&server.unread).map_err(io::Error::other)? {
+                    self.requests -= usize::from(frame.tag == b'Z');
+                    self.bytes = frame.len;
+                } else {
+                    // An endless result must not keep the shard.
+                    ready!(poll_proceed(cx)).made_progress();
+                    if ready!(read(&mut server.stream, &mut server.unread, cx))? == 0 {
+                        return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+                    }
                 }
             }
         })

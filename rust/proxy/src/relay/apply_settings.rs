@@ -13,7 +13,7 @@ use flightmode_wire::client::FromClient;
 use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::FromServer;
 
-use super::{start_timer, HeldServer, Phase, Relay, ServerWork};
+use super::{HeldServer, Phase, Relay, ServerWork, start_timer};
 use crate::set_queries::build_set_queries;
 
 /// The least time that a server gets to answer, even if the client's budget is nearly spent.

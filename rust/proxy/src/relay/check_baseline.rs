@@ -2,7 +2,7 @@
 //! that logged in under other defaults or rights (see `session_baseline`).
 
 use super::Relay;
-use crate::session_baseline::{build_query, parse_row, Baseline};
+use crate::session_baseline::{Baseline, build_query, parse_row};
 
 impl Relay {
     /// The query for the server's baseline, if a check is due.

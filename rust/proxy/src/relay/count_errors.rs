@@ -1,11 +1,11 @@
 //! Counts what a client got other than a success: an error, or no answer at all.
 
 use flightmode_wire::error_fields::ErrorFields;
-use flightmode_wire::frame::{split_messages, Peer, HEADER};
+use flightmode_wire::frame::{HEADER, Peer, split_messages};
 
 use super::{Phase, Relay};
 use crate::activity::ClientState;
-use crate::error_counts::{is_interactive_tool, GAVE_UP, GIVES_UP_S};
+use crate::error_counts::{GAVE_UP, GIVES_UP_S, is_interactive_tool};
 
 impl Relay {
     /// Counts an error that goes to the client. Its transaction is then no success.

@@ -3,8 +3,8 @@
 use flightmode_pooler::session::AwaitsError;
 
 use super::{
-    hold_timeout_error, Duration, ErrorFields, FromClient, FromServer, HeldServer, Phase, Relay, ServerListens,
-    TxStatus,
+    Duration, ErrorFields, FromClient, FromServer, HeldServer, Phase, Relay, ServerListens, TxStatus,
+    hold_timeout_error,
 };
 
 /// How long a statement may keep running after its client has left.

@@ -17,11 +17,11 @@ use flightmode_pooler::pending_replies::{RequestKind, Requester, SendAction};
 use flightmode_pooler::pool::ServerId;
 use flightmode_pooler::session::{Deallocated, Session};
 use flightmode_wire::client::{FromClient, StatementOrPortal};
-use flightmode_wire::frame::{ConnectionStage, Frame, FrameRules, Peer, HEADER};
+use flightmode_wire::frame::{ConnectionStage, Frame, FrameRules, HEADER, Peer};
 use flightmode_wire::server::{FromServer, TxStatus};
 
-use super::{replay, Phase, Relay, UnconfirmedCommit};
-use crate::client_reader::{needs_server, NextMessage};
+use super::{Phase, Relay, UnconfirmedCommit, replay};
+use crate::client_reader::{NextMessage, needs_server};
 use crate::config::PoolMode;
 use crate::net::buffers::{acquire_buffer, release_buffer};
 use crate::server::library::FLUSH;

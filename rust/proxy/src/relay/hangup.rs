@@ -9,7 +9,7 @@ use std::time::Duration;
 use flightmode_pooler::hold::ClientActivity;
 
 use super::disconnect::LAST_WORDS;
-use super::{has_hung_up, start_timer, HeldServer, Relay, Timer, WakeReason};
+use super::{HeldServer, Relay, Timer, WakeReason, has_hung_up, start_timer};
 
 /// The time for each request that may write. A short lock or a slow standby must not drop the
 /// writes that wait behind it.

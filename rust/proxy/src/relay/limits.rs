@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use flightmode_pooler::statement::{classify_statements, Statement, StatementKind};
+use flightmode_pooler::statement::{Statement, StatementKind, classify_statements};
 use flightmode_wire::client::{FromClient, Parse};
 use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::TxStatus;

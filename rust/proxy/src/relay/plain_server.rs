@@ -11,7 +11,7 @@ use super::{Phase, Relay, ServerWait};
 use crate::client_event::{ClientEvent, GrantedServer};
 use crate::login_refusal::ConnectError;
 use crate::server::library::add_library;
-use crate::server::{connect_for_pool, ServerConn};
+use crate::server::{ServerConn, connect_for_pool};
 use crate::session_baseline::STATELESS_LIBRARIES;
 
 type LoginValues = Vec<(Vec<u8>, Vec<u8>)>;

@@ -7,7 +7,7 @@
 
 use flightmode_pooler::guc::SettingChange;
 use flightmode_pooler::pool::ServerId;
-use flightmode_pooler::replay::effects::{count_guarded_requests, GUARD};
+use flightmode_pooler::replay::effects::{GUARD, count_guarded_requests};
 use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_wire::error_fields::ErrorFields;
 

@@ -4,7 +4,7 @@ use flightmode_pooler::session::{LossAction, Session};
 use flightmode_pooler::transaction::RerunBudget;
 use flightmode_wire::error_fields::ErrorFields;
 
-use super::{Relay, MOST_RERUNS};
+use super::{MOST_RERUNS, Relay};
 
 impl Relay {
     /// Handles a lost server. `found`: the relay has noticed it first, so the pool must be told.

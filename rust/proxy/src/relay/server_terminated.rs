@@ -15,7 +15,7 @@ use flightmode_pooler::topology::NodeId;
 use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::TxStatus;
 
-use super::{replay, Phase, Relay};
+use super::{Phase, Relay, replay};
 use crate::client_event::ClientEvent;
 use crate::recovery::InterruptedUnit;
 use crate::server::accepts_logins;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use flightmode_pooler::guc::SettingValues;
 use flightmode_pooler::pool::ClientId;
 use flightmode_pooler::route::{RouteOptions, TargetRole};
-use flightmode_pooler::session::{list_startup_values, ReleaseMode, Session};
+use flightmode_pooler::session::{ReleaseMode, Session, list_startup_values};
 use flightmode_pooler::startup_parameters::{find_garbled_setting, predict_parameters};
 use flightmode_pooler::topology::Lsn;
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};

@@ -29,7 +29,7 @@ use flightmode_wire::client::{FromClient, Parse};
 use flightmode_wire::scram::{Credential, KeyPair};
 use flightmode_wire::startup::CancelKey;
 use serde::{Deserialize, Serialize};
-use tokio::io::{copy_bidirectional, AsyncWriteExt};
+use tokio::io::{AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpStream, UnixStream};
 use zeroize::Zeroizing;
 
@@ -40,7 +40,7 @@ use crate::client_event::ClientEvent;
 use crate::login::{ClientKind, LoggedInClient, LoginAttempt};
 use crate::net::stream::Stream;
 use crate::prepared::ClientStatements;
-use crate::shard_state::{refuse_client, PoolKey, ShardState};
+use crate::shard_state::{PoolKey, ShardState, refuse_client};
 use crate::takeover::PackedClient;
 
 /// The version of the serialized state. Other releases must be able to read it, so new fields need

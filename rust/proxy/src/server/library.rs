@@ -1,8 +1,8 @@
 //! Asks for the proxy's library in a login, and reads its reports.
 
 use flightmode_pooler::replay::commit::CommitKind;
-use flightmode_pooler::replay::effects::{Effects, EFFECTS};
-use flightmode_pooler::replay::receipt::{LibrarySession, WalReport, PREFIX, SESSION, WAL};
+use flightmode_pooler::replay::effects::{EFFECTS, Effects};
+use flightmode_pooler::replay::receipt::{LibrarySession, PREFIX, SESSION, WAL, WalReport};
 
 use super::{LoginIdentity, ServerConn};
 use crate::config::ReplayMode;

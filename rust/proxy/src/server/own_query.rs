@@ -2,13 +2,13 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::task::{ready, Poll};
+use std::task::{Poll, ready};
 
 use bytes::Bytes;
 use flightmode_pooler::replay::effects::Effects;
 use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
-use flightmode_wire::row::{parse_data_row, RowValues};
+use flightmode_wire::frame::{ConnectionStage, FrameRules, HEADER, Peer};
+use flightmode_wire::row::{RowValues, parse_data_row};
 use flightmode_wire::server::FromServer;
 
 use super::ServerConn;
@@ -73,16 +73,18 @@ impl ServerConn {
     /// Sends what is queued, and returns the next message. It is safe to cancel.
     pub async fn next_message(&mut self) -> io::Result<Bytes> {
         let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
-        poll_fn(|cx| loop {
-            write(&mut self.stream, &mut self.unsent, cx)?;
-            match rules.peek_header(&self.unread).map_err(io::Error::other)? {
-                Some(frame) if self.unread.len() >= frame.len => {
-                    return Poll::Ready(Ok(self.unread.split_to(frame.len).freeze()));
+        poll_fn(|cx| {
+            loop {
+                write(&mut self.stream, &mut self.unsent, cx)?;
+                match rules.peek_header(&self.unread).map_err(io::Error::other)? {
+                    Some(frame) if self.unread.len() >= frame.len => {
+                        return Poll::Ready(Ok(self.unread.split_to(frame.len).freeze()));
+                    }
+                    _ if ready!(read(&mut self.stream, &mut self.unread, cx))? == 0 => {
+                        return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+                    }
+                    _ => (),
                 }
-                _ if ready!(read(&mut self.stream, &mut self.unread, cx))? == 0 => {
-                    return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
-                }
-                _ => (),
             }
         })
         .await

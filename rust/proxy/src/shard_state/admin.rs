@@ -1,14 +1,14 @@
 //! Carries out an operator's commands on one shard: pause, resume, kill, drain and reload.
 
 use std::rc::Rc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use flightmode_pooler::pool::ClientId;
 use flightmode_pooler::topology::NodeId;
 
-use super::{pool_limits, PoolKey, ServerPool, ShardState};
+use super::{PoolKey, ServerPool, ShardState, pool_limits};
 use crate::acceptor::is_shared_socket;
 use crate::client_counts::CountKey;
 use crate::client_event::ClientEvent;
@@ -21,7 +21,10 @@ const CANCELLED_WITHIN: Duration = Duration::from_secs(2);
 
 impl Shards<ShardState> {
     /// Builds the job that each shard runs for a command.
-    pub fn build_job(&self, command: &AdminCommand) -> impl Fn(&Rc<ShardState>) -> CommandOutcome + Clone + Send {
+    pub fn build_job(
+        &self,
+        command: &AdminCommand,
+    ) -> impl Fn(&Rc<ShardState>) -> CommandOutcome + Clone + Send + use<> {
         if let AdminCommand::Drain { .. } = command {
             self.lock_sockets().retain(is_shared_socket);
         }

@@ -1,8 +1,8 @@
 //! Carries out the actions of a pool's state machine, and runs its timers.
 
 use super::{
-    inbox, CancelKey, ClientEvent, ClientId, DatabaseConfig, Duration, NodeId, PoolAction, ProxyEvent, Rc, ServerConn,
-    ServerId, ServerInfo, ServerPool, ServerSlot, ShardState, SWEEP_S,
+    CancelKey, ClientEvent, ClientId, DatabaseConfig, Duration, NodeId, PoolAction, ProxyEvent, Rc, SWEEP_S,
+    ServerConn, ServerId, ServerInfo, ServerPool, ServerSlot, ShardState, inbox,
 };
 use crate::client_event::GrantedServer;
 use crate::config::ReplayMode;

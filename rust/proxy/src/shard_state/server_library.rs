@@ -7,7 +7,7 @@ use flightmode_pooler::topology::NodeId;
 use super::{ServerPool, ShardState};
 use crate::login_refusal::ConnectError;
 use crate::server::library::add_library;
-use crate::server::{connect_for_pool, Endpoint, LoginIdentity, ServerConn};
+use crate::server::{Endpoint, LoginIdentity, ServerConn, connect_for_pool};
 
 impl ShardState {
     fn uses_library(&self) -> bool {

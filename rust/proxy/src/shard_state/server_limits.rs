@@ -6,11 +6,11 @@
 
 use std::rc::Rc;
 
-use flightmode_pooler::pool::admin::ServerInfo;
 use flightmode_pooler::pool::ServerId;
+use flightmode_pooler::pool::admin::ServerInfo;
 use flightmode_pooler::topology::NodeId;
 
-use super::{pool_limits, ServerPool, ShardState};
+use super::{ServerPool, ShardState, pool_limits};
 use crate::login_refusal::{ConnectError, ConnectionLimit};
 
 /// A pool gets its reserve when a client has waited this long.

@@ -8,7 +8,7 @@ use std::time::Instant;
 use flightmode_proxy::stats::PoolStats;
 use flightmode_wire::client::FromClient;
 
-use crate::{opening, Bench, PATIENCE};
+use crate::{Bench, PATIENCE, opening};
 
 /// Waits until `holds` is true, or fails the test.
 pub fn until(what: &str, holds: impl Fn() -> bool) {

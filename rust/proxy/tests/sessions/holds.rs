@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use crate::given_up::{ask, held, say, until};
-use crate::{opening, Bench};
+use crate::{Bench, opening};
 
 /// A primary whose agent died with it is never announced as gone: the next update names its
 /// successor.

@@ -16,13 +16,13 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use flightmode_proxy::{config, Proxy};
+use flightmode_proxy::{Proxy, config};
 use flightmode_wire::client::{Bind, FromClient, FunctionCall, Parse, StatementOrPortal};
 use flightmode_wire::server::FromServer;
 use flightmode_wire::startup::{CancelKey, StartupMessage, StartupPacket, V3_0};
 use flightmode_wire::{ConnectionStage, FrameRules, Peer};
 
-use dice::{spoil, Dice};
+use dice::{Dice, spoil};
 use server::Sham;
 
 static PANICS: AtomicUsize = AtomicUsize::new(0);

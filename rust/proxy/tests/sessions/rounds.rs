@@ -12,7 +12,7 @@ use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::{ConnectionStage, FrameRules, Peer};
 
 use crate::dice::Dice;
-use crate::{opening_with, seconds, Bench};
+use crate::{Bench, opening_with, seconds};
 
 /// One request, and how many `ReadyForQuery` it gets.
 struct Step {

@@ -16,7 +16,7 @@ use flightmode_wire::server::{Authentication, FromServer, TxStatus};
 use flightmode_wire::startup::{CancelKey, StartupPacket};
 use flightmode_wire::{ConnectionStage, FrameRules, Peer};
 
-use crate::dice::{spoil, Dice};
+use crate::dice::{Dice, spoil};
 
 /// A fake server's behaviour and its records.
 #[derive(Default)]

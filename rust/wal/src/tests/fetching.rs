@@ -2,13 +2,13 @@
 
 use std::fs;
 
-use super::{build_header, Scratch, QUARTER, SEGMENT};
+use super::{QUARTER, SEGMENT, Scratch, build_header};
+use crate::Lsn;
 use crate::cipher::LogSecret;
-use crate::fetch::{fetch_log, FetchOptions, Source};
+use crate::fetch::{FetchOptions, Source, fetch_log};
 use crate::message::Start;
 use crate::store::Store;
-use crate::tail::{check_tail, TailOptions};
-use crate::Lsn;
+use crate::tail::{TailOptions, check_tail};
 
 fn build_wal(end: Lsn, variant: u8) -> Vec<u8> {
     (0..end).map(|at| (at % 251) as u8 ^ variant).collect()

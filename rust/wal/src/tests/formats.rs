@@ -7,13 +7,13 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::{Config, TestRunner};
 
-use super::{build_header, build_piece, check_pieces, write_log, Scratch, SEGMENT};
+use super::{SEGMENT, Scratch, build_header, build_piece, check_pieces, write_log};
 use crate::cipher::LogSecret;
 use crate::header::Header;
 use crate::message::{Control, Inbox, Message, Progress, Start};
 use crate::order::Order;
 use crate::piece::Piece;
-use crate::store::{read_logs, Store};
+use crate::store::{Store, read_logs};
 
 type Damage = (Vec<(Index, u8)>, Option<Index>);
 
@@ -59,15 +59,19 @@ fn a_piece_opens_only_unchanged_in_its_place_and_log() {
     assert_eq!(secret.open(&piece).unwrap(), wal);
     assert_ne!(secret.create_sealer().unwrap().seal(SEGMENT, &wal).sealed, piece.sealed);
     assert!(LogSecret::derive(b"another", header.as_bytes()).open(&piece).is_err());
-    assert!(LogSecret::derive(b"secret", build_header(2, 1, "").as_bytes())
-        .open(&piece)
-        .is_err());
-    assert!(secret
-        .open(&Piece {
-            start: 0,
-            ..piece.clone()
-        })
-        .is_err());
+    assert!(
+        LogSecret::derive(b"secret", build_header(2, 1, "").as_bytes())
+            .open(&piece)
+            .is_err()
+    );
+    assert!(
+        secret
+            .open(&Piece {
+                start: 0,
+                ..piece.clone()
+            })
+            .is_err()
+    );
     fuzz(&piece.encode(), |bytes| {
         let opens = Piece::parse(bytes).is_ok_and(|spoiled| secret.open(&spoiled).is_ok());
         assert_eq!(opens, bytes == piece.encode());

@@ -11,11 +11,11 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::{build_header, build_piece, check_pieces, write_log, Scratch, QUARTER, SEGMENT};
+use super::{QUARTER, SEGMENT, Scratch, build_header, build_piece, check_pieces, write_log};
+use crate::Lsn;
 use crate::durable::WATCHER;
 use crate::message::Start;
-use crate::store::{read_logs, Store};
-use crate::Lsn;
+use crate::store::{Store, read_logs};
 
 const CUTS_PER_MOMENT: usize = 4;
 

@@ -2,9 +2,9 @@
 
 use std::io::ErrorKind;
 
-use super::{build_header, build_piece, write_log, Scratch, QUARTER, SEGMENT};
+use super::{QUARTER, SEGMENT, Scratch, build_header, build_piece, write_log};
 use crate::message::Start;
-use crate::store::{read_logs, Store};
+use crate::store::{Store, read_logs};
 
 fn list_terms(dir: &Scratch) -> Vec<u64> {
     read_logs(&dir.0).unwrap().iter().map(|log| log.header.term).collect()

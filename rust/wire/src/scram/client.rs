@@ -3,8 +3,8 @@
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use super::keys::{decode_base64, encode_base64, hmac_sha256, parse_iterations, xor, KEY};
-use super::{decode_utf8, is_nonce, read_attribute, ChannelBinding, KeyPair, ScramError, PLAIN, PLUS};
+use super::keys::{KEY, decode_base64, encode_base64, hmac_sha256, parse_iterations, xor};
+use super::{ChannelBinding, KeyPair, PLAIN, PLUS, ScramError, decode_utf8, is_nonce, read_attribute};
 
 /// The secret for a login.
 #[derive(Clone, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use super::keys::{decode_base64, decode_key, encode_base64, hmac_sha256, xor, KEY};
-use super::{decode_utf8, is_nonce, read_attribute, ChannelBinding, KeyPair, ScramError, ScramVerifier, PLAIN, PLUS};
+use super::keys::{KEY, decode_base64, decode_key, encode_base64, hmac_sha256, xor};
+use super::{ChannelBinding, KeyPair, PLAIN, PLUS, ScramError, ScramVerifier, decode_utf8, is_nonce, read_attribute};
 
 enum ServerStage {
     First,

@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 
 use flightmode_pooler::guc::OF_CONSTANTS;
-use flightmode_pooler::lexer::{tokenize, tokenize_with_spans, Span, Token};
-use flightmode_pooler::replay::script::{find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript};
+use flightmode_pooler::lexer::{Span, Token, tokenize, tokenize_with_spans};
+use flightmode_pooler::replay::script::{PreparedSql, PreparedSqlMap, ReplayScript, find_unparsed_names};
 use flightmode_pooler::replay::steps::{AnswerState, RecordedStep};
 use flightmode_pooler::statement_description::infers_types;
 use flightmode_wire::client::{FromClient, StatementOrPortal};

@@ -16,14 +16,14 @@ use bytes::{Buf, BytesMut};
 use flightmode_pooler::replay::receipt::WalReport;
 use flightmode_pooler::session::FastRequest;
 use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::{split_messages, ConnectionStage, FrameRules, Peer, HEADER};
-use flightmode_wire::round::{find_command_tag, rename_statement, RequestForm, RoundRequest};
+use flightmode_wire::frame::{ConnectionStage, FrameRules, HEADER, Peer, split_messages};
+use flightmode_wire::round::{RequestForm, RoundRequest, find_command_tag, rename_statement};
 use flightmode_wire::server::TxStatus;
 
 use crate::config::PoolMode;
 use crate::net::buffers::{acquire_buffer, release_buffer};
 use crate::net::stream::{read_now, try_read_some, write_now};
-use crate::relay::{replay, AccessMode, HeldServer, Phase, Relay, ServerWork, WakeReason};
+use crate::relay::{AccessMode, HeldServer, Phase, Relay, ServerWork, WakeReason, replay};
 
 /// A request that was sent to the server, or is about to be, and that the session has not recorded.
 pub struct PendingRound {

@@ -3,7 +3,7 @@
 //! That serves reads too. A server that is stopped sends what it has buffered with its FATAL error.
 //! Once a client has seen that, its read can't run again.
 
-use flightmode_pooler::replay::commit::{scan_answer, HeldAnswer, MOST_HELD, SERVER_BUFFER};
+use flightmode_pooler::replay::commit::{HeldAnswer, MOST_HELD, SERVER_BUFFER, scan_answer};
 
 use crate::relay::Relay;
 

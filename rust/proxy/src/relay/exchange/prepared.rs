@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use flightmode_pooler::pending_replies::{Requester, SendAction};
 use flightmode_pooler::prepared::{StatementId, StatementKey};
-use flightmode_pooler::statement::{classify_statements, StatementKind};
+use flightmode_pooler::statement::{StatementKind, classify_statements};
 use flightmode_pooler::statement_description::Description;
 use flightmode_wire::client::{Bind, FromClient, Parse, StatementOrPortal};
 use flightmode_wire::server::TxStatus;

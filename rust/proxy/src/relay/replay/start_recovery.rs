@@ -6,7 +6,7 @@ use flightmode_pooler::hold::ClientActivity;
 use flightmode_pooler::prepared::ServerStatements;
 use flightmode_pooler::replay::commit::CommitKind;
 use flightmode_pooler::replay::reason::NoReplayReason;
-use flightmode_pooler::replay::script::{find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript};
+use flightmode_pooler::replay::script::{PreparedSql, PreparedSqlMap, ReplayScript, find_unparsed_names};
 use flightmode_pooler::route::{RouteOptions, TargetRole};
 use flightmode_pooler::session::Session;
 use flightmode_pooler::statement::Pin;
@@ -15,7 +15,7 @@ use crate::client_event::{GrantedServer, TaskFailure};
 use crate::net::stream::read_now;
 use crate::recorder::Recorder;
 use crate::recovery::{InterruptedUnit, ServerTask};
-use crate::relay::{AccessMode, HeldServer, Phase, Relay, UnconfirmedCommit, MOST_RERUNS};
+use crate::relay::{AccessMode, HeldServer, MOST_RERUNS, Phase, Relay, UnconfirmedCommit};
 use crate::replay_state::ReplayOutcome;
 use crate::server::ServerConn;
 
