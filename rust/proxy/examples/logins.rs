@@ -17,6 +17,7 @@ use flightmode_wire::server::{Authentication, FromServer};
 use flightmode_wire::startup::{StartupMessage, StartupPacket, V3_0};
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -64,7 +65,10 @@ async fn main() -> Result<(), Wrong> {
 
 #[expect(deprecated, reason = "the proxy uses ring too")]
 fn trusting() -> TlsConnector {
-    let mut settings = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let mut provider = rustls::crypto::ring::default_provider();
+    // libpq offers them in this order.
+    provider.kx_groups = vec![X25519, SECP256R1, SECP384R1];
+    let mut settings = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")
         .dangerous()

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use flightmode_wire::scram::EndPointHash;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use rustls::crypto::{CryptoProvider, SupportedKxGroup, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -16,6 +17,13 @@ use x509_parser::signature_algorithm::SignatureAlgorithm;
 use x509_parser::x509::AlgorithmIdentifier;
 
 use crate::config::{ClientTls, ServerTls, ServerTlsMode};
+
+/// The key exchange groups for clients. With P-384, rustls would choose that slow group even if the
+/// client has sent a key for another, which costs each login a round trip. By default, PostgreSQL
+/// does not accept P-384 either.
+static ACCEPTED_GROUPS: &[&dyn SupportedKxGroup] = &[X25519, SECP256R1];
+/// The key exchange groups for servers, fastest first.
+static OFFERED_GROUPS: &[&dyn SupportedKxGroup] = &[X25519, SECP256R1, SECP384R1];
 
 fn file_error(path: &Path, words: impl std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{}: {words}", path.display()))
@@ -27,8 +35,9 @@ fn file_error(path: &Path, words: impl std::fmt::Display) -> io::Error {
     deprecated,
     reason = "ring lacks post-quantum algorithms, but a small server can compile it"
 )]
-fn crypto_provider() -> Arc<CryptoProvider> {
+fn crypto_provider(groups: &[&'static dyn SupportedKxGroup]) -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
+    provider.kx_groups = groups.to_vec();
     provider.cipher_suites.sort_by_key(|suite| {
         let common = match suite {
             SupportedCipherSuite::Tls12(suite) => &suite.common,
@@ -66,14 +75,14 @@ pub fn build_server_config(
     client_ca: Option<&Path>,
 ) -> io::Result<ServerConfig> {
     let private = PrivateKeyDer::from_pem_file(key).map_err(|why| file_error(key, why))?;
-    let builder = ServerConfig::builder_with_provider(crypto_provider())
+    let builder = ServerConfig::builder_with_provider(crypto_provider(ACCEPTED_GROUPS))
         .with_safe_default_protocol_versions()
         .map_err(|why| file_error(key, why))?;
     let builder = match client_ca {
         None => builder.with_no_client_auth(),
         Some(path) => {
             let roots = Arc::new(read_root_store(path)?);
-            let verifier = WebPkiClientVerifier::builder_with_provider(roots, crypto_provider())
+            let verifier = WebPkiClientVerifier::builder_with_provider(roots, crypto_provider(ACCEPTED_GROUPS))
                 .allow_unauthenticated()
                 .build()
                 .map_err(|why| file_error(path, why))?;
@@ -110,7 +119,7 @@ pub fn build_client_config(tls: &ServerTls) -> io::Result<Option<Arc<ClientConfi
         return Ok(None);
     }
     let anywhere = Path::new("server_tls");
-    let builder = ClientConfig::builder_with_provider(crypto_provider())
+    let builder = ClientConfig::builder_with_provider(crypto_provider(OFFERED_GROUPS))
         .with_safe_default_protocol_versions()
         .map_err(|why| file_error(anywhere, why))?;
     let builder = match (tls.mode, &tls.ca) {
@@ -120,7 +129,7 @@ pub fn build_client_config(tls: &ServerTls) -> io::Result<Option<Arc<ClientConfi
         (ServerTlsMode::VerifyFull, Some(path)) => builder.with_root_certificates(read_root_store(path)?),
         _ => builder
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(AnyCertVerifier(crypto_provider()))),
+            .with_custom_certificate_verifier(Arc::new(AnyCertVerifier(crypto_provider(OFFERED_GROUPS)))),
     };
     let settings = match (&tls.cert, &tls.key) {
         (Some(cert), Some(key)) => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group::X25519;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
@@ -40,12 +41,15 @@ fn read_identity(dir: &Path) -> io::Result<Identity> {
     })
 }
 
+/// Both ends are this program, so one key exchange group suffices. rustls would prefer the slow P-384.
 #[expect(
     deprecated,
     reason = "ring lacks post-quantum algorithms, but a small server can compile it"
 )]
 fn crypto_provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    let mut provider = rustls::crypto::ring::default_provider();
+    provider.kx_groups = vec![X25519];
+    Arc::new(provider)
 }
 
 pub fn build_server_config(dir: &Path) -> io::Result<Arc<ServerConfig>> {

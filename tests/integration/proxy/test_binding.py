@@ -61,6 +61,17 @@ def test_a_client_binds_to_a_certificate_of_any_hash(signed: str):
             assert client.execute("SELECT 1").fetchone() == (1,)
 
 
+@pytest.mark.slow_but_first
+@pytest.mark.parametrize(("groups", "chosen"), [("X25519:P-256:P-384", "X25519"), ("P-256:P-384", "prime256v1")])
+def test_the_handshake_uses_the_key_that_the_client_has_sent(groups: str, chosen: str):
+    """Any other group would cost each login a second ClientHello."""
+    with staged(client_tls=lambda base: certificate(base / "door.crt", RSA)) as stage:
+        argv = ["openssl", "s_client", "-starttls", "postgres", "-connect", f"{HOST}:{stage.proxy.port}"]
+        transcript = subprocess.check_output([*argv, "-msg", "-groups", groups], input="", text=True)
+    assert transcript.count("ClientHello") == 1
+    assert chosen in next(line for line in transcript.splitlines() if "Temp Key:" in line)
+
+
 def test_a_certificate_without_a_hash_of_its_own_is_not_offered_to_bind_to():
     with staged(client_tls=lambda base: certificate(base / "door.crt", NO_HASH), auth=by_password) as stage:
         wanted = {"sslmode": "require", "password": "any"}
