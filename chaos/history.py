@@ -90,16 +90,16 @@ class Txn:
     @classmethod
     def of_json(cls, whole: dict[str, Any]) -> Self:
         reads = {int(key): tuple(values) for key, values in whole.pop("reads", {}).items()}
-        return cls(
-            **{"commit_s": None, "ended_s": 0.0}
-            | whole
-            | {
-                "way": Way(whole["way"]),
-                "what": What(whole["what"]),
-                "outcome": CommitOutcome(whole["outcome"]),
-                "reads": reads,
-            }
-        )
+        fields: dict[str, Any] = {
+            "commit_s": None,
+            "ended_s": 0.0,
+            **whole,
+            "way": Way(whole["way"]),
+            "what": What(whole["what"]),
+            "outcome": CommitOutcome(whole["outcome"]),
+            "reads": reads,
+        }
+        return cls(**fields)
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,9 +212,9 @@ def load(directory: Path) -> History:
     """Read a run's directory.  Raises OSError, ValueError."""
     return History(
         tuple(Txn.of_json(whole) for whole in _lines(directory / "transactions.jsonl")),
-        tuple(StateSeen(**whole | {"sync": tuple(whole["sync"])}) for whole in _lines(directory / "states.jsonl")),
+        tuple(StateSeen(**{**whole, "sync": tuple(whole["sync"])}) for whole in _lines(directory / "states.jsonl")),
         tuple(
-            Round(**whole | {"faults": tuple(Done(**each) for each in whole["faults"])})
+            Round(**{**whole, "faults": tuple(Done(**each) for each in whole["faults"])})
             for whole in _lines(directory / "rounds.jsonl")
         ),
         _final(_whole(directory / "final.json")),

@@ -43,7 +43,7 @@ class ChangeSelector:
         self._before: deque[JournalRecord] = deque(maxlen=_CONTEXT)
         self._left_after = 0
         self._hour = 0.0
-        self._repeats: Counter[Hashable] = Counter()
+        self._repeats: Counter[tuple[object, ...]] = Counter()
 
     def select(self, record: JournalRecord) -> list[JournalRecord]:
         """Take the journal's next record, and return those to keep now, oldest first."""

@@ -3,7 +3,7 @@
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -66,16 +66,13 @@ async def ssh_server(
 
     if not os.path.exists(key):  # noqa: ASYNC240
         asyncssh.generate_private_key("ssh-ed25519").write_private_key(key)
-    async with listen_for_ssh(
-        list(hosts),
-        free_port(),
-        server_factory=_Open,
-        server_host_keys=[key],
-        process_factory=serve,
-        encoding=None,
-    ) as server:
+    port = free_port()
+    options = {"server_factory": _Open, "server_host_keys": [key], "process_factory": serve, "encoding": None}
+    async with AsyncExitStack() as listeners:
+        for host in hosts:
+            await listeners.enter_async_context(listen_for_ssh(host, port, **options))
         try:
-            yield server.get_port()
+            yield port
             await until(lambda: all(each.returncode is not None for each in children), "the commands have ended")
         finally:
             await asyncio.gather(*map(_kill_process_group, children))

@@ -102,6 +102,8 @@ async def _connect(config: ArchiveConfig, purpose: str) -> AsyncIterator[asyncss
                 client_factory=lambda: _FingerprintCheck(place.host_fingerprint),
                 known_hosts=([], [], []),
                 server_host_key_algs=_HOST_KEY_ALGORITHMS,
+                # pgBackRest also signs with SHA-1 if an old server accepts nothing else for an RSA key.
+                signature_algs="+ssh-rsa",
                 config=None,
                 agent_path=None,
             ) as connection,

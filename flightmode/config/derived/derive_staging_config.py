@@ -1,7 +1,7 @@
 """Derives the settings with which the code of a deploy works on the staging site."""
 
 import re
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from flightmode.config.app import Application
 from flightmode.config.derived.app_machine_selection import find_staging_machine
@@ -19,7 +19,7 @@ def derive_staging_config(config: Config) -> Config:
     """Return the settings in which the staging site is the application, on its one machine."""
     table = config.app.staging
     entry = {"domains": (table.domain,), "machines": (find_staging_machine(config),), "port": table.port}
-    app: dict[str, object] = {
+    app: dict[str, Any] = {
         "secrets_file": table.secrets_file,
         "workers": {name: config.app.workers[name] for name in table.workers},
         "build": _substitute_staging_domain(config, config.app.build),

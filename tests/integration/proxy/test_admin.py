@@ -52,8 +52,8 @@ def test_pools_sum_up_what_the_shards_have(stage: Stage):
     with stage.console() as console:
         stage.server.sql("CREATE ROLE summed LOGIN")
         clients = [stage.connect(user="summed") for _ in range(8)]
-        for client in clients[:3]:
-            client.execute("BEGIN")
+        for connection in clients[:3]:
+            connection.execute("BEGIN")
         try:
             pool = console.one("SHOW POOLS", user="summed")
             assert (pool["cl_active"], pool["cl_waiting"]) == (8, 0)
@@ -66,8 +66,8 @@ def test_pools_sum_up_what_the_shards_have(stage: Stage):
             servers = [row for row in console("SHOW SERVERS") if row["state"] == "active"]
             assert linked <= {row["remote_pid"] for row in servers}
         finally:
-            for client in clients:
-                client.close()
+            for connection in clients:
+                connection.close()
 
 
 def test_stats_count_transactions_queries_and_bytes(stage: Stage):

@@ -184,17 +184,17 @@ def test_nobody_comes_in_while_there_is_no_memory_and_those_who_are_in_go_on():
     with staged(limits={"memory_mb": 1}, databases={"*": pool}) as stage, ExitStack() as stack:
         other = stack.enter_context(stage.connect())
         clients = [stage.connect() for _ in range(25)]
-        for client in clients:
-            stack.callback(client.close)
+        for connection in clients:
+            stack.callback(connection.close)
         with stage.console() as console:
-            for client in clients:
-                client.pgconn.send_query(slow)
+            for connection in clients:
+                connection.pgconn.send_query(slow)
             until_blocking(lambda: kept(console) > 1 << 20, "it is full")
             # It can fall below the cap again, until the kernel's buffers are full too.
             until_blocking(lambda: "memory_mb is 1" in refusal(stage), "a login is refused")
             assert other.execute("SELECT 1").fetchone() == (1,)
-            for client in clients:
-                client.close()
+            for connection in clients:
+                connection.close()
             until_blocking(lambda: kept(console) < 1 << 19, "there is room again")
             with stage.connect() as again:
                 assert again.execute("SELECT 1").fetchone() == (1,)
@@ -447,14 +447,14 @@ def test_limits_are_those_of_the_whole_proxy_however_many_threads_it_has(shards:
         others = [stack.enter_context(stage.connect(user="app")) for _ in range(2)]
         with pytest.raises(psycopg.OperationalError, match="max_clients is 12"):
             stage.connect(user="app")
-        for client in clients:
-            client.pgconn.send_query(b"SELECT pg_sleep(0.3)")
+        for connection in clients:
+            connection.pgconn.send_query(b"SELECT pg_sleep(0.3)")
         most, all_are_over = 0, False
         while not all_are_over:
-            all_are_over = all(is_over(client) for client in clients)
+            all_are_over = all(is_over(connection) for connection in clients)
             most = max(most, int(str(stage.sql(mine))))
-        for client in clients:
-            while client.pgconn.get_result() is not None:
+        for connection in clients:
+            while connection.pgconn.get_result() is not None:
                 continue
         # Each shard has a share of the pool, and a shard may have no client.
         assert 2 <= most <= 4

@@ -143,7 +143,8 @@ def test_what_is_no_configuration_is_the_one_error(text: str) -> None:
 @pytest.mark.parametrize("depth", [20, 300, 2000])
 @pytest.mark.parametrize("line", ["deep{dots} = 1", "[deep{dots}]", "[[deep{dots}]]"])
 def test_a_key_with_endless_dots_is_named_with_its_line(line: str, depth: int) -> None:
-    with pytest.raises(ConfigInvalid, match=r"deep \(line 2\): nested too deeply"):
+    # The parser of Python 3.14 refuses the deepest keys itself.
+    with pytest.raises(ConfigInvalid, match=r"deep \(line 2\): nested too deeply|levels deep at line 2 "):
         parse_config("\n" + line.format(dots=".a" * depth))
 
 

@@ -138,23 +138,19 @@ def _check_option_names(provider: str, options: Collection[str], known: Collecti
 
 def _lexicon_options(provider: str) -> Collection[str]:
     # The steward imports this module, and must not load dns-lexicon.
-    from importlib.metadata import distribution
-    from pkgutil import iter_modules
-
-    from lexicon._private import discovery, providers
+    from lexicon._private import discovery
 
     if provider in _SWEEPING:
         raise DnsSettingsInvalid(
             f'entry.dns.provider: "{provider}" is not supported, because dns-lexicon could change '
             "your other records there: move the zone to another DNS provider"
         )
-    known = [each.name for each in iter_modules(providers.__path__) if each.name not in _UNFIT]
+    known = [each for each in discovery.find_providers() if each not in _UNFIT]
     if provider not in known:
         close = get_close_matches(provider.lower(), [*OWN, *known], n=1, cutoff=0.8)
         advice = f'write "{close[0]}"' if close else f"use one of {', '.join(TESTED)}"
         raise DnsSettingsInvalid(f'entry.dns.provider: "{provider}" is not supported: {advice}')
-    # `find_providers` would read the library's metadata again for each of its 90 providers.
-    if not discovery._resolve_requirements(provider, distribution("dns-lexicon")):
+    if discovery.find_missing_extras(provider):
         text = f'entry.dns.provider: "{provider}" needs a library that Flightmode does not install'
         raise DnsSettingsInvalid(text)
     parser = ArgumentParser(add_help=False)

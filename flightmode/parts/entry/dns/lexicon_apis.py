@@ -66,6 +66,8 @@ class LexiconApi:
         # For the apex, the library sends an empty label.  A provider that lists "@" wants that.
         listed = () if place.label else (e["name"] for e in self._provider.list_records())
         wants_at = any(each.startswith("@.") and _is_same_name(place, each) for each in listed)
+        # easyDNS lists "@" too, but the library hides that.
+        wants_at |= self._name == "easydns" and not place.label
         name = f"@.{place.name}" if wants_at else place.name
         self._provider.create_record(place.kind, name, content)
 

@@ -170,8 +170,8 @@ def test_no_statement_is_shared_that_was_parsed_under_a_hidden_setting(rig: Rig,
     )
     rig.start(pool_size=1)
     with rig.connect() as one, rig.connect() as other:
-        for client, zone, epoch in [(one, "Asia/Tokyo", 54000), (other, "Europe/Berlin", 82800)]:
-            with client.transaction():
-                client.execute(change.format(zone).encode())
-                found = client.execute("SELECT extract(epoch FROM timestamptz '1970-01-02')", prepare=True)
+        for connection, zone, epoch in [(one, "Asia/Tokyo", 54000), (other, "Europe/Berlin", 82800)]:
+            with connection.transaction():
+                connection.execute(change.format(zone).encode())
+                found = connection.execute("SELECT extract(epoch FROM timestamptz '1970-01-02')", prepare=True)
                 assert found.fetchone() == (epoch,)

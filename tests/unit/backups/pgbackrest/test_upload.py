@@ -92,7 +92,7 @@ async def over_sftp(config: ArchiveConfig) -> AsyncIterator[ArchiveConfig]:
     client.write_private_key(config.secrets_dir / SSH_KEY)
     allowed = asyncssh.import_authorized_keys(client.export_public_key().decode())
     async with asyncssh.listen(
-        "127.0.0.1", server_host_keys=keys, authorized_client_keys=allowed, sftp_factory=True
+        "127.0.0.1", 0, server_host_keys=keys, authorized_client_keys=allowed, sftp_factory=True
     ) as server:
         place = Backup(
             kind=BackupStorageKind.SFTP,
@@ -110,6 +110,19 @@ async def test_a_file_is_replaced_over_sftp(over_sftp: ArchiveConfig) -> None:
     for content in (b"the first", b"second"):
         await upload(over_sftp, "a/b", content, 60)
     assert stored(over_sftp) == {"a/b": ("second", 0o640)}
+
+
+async def test_an_rsa_key_logs_in_to_a_server_without_sha2_signatures(over_sftp: ArchiveConfig) -> None:
+    client = asyncssh.generate_private_key("ssh-rsa")
+    client.write_private_key(over_sftp.secrets_dir / SSH_KEY)
+    allowed = asyncssh.import_authorized_keys(client.export_public_key().decode())
+    host_key = asyncssh.generate_private_key("ssh-ed25519")
+    options = {"authorized_client_keys": allowed, "signature_algs": ["ssh-rsa"], "sftp_factory": True}
+    async with asyncssh.listen("127.0.0.1", 0, server_host_keys=[host_key], **options) as server:
+        fingerprint = hashlib.sha256(host_key.public_data).hexdigest()
+        place = over_sftp.place.model_copy(update={"port": server.get_port(), "host_fingerprint": fingerprint})
+        await upload(replace(over_sftp, place=place), "a/b", b"x", 60)
+    assert list(stored(over_sftp)) == ["a/b"]
 
 
 async def test_a_server_with_another_key_gets_nothing(over_sftp: ArchiveConfig) -> None:

@@ -14,6 +14,7 @@ import pytest
 from flightmode.parts.app.images import enter_image
 from flightmode.parts.app.operations import health_check
 from flightmode.parts.app.workers.worker_processes import find_worker_programs
+from flightmode.remote.system_python import SYSTEM_PYTHON
 from tests.wait import until_blocking
 
 VARIABLES = {"PATH": "/usr/bin:/bin"}
@@ -28,7 +29,8 @@ def write_entrypoint(directory: Path, text: str) -> list[str]:
 
 
 _EXECUTE = """import json, sys
-from flightmode.parts.app.images import enter_image
+sys.path.append(sys.argv[2])
+import enter_image
 mode, asked, image, variables, enter_image.ENTRYPOINT_S = json.loads(sys.argv[1])
 enter_image.execute(enter_image.plan_start(mode, asked, image, variables), variables)
 """
@@ -38,7 +40,8 @@ def list_arguments(
     image: dict[str, list[str]], mode: str, *asked: str, variables: dict[str, str] = VARIABLES, within_s: float = 60
 ) -> list[str]:
     """Return a command that does what `enter-image` does after it has changed the root."""
-    return [sys.executable, "-c", _EXECUTE, json.dumps([mode, asked, image, variables, within_s])]
+    settings = json.dumps([mode, asked, image, variables, within_s])
+    return [SYSTEM_PYTHON, "-BISc", _EXECUTE, settings, str(Path(enter_image.__file__).parent)]
 
 
 def run(

@@ -1,11 +1,13 @@
 """The secret `dns`, as people paste it."""
 
 import pytest
+from lexicon._private.discovery import find_providers
 
 from flightmode.errors import DnsSettingsInvalid
 from flightmode.parts.entry.dns.credentials import (
     TsigKey,
     check_credentials,
+    check_provider,
     mask_secrets,
     parse_options,
     parse_token,
@@ -101,6 +103,20 @@ def test_good_credentials_pass() -> None:
     check_credentials("rfc2136", BIND)
     check_credentials("hetzner", "x" * 64)
     check_credentials("porkbun", "auth_key=a\nauth_secret=b")
+
+
+def test_only_the_known_providers_of_the_library_are_refused() -> None:
+    refused = set()
+    for name in find_providers():
+        try:
+            check_provider(name)
+        except DnsSettingsInvalid:
+            refused.add(name)
+    assert refused == {
+        *("auto", "ddns", "duckdns", "localzone"),
+        *("flexibleengine", "godaddy", "joker", "namecheap", "online", "sakuracloud", "valuedomain"),
+        *("gransy", "oci", "qcloud", "softlayer"),
+    }
 
 
 def test_words_of_a_provider_lose_the_secret_and_control_characters() -> None:

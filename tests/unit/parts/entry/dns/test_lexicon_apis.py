@@ -111,6 +111,33 @@ async def test_the_apex_is_changed_in_the_spelling_of_the_list_and_keeps_its_mai
     assert sets["@", "A"] == ["192.0.2.2", "192.0.2.3"]
 
 
+async def test_the_apex_is_written_as_easydns_spells_it() -> None:
+    """The library's own code for easyDNS, which lists "@" as the zone's name."""
+    rows = {
+        str(id): {"id": str(id), "domain": ZONE, "host": at, "type": "A", "rdata": f"192.0.2.{n}", "ttl": 300}
+        for id, (at, n) in enumerate([("@", 1), ("@", 2), ("www", 1)])
+    }
+
+    def request(method: str, path: str, data: Any = None, query_params: Any = None) -> Any:
+        if method == "PUT":
+            rows["new"] = data | {"id": "new", "domain": ZONE}
+        elif method == "DELETE":
+            del rows[path.rpartition("/")[2]]
+        return {"data": list(rows.values())}
+
+    class Api(LexiconApi):
+        def _open_provider(self, url: str | None) -> Any:
+            library = super()._open_provider(url)
+            library.authenticate, library._request = lambda: None, request
+            return library
+
+    provider = CheckedDnsProvider(Api("easydns", {}, ZONE, None, 60), (ZONE,))
+    await provider.remove_record(APEX, "192.0.2.1")
+    await provider.add_record(await provider.read_records(ZONE, "A"), "192.0.2.3", 60)
+    left = [(each["host"], each["rdata"]) for each in rows.values()]
+    assert left == [("@", "192.0.2.2"), ("www", "192.0.2.1"), ("@", "192.0.2.3")]
+
+
 async def test_a_value_is_added_once() -> None:
     library = Careless()
     for _ in range(2):

@@ -139,9 +139,10 @@ def test_a_clock_that_jumps_ahead_expires_nothing(path: Path) -> None:
 def test_a_flood_stays_within_the_limit_and_shortens_only_its_own_history(path: Path) -> None:
     write(path, days(30))
     with closing(RecordWriter(path, most_bytes := 1_000_000)) as writer:
-        for at in range(40):
+        # A batch must fit into the tenth of the limit that is left for SQLite's WAL and its index.
+        for at in range(80):
             writer.write(
-                RecordBatch(events=[HistoryEvent(T0 + at, HistoryEventKind.POSTGRES_ERROR, "x" * 999)] * 90),
+                RecordBatch(events=[HistoryEvent(T0 + at, HistoryEventKind.POSTGRES_ERROR, "x" * 999)] * 45),
                 T0,
             )
             assert sum(each.stat().st_size for each in path.parent.iterdir()) <= most_bytes
@@ -149,7 +150,7 @@ def test_a_flood_stays_within_the_limit_and_shortens_only_its_own_history(path: 
     assert sum(each.kind != HistoryEventKind.POSTGRES_ERROR for each in events) == 32
     errors = [each.wall_s for each in events if each.kind == HistoryEventKind.POSTGRES_ERROR]
     assert errors[0] > T0
-    assert errors[-1] == T0 + 39
+    assert errors[-1] == T0 + 79
     assert len(reader(path).read_samples(0, 2 * T0).samples) == 30
 
 
