@@ -6,6 +6,8 @@ archive has the journal's format.  It grows in `decisions.jsonl`, and a full fil
 """
 
 import gzip
+import io
+import shutil
 from collections import Counter, deque
 from collections.abc import Hashable
 from pathlib import Path
@@ -29,6 +31,14 @@ def list_archive_files(directory: Path) -> list[Path]:
     """Return the archive's files, oldest first."""
     current = directory / ARCHIVE
     return [*_list_compressed_files(directory), *([current] if current.exists() else [])]
+
+
+def _compress_file(path: Path) -> bytes:
+    """Compress a file in pieces, because the agent would keep the memory of a buffer for all of it."""
+    compressed = io.BytesIO()
+    with path.open("rb") as source, gzip.GzipFile(fileobj=compressed, mode="wb", compresslevel=6) as target:
+        shutil.copyfileobj(source, target)
+    return compressed.getvalue()
 
 
 def _list_compressed_files(directory: Path) -> list[Path]:
@@ -97,7 +107,7 @@ class DecisionArchive:
         """Replace the full file.  A crash in between leaves its records twice, and loses none."""
         files = _list_compressed_files(self._directory)
         number = int(files[-1].name.split(".")[-2]) + 1 if files else 1
-        content = gzip.compress(self._file.path.read_bytes(), compresslevel=6)
+        content = _compress_file(self._file.path)
         size = len(content) + sum(path.stat().st_size for path in files)
         while files and size > _COMPRESSED_BYTES:
             oldest = files.pop(0)
