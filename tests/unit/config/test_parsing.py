@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -143,9 +144,15 @@ def test_what_is_no_configuration_is_the_one_error(text: str) -> None:
 @pytest.mark.parametrize("depth", [20, 300, 2000])
 @pytest.mark.parametrize("line", ["deep{dots} = 1", "[deep{dots}]", "[[deep{dots}]]"])
 def test_a_key_with_endless_dots_is_named_with_its_line(line: str, depth: int) -> None:
-    # The parser of Python 3.14 refuses the deepest keys itself.
-    with pytest.raises(ConfigInvalid, match=r"deep \(line 2\): nested too deeply|levels deep at line 2 "):
-        parse_config("\n" + line.format(dots=".a" * depth))
+    text = "\n" + line.format(dots=".a" * depth)
+    expected = r"deep \(line 2\): nested too deeply"
+    try:
+        tomllib.loads(text)
+    except RecursionError:
+        # Newer versions of Python refuse the deepest keys themselves.
+        expected = "levels deep at line 2 "
+    with pytest.raises(ConfigInvalid, match=expected):
+        parse_config(text)
 
 
 def test_a_file_that_is_not_toml_says_where() -> None:
